@@ -140,12 +140,10 @@ fn a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing(db:
     let committed = load.finish();
     bed.wait_done_to_the_end(&relay);
     let account = committed.account(bed.reader(&["events"]).all());
-    // Where an answer was lost and the next one was not, nobody knows whether the record was written: it is sent again.
+    // A broker that comes back elects leaders, and librdkafka may then repeat a record without telling us: see `NO_ELECTION`.
+    // At least once allows that; `exactly_once` has its own tests with a killed broker.
+    account.assert_sound();
     let repeated = relay.count_log("nobody told where");
-    match repeated {
-        0 => account.assert_exact(),
-        _ => account.assert_sound(),
-    }
     // Said once each time, whatever the number of requests that failed; so impatient, it may find a busy broker away too.
     assert!(relay.count_log(away) >= 2, "{}", relay.log());
     assert_eq!(
