@@ -162,7 +162,8 @@ fn assert_same(plot: &Plot, mut relay: Relay, case: &Case, write: impl FnOnce())
     let records = case.records.iter();
     let topics: BTreeMap<_, _> = records.map(|record| (&record.topic, record.partitions)).collect();
     for (topic, partitions) in topics {
-        plot.kafka.create_topic(&format!("{own}{topic}"), partitions, &[]);
+        plot.kafka
+            .create_topic(&format!("{own}{topic}"), partitions, &[("retention.ms", "-1")]);
     }
     relay.start();
     relay.wait_ready();
@@ -541,7 +542,8 @@ fn the_guide_s_example_runs() {
     )
     .unwrap();
     let mut relay = bed.relay(&pipeline);
-    bed.kafka.create_topic(&bed.topic("order.created"), 1, &[]);
+    bed.kafka
+        .create_topic(&bed.topic("order.created"), 1, &[("retention.ms", "-1")]);
     relay.start();
     relay.wait_ready();
     let insert = r#"INSERT INTO outbox VALUES ('00000000-0000-4000-8000-000000000001', 'order', '42', 'created', '{"total": 9.90}', $1, $2)"#;
@@ -578,7 +580,7 @@ fn headers_come_of_an_hstore_and_of_a_trace_s_properties() {
          header_names: {event_id: id, aggregate_type: null, aggregate_id: null, event_type: null}",
     );
     let mut relay = bed.relay(&pipeline);
-    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    bed.kafka.create_topic(&bed.events(), 1, &[("retention.ms", "-1")]);
     relay.start();
     relay.wait_ready();
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";

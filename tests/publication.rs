@@ -3,7 +3,6 @@
 use postgres::Client;
 use serde_json::Value;
 
-use crate::support::cli::{Ended, tailpost};
 use crate::support::relay::Relay;
 use crate::support::{DEADLINE, OUTBOX, TestBed, eventually, unique_name};
 
@@ -24,25 +23,6 @@ spec:
   sinks: [{{type: kafka, config: {{id: k1, brokers: '<brokers>', topic: '<topic>'}}}}]
 "
     ))
-}
-
-fn check(relay: &Relay) -> Ended {
-    let (file, state_dir) = (relay.pipeline_file(), relay.state_dir());
-    tailpost([
-        "check".as_ref(),
-        file.as_os_str(),
-        "--state-dir".as_ref(),
-        state_dir.as_os_str(),
-    ])
-}
-
-/// Checks that `check` ends with this code and says this.
-fn checked(relay: &Relay, code: i32, texts: &[&str]) {
-    let ended = check(relay);
-    assert_eq!(ended.code, code, "{}{}", ended.stdout, ended.stderr);
-    for text in texts {
-        assert!(ended.stdout.contains(text), "no {text:?} in {}", ended.stdout);
-    }
 }
 
 /// What a refusal says is to be done, done.
@@ -85,7 +65,7 @@ fn partitions_that_are_listed_by_name_are_published() {
         app.batch_execute(ONE_EACH).unwrap();
         relay.wait_settled(2);
         assert_eq!(values(&bed, 2), ["a", "b"], "{tables}");
-        checked(&relay, 0, &["has what the pipeline lists"]);
+        relay.checked(0, &["has what the pipeline lists"]);
     }
 }
 
@@ -97,7 +77,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = outboxes(&bed, "'*.*'");
-    checked(&relay, 0, &["has what the pipeline lists"]);
+    relay.checked(0, &["has what the pipeline lists"]);
     relay.start();
     relay.wait_ready();
     app.batch_execute(ONE_EACH).unwrap();
@@ -111,7 +91,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
     // PostgreSQL 14 sends it without the table's description, and has to be asked anew.
     relay.wait_settled(3);
     assert_eq!(values(&bed, 3), ["a", "b", "c"]);
-    checked(&relay, 0, &["has what the pipeline lists"]);
+    relay.checked(0, &["has what the pipeline lists"]);
 }
 
 #[test]
@@ -124,11 +104,7 @@ fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_nam
     );
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = outboxes(&bed, "public.o_a");
-    checked(
-        &relay,
-        1,
-        &[r#"arrive under the name of "public"."o": list that in its place"#],
-    );
+    relay.checked(1, &[r#"arrive under the name of "public"."o": list that in its place"#]);
     relay.start();
     relay.wait_halted(&[
         r#""public"."o_a""#,
@@ -151,11 +127,11 @@ fn the_statements_for_a_partitioned_table_mend_each_publication_that_lacks_it() 
         let publish = format!("CREATE PUBLICATION {} {publication}", bed.publication);
         bed.admin().batch_execute(&publish).unwrap();
         let mut relay = outboxes(&bed, "public.o");
-        checked(&relay, 1, &["does not publish"]);
+        relay.checked(1, &["does not publish"]);
         relay.start();
         let error = relay.wait_halted(&[r#""public"."o""#]);
         follow(&bed, &error);
-        checked(&relay, 0, &["has what the pipeline lists"]);
+        relay.checked(0, &["has what the pipeline lists"]);
         relay.start();
         relay.wait_ready();
         app.batch_execute(ONE_EACH).unwrap();
@@ -172,7 +148,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
         app.batch_execute("CREATE TABLE there (payload TEXT)").unwrap();
         let mut relay = outboxes(&bed, tables);
         let pattern = tables.trim_matches('\'').split(',').next().unwrap();
-        checked(&relay, 1, &[&format!("no table matches `{pattern}`")]);
+        relay.checked(1, &[&format!("no table matches `{pattern}`")]);
         relay.start();
         relay.wait_halted(&[&format!("no table matches `{pattern}`"), "Create it and start again"]);
     }
@@ -191,7 +167,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
     // An old outbox that was given up keeps no other from going on, and what it was written before is still read.
     app.batch_execute("INSERT INTO b VALUES ('2'); ALTER TABLE b RENAME TO old; CREATE VIEW b AS SELECT * FROM old")
         .unwrap();
-    checked(&relay, 0, &[r#""public"."b", which the pipeline lists, is a view"#]);
+    relay.checked(0, &[r#""public"."b", which the pipeline lists, is a view"#]);
     relay.start();
     relay.wait_ready();
     relay.wait_log(r#""public"."b", which the pipeline lists, is a view"#);
@@ -199,7 +175,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
     relay.sigterm();
     relay.wait_exit(DEADLINE);
     app.batch_execute("DROP VIEW b; DROP TABLE old").unwrap();
-    checked(&relay, 0, &["no table matches `public.b`"]);
+    relay.checked(0, &["no table matches `public.b`"]);
     relay.start();
     relay.wait_ready();
     relay.wait_log("no table matches `public.b`");
@@ -214,11 +190,7 @@ fn tables_to_come_are_awaited_where_the_publication_will_have_them() {
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = outboxes(&bed, "public.later, '*.outbox_*'");
-    checked(
-        &relay,
-        0,
-        &["no table matches `public.later`", "no table matches `*.outbox_*`"],
-    );
+    relay.checked(0, &["no table matches `public.later`", "no table matches `*.outbox_*`"]);
     relay.start();
     relay.wait_ready();
     bed.app()
@@ -241,7 +213,7 @@ fn what_is_never_in_the_log_is_no_outbox() {
         let bed = TestBed::new();
         bed.app().batch_execute(made).unwrap();
         let mut relay = outboxes(&bed, "public.o");
-        checked(&relay, 1, &[what, remedy]);
+        relay.checked(1, &[what, remedy]);
         relay.start();
         relay.wait_halted(&[r#""public"."o""#, what, "never in the log"]);
     }
@@ -254,14 +226,14 @@ fn a_publication_that_no_first_start_could_make_is_told_by_check() {
         .batch_execute("CREATE TABLE public.foreign_o (payload TEXT)")
         .unwrap();
     let mut relay = outboxes(&bed, "public.foreign_o");
-    checked(&relay, 1, &["is not the owner of", "as an administrator"]);
+    relay.checked(1, &["is not the owner of", "as an administrator"]);
     relay.start();
     relay.wait_halted(&["must be owner"]);
 
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE o (payload TEXT)").unwrap();
     let mut relay = ordinary(&bed, "public.o");
-    checked(&relay, 1, &["no replica identity"]);
+    relay.checked(1, &["no replica identity"]);
     relay.start();
     relay.wait_halted(&["no replica identity"]);
 }
@@ -277,7 +249,7 @@ fn operations_that_a_publication_leaves_out_are_told_with_the_statement_that_men
     );
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = ordinary(&bed, "public.t");
-    checked(&relay, 0, &["update, delete, truncate of ordinary tables never arrive"]);
+    relay.checked(0, &["update, delete, truncate of ordinary tables never arrive"]);
     relay.start();
     let warning = relay.wait_log("of ordinary tables never arrive");
     assert!(warning.contains("WARN"), "{warning}");
@@ -296,7 +268,7 @@ fn operations_that_a_publication_leaves_out_are_told_with_the_statement_that_men
         value["op"].as_str().unwrap().to_owned()
     });
     assert_eq!(operations.collect::<Vec<_>>(), ["c", "u", "d", "t"]);
-    checked(&relay, 0, &["has what the pipeline lists"]);
+    relay.checked(0, &["has what the pipeline lists"]);
 }
 
 #[test]
@@ -318,7 +290,7 @@ fn rows_and_columns_that_a_publication_leaves_out_are_told() {
         r#"rows of "public"."o" without (tenant = 1) never arrive"#,
         r#"rows of "public"."o" come without the columns aggregate_id"#,
     ];
-    checked(&relay, 0, &told);
+    relay.checked(0, &told);
     relay.start();
     relay.wait_ready();
     for text in told {
@@ -405,7 +377,7 @@ fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates()
         .unwrap();
     let mut relay = ordinary(&bed, "public.t");
     if version_of(&mut app) < 180_000 {
-        checked(&relay, 1, &["one with a generated column is none"]);
+        relay.checked(1, &["one with a generated column is none"]);
         return;
     }
     relay.start();

@@ -275,6 +275,16 @@ pub enum Processor {
     Validate(Box<Validate>),
 }
 
+impl Processor {
+    /// `None` if it is of another type.
+    pub fn outbox(&self) -> Option<&Outbox> {
+        match self {
+            Self::Outbox(outbox) => Some(outbox),
+            Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
+        }
+    }
+}
+
 /// What becomes of an event that cannot go its way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErrorPolicies {

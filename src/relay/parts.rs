@@ -161,6 +161,7 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
         },
         unknown_topics: unknown_topics(pipeline),
         names_partitions: pipeline.processors.iter().any(names_partitions),
+        timestamp_field: timestamp_field(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),
     }
 }
@@ -177,11 +178,22 @@ fn unknown_topics(pipeline: &Pipeline) -> UnknownTopics {
     }
 }
 
+fn timestamp_field(pipeline: &Pipeline) -> String {
+    let columns = pipeline
+        .processors
+        .iter()
+        .filter_map(|processor| processor.outbox()?.columns.timestamp.as_ref());
+    let mut origins: Vec<String> = columns
+        .map(|column| format!("`{}` (columns.timestamp)", column.name))
+        .collect();
+    origins.push("the commit's time".to_owned());
+    origins.join(", or ")
+}
+
 fn names_partitions(processor: &Processor) -> bool {
-    match processor {
-        Processor::Outbox(outbox) => outbox.columns.partition.is_some(),
-        Processor::Filter(_) | Processor::Mask(_) | Processor::Validate(_) => false,
-    }
+    processor
+        .outbox()
+        .is_some_and(|outbox| outbox.columns.partition.is_some())
 }
 
 impl Parts for PipelineParts {

@@ -18,6 +18,7 @@ use tailpost::letters::{Kept, LetterStore};
 use tailpost::position::{MysqlPosition, Position, PostgresPosition};
 use tempfile::TempDir;
 
+use super::cli::{Ended, tailpost};
 use super::http::{self, Answer};
 use super::{DEADLINE, eventually, found};
 
@@ -264,6 +265,35 @@ impl Relay {
             self.get("/readyz")
                 .is_some_and(|answer| answer.code == 503 && answer.body.contains(reason))
         });
+    }
+
+    /// Starts it and waits until it is ready.
+    pub fn start_ready(&mut self) {
+        self.start();
+        self.wait_ready();
+    }
+
+    /// Stops it by SIGTERM, and checks the exit code.
+    pub fn stop(&mut self) {
+        self.sigterm();
+        assert_eq!(self.wait_exit(DEADLINE), 0);
+    }
+
+    /// Runs a command of the binary on the pipeline file and the state folder.
+    pub fn command(&self, words: &[&str], options: &[&str]) -> Ended {
+        let (file, state_dir) = (self.pipeline_file(), self.state_dir());
+        let places = [file.to_str().unwrap(), "--state-dir", state_dir.to_str().unwrap()];
+        tailpost([words, &places, options].concat())
+    }
+
+    /// Checks that `tailpost check` ends with this code and prints these texts. Returns its output.
+    pub fn checked(&self, code: i32, texts: &[&str]) -> String {
+        let ended = self.command(&["check"], &[]);
+        assert_eq!(ended.code, code, "{}{}", ended.stdout, ended.stderr);
+        for text in texts {
+            assert!(ended.stdout.contains(text), "no {text:?} in {}", ended.stdout);
+        }
+        ended.stdout
     }
 
     /// Where it answers over HTTP.

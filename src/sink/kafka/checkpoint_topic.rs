@@ -11,7 +11,7 @@ use crate::config::CheckpointTopic;
 use crate::sink::{DeliveryError, DeliveryErrorKind};
 
 use super::admin::Admin;
-use super::topics::{REQUEST, first_broker, lists, setting, unavailable};
+use super::topics::{REQUEST, TopicSettings, first_broker, lists, settings, unavailable};
 
 /// Positions are small and many. Small segments are soon done with, and then compacted; a read stays short.
 const SETTINGS: [(&str, &str); 4] = [
@@ -33,14 +33,8 @@ pub(crate) fn ensure(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Deliv
     let name = &topic.name;
     let mut created = false;
     for _ in 0..TRIES {
-        match runtime.block_on(cleanup_policy(admin, name))? {
-            Some(policy) if policy.split(',').any(|word| word.trim() == "compact") => return Ok(()),
-            Some(policy) => {
-                return Err(refused(format!(
-                    "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}` positions \
-                     vanish; set it on the topic, or name another topic"
-                )));
-            }
+        match runtime.block_on(settings_if_there(admin, name))? {
+            Some(settings) => return check_retention(name, &settings).map_err(refused),
             None if created => std::thread::sleep(WAIT),
             None if topic.create => {
                 runtime.block_on(create(admin, topic))?;
@@ -59,8 +53,26 @@ pub(crate) fn ensure(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Deliv
     )))
 }
 
-/// None: there is no such topic, as far as the user may know.
-async fn cleanup_policy(admin: &Admin, name: &str) -> Result<Option<String>, DeliveryError> {
+/// Checks that the topic keeps the last position for ever.
+///
+/// # Errors
+/// The setting that lets positions expire, with the remedy.
+pub(super) fn check_retention(name: &str, settings: &TopicSettings) -> Result<(), String> {
+    let is_unlimited = |setting| settings.number::<i64>(setting).is_some_and(|limit| limit < 0);
+    let never_deletes = settings.has_policy("delete") == Some(false)
+        || (is_unlimited("retention.ms") && is_unlimited("retention.bytes"));
+    if settings.has_policy("compact") == Some(true) && never_deletes {
+        return Ok(());
+    }
+    let policy = settings.text("cleanup.policy").unwrap_or_default();
+    Err(format!(
+        "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}` positions vanish, and \
+         events are sent again; set cleanup.policy=compact on the topic, or name another topic"
+    ))
+}
+
+/// `None` if there is no such topic, as far as the user may know.
+async fn settings_if_there(admin: &Admin, name: &str) -> Result<Option<TopicSettings>, DeliveryError> {
     use RDKafkaErrorCode as Code;
     // Of all topics: to ask for one can make it.
     let metadata = admin.cluster(None)?;
@@ -68,8 +80,8 @@ async fn cleanup_policy(admin: &Admin, name: &str) -> Result<Option<String>, Del
     if !lists(&metadata, name) {
         return Ok(None);
     }
-    let code = match setting(admin, name, "cleanup.policy", broker).await {
-        Ok(policy) => return Ok(Some(policy)),
+    let code = match settings(admin, name, broker).await {
+        Ok(settings) => return Ok(Some(settings)),
         Err(code) => code,
     };
     match code {

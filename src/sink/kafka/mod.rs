@@ -18,6 +18,7 @@ mod preflight;
 mod producer;
 mod queue;
 mod reports;
+mod timestamps;
 mod topics;
 mod transaction;
 
@@ -81,6 +82,8 @@ pub struct KafkaSinkParts {
     pub unknown_topics: UnknownTopics,
     /// Whether records can name their partition, which then need not exist.
     pub names_partitions: bool,
+    /// Names the origin of the records' timestamps, for the log.
+    pub timestamp_field: String,
     /// The smallest batch size that a topic asked for so far. It outlasts the sink.
     pub batch_limit: Arc<AtomicU64>,
 }
@@ -94,6 +97,7 @@ pub struct KafkaSink {
     unknown_topics: Arc<UnknownTopics>,
     admin: AdminOnDemand,
     topics: HashMap<Arc<str>, Topic>,
+    timestamp_field: String,
     /// The topic that the record given back waits for.
     preparing: Option<Preparing>,
     /// Records given back because librdkafka's queue was full.
@@ -130,6 +134,7 @@ impl KafkaSink {
             positions,
             unknown_topics,
             names_partitions,
+            timestamp_field,
             batch_limit,
         } = parts;
         // Troubles of a former life are over, or will be found anew: by the new producer as soon as it is made.
@@ -155,6 +160,7 @@ impl KafkaSink {
             unknown_topics: Arc::new(unknown_topics),
             admin: AdminOnDemand::new(&config),
             topics: HashMap::new(),
+            timestamp_field,
             preparing: None,
             queue_full: false,
             refused: None,
@@ -313,19 +319,22 @@ impl Sink for KafkaSink {
         }
     }
 
-    fn send(&mut self, seq: Seq, record: Record) -> Result<(), SendError> {
+    fn send(&mut self, seq: Seq, mut record: Record) -> Result<(), SendError> {
         if self.next_batch_size.is_some() {
             return Err(self.later(record));
         }
         if self.queue_full {
             return Err(SendError::NotReady(Box::new(record)));
         }
-        let Some(topic) = self.topics.get_mut(&record.topic) else {
+        let now_ms = timestamps::now_ms();
+        let topic = self.topics.get_mut(&record.topic);
+        let Some(topic) = topic.filter(|topic| !topic.timestamps.is_stale_for(&record, now_ms)) else {
             if self.preparing.is_none() {
                 self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
             }
             return Err(self.later(record));
         };
+        topic.timestamps.apply(&mut record, now_ms, &self.timestamp_field);
         // What counts at the broker is the compressed size, which is not known here. A record over the limit travels alone
         // then, since a batch is never larger than the limit.
         let size = if self.compressed { 0 } else { batch_len(&record) };

@@ -10,8 +10,10 @@ use rdkafka::config::FromClientConfig;
 use crate::config;
 use crate::preflight::Finding;
 
+use super::checkpoint_topic::check_retention;
 use super::client::client_config;
 use super::error::client_error;
+use super::topics::TopicSettings;
 
 const REQUEST: Duration = Duration::from_secs(10);
 
@@ -49,11 +51,18 @@ pub async fn preflight(kafka: &config::Kafka, pipeline: &config::Pipeline) -> Ve
         format!("Kafka {}", kafka.brokers),
         format!("answers; brokers in the cluster: {brokers}"),
     ));
+    if let config::Checkpoint::Kafka(topic) = &pipeline.checkpoint
+        && let Some(settings) = settings(&admin, &topic.name).await
+        && let Err(text) = check_retention(&topic.name, &settings)
+    {
+        findings.push(Finding::bad("checkpoint", text));
+    }
     for name in named_topics(kafka, pipeline) {
         let known = metadata.topics().iter().find(|topic| topic.name() == name);
         findings.push(match known {
             Some(topic) => {
-                let limit = limit(&admin, &name).await;
+                let limit = settings(&admin, &name).await.and_then(|settings| settings.number::<u64>("max.message.bytes"));
+                let limit = limit.map(|bytes| format!(", records up to {bytes} bytes")).unwrap_or_default();
                 Finding::good(format!("topic {name}"), format!("{} partitions{limit}", topic.partitions().len()))
             }
             None if kafka.create_topics.is_some() => {
@@ -90,16 +99,12 @@ fn named_topics(kafka: &config::Kafka, pipeline: &config::Pipeline) -> Vec<Strin
     names
 }
 
-async fn limit(admin: &AdminClient<DefaultClientContext>, name: &str) -> String {
+/// `None` if the topic does not exist, or its settings may not be read.
+async fn settings(admin: &AdminClient<DefaultClientContext>, name: &str) -> Option<TopicSettings> {
     let options = AdminOptions::new().request_timeout(Some(REQUEST));
     let described = admin
         .describe_configs([&ResourceSpecifier::Topic(name)], &options)
         .await;
-    let value = described
-        .ok()
-        .and_then(|results| results.into_iter().next()?.ok())
-        .and_then(|resource| resource.get("max.message.bytes")?.value.clone());
-    value
-        .map(|bytes| format!(", records up to {bytes} bytes"))
-        .unwrap_or_default()
+    let resource = described.ok()?.into_iter().next()?.ok()?;
+    (!resource.entries.is_empty()).then(|| resource.into())
 }

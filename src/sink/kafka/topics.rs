@@ -1,10 +1,12 @@
-//! What must be known of a topic before the first record goes to it: that it exists, and how large a record may be.
+//! What must be known of a topic before the first record goes to it: that it exists, and which sizes and timestamps it takes.
 //!
 //! One record over the limit would fail every record that travels in its batch, so sizes are checked before.
 
+use std::collections::HashMap;
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
+use rdkafka::admin::{AdminOptions, ConfigResource, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::metadata::{Metadata, MetadataBroker};
 use rdkafka::producer::Producer as _;
@@ -16,6 +18,7 @@ use crate::sink::{DeliveryError, DeliveryErrorKind, RecordFault};
 use super::admin::Admin;
 use super::client::no_answer;
 use super::producer::Producer;
+use super::timestamps::{TimestampRange, now_ms};
 
 pub(super) const REQUEST: Duration = Duration::from_secs(10);
 /// A broker that makes topics itself takes a moment for it.
@@ -53,6 +56,37 @@ pub(super) struct Topic {
     pub(super) limit: u64,
     /// Read since the last record that was over it: an operator may have raised it.
     pub(super) fresh: bool,
+    pub(super) timestamps: TimestampRange,
+}
+
+/// A topic's configuration by name; empty if it may not be read.
+#[derive(Debug, Default)]
+pub(super) struct TopicSettings(pub(super) HashMap<String, String>);
+
+impl From<ConfigResource> for TopicSettings {
+    fn from(resource: ConfigResource) -> Self {
+        let entries = resource.entries.into_iter();
+        Self(entries.filter_map(|entry| Some((entry.name, entry.value?))).collect())
+    }
+}
+
+impl TopicSettings {
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text(name)?.parse().ok()
+    }
+
+    /// Whether `cleanup.policy` lists this policy; `None` if the setting is not known.
+    pub(super) fn has_policy(&self, policy: &str) -> Option<bool> {
+        Some(
+            self.text("cleanup.policy")?
+                .split(',')
+                .any(|word| word.trim() == policy),
+        )
+    }
 }
 
 /// Makes the topic where it must and may, and reads its limit. Blocks: not for a task.
@@ -110,10 +144,14 @@ pub(super) fn prepare(
     }
     let metadata = admin.cluster(Some(name))?;
     let broker = first_broker(&metadata, admin.brokers())?;
-    let limit = runtime.block_on(limit(admin, name, broker))?;
+    let settings = runtime.block_on(settings_or_defaults(admin, name, broker))?;
     let partitions = metadata.topics().iter().find(|topic| topic.name() == name);
     wait_online(admin, name, partitions.map_or(0, |topic| topic.partitions().len()));
-    Ok(Topic { limit, fresh: true })
+    Ok(Topic {
+        limit: settings.number("max.message.bytes").unwrap_or(DEFAULT_LIMIT),
+        fresh: true,
+        timestamps: TimestampRange::new(&settings, now_ms()),
+    })
 }
 
 /// Waits for a moment until each partition can be written to.
@@ -265,12 +303,12 @@ async fn create(admin: &Admin, name: &str, wanted: config::CreateTopics) -> Resu
     }
 }
 
-/// A topic's setting, as any broker knows it.
+/// A topic's settings, as any broker knows them.
 ///
 /// # Errors
 /// Why it was not told. The client keeps a refusal of the topic to itself and gives no settings: that is
 /// `TopicAuthorizationFailed`.
-pub(super) async fn setting(admin: &Admin, topic: &str, name: &str, broker: i32) -> Result<String, RDKafkaErrorCode> {
+pub(super) async fn settings(admin: &Admin, topic: &str, broker: i32) -> Result<TopicSettings, RDKafkaErrorCode> {
     let options = AdminOptions::new()
         .request_timeout(Some(REQUEST))
         .broker_id(Some(broker));
@@ -279,23 +317,18 @@ pub(super) async fn setting(admin: &Admin, topic: &str, name: &str, broker: i32)
         .describe_configs([&ResourceSpecifier::Topic(topic)], &options)
         .await;
     match described.map(|results| results.into_iter().next()) {
-        Ok(Some(Ok(resource))) => resource
-            .get(name)
-            .and_then(|entry| entry.value.clone())
-            .ok_or(RDKafkaErrorCode::TopicAuthorizationFailed),
+        Ok(Some(Ok(resource))) if resource.entries.is_empty() => Err(RDKafkaErrorCode::TopicAuthorizationFailed),
+        Ok(Some(Ok(resource))) => Ok(resource.into()),
         Ok(Some(Err(code))) | Err(KafkaError::AdminOp(code)) => Err(code),
         Ok(None) => Err(RDKafkaErrorCode::Unknown),
         Err(error) => Err(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown)),
     }
 }
 
-async fn limit(admin: &Admin, name: &str, broker: i32) -> Result<u64, DeliveryError> {
+async fn settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<TopicSettings, DeliveryError> {
     use RDKafkaErrorCode as Code;
-    let reason = match setting(admin, name, "max.message.bytes", broker).await {
-        Ok(text) => match text.parse() {
-            Ok(limit) => return Ok(limit),
-            Err(_) => Code::TopicAuthorizationFailed,
-        },
+    let reason = match settings(admin, name, broker).await {
+        Ok(settings) => return Ok(settings),
         Err(code) => code,
     };
     match reason {
@@ -307,9 +340,9 @@ async fn limit(admin: &Admin, name: &str, broker: i32) -> Result<u64, DeliveryEr
                 topic = name,
                 limit = DEFAULT_LIMIT,
                 reason = %reason,
-                "the topic's max.message.bytes may not be read (ACL DESCRIBE_CONFIGS); the default is assumed"
+                "the topic's max.message.bytes may not be read (ACL DESCRIBE_CONFIGS); the default is assumed, also for retention.ms"
             );
-            Ok(DEFAULT_LIMIT)
+            Ok(TopicSettings::default())
         }
         reason => Err(unavailable(format!(
             "read max.message.bytes of topic `{name}`: {reason}"
