@@ -22,20 +22,12 @@ pub struct ChangeEvent {
 impl ChangeEvent {
     /// Gives it memory of its own in place of slices of what was read together.
     pub(crate) fn detach(&mut self) {
-        match &mut self.change {
-            Change::Message(message) => message.content = Bytes::copy_from_slice(&message.content),
-            Change::Row(row) => row.before.iter_mut().chain(&mut row.after).for_each(Row::detach),
-            Change::Oversized(_) => {}
-        }
+        self.change.detach();
     }
 
     /// Bytes of what it carries.
     pub(crate) fn byte_len(&self) -> usize {
-        match &self.change {
-            Change::Message(message) => message.content.len(),
-            Change::Row(row) => row.before.iter().chain(&row.after).map(Row::byte_len).sum(),
-            Change::Oversized(_) => 0,
-        }
+        self.change.byte_len()
     }
 }
 
@@ -55,6 +47,75 @@ pub enum Change {
     Row(RowChange),
     /// A message or row over the source's `max_message_bytes`, whose bytes were discarded as they came.
     Oversized(Oversized),
+    Unreadable(Box<Unreadable>),
+}
+
+impl Change {
+    pub(crate) fn detach(&mut self) {
+        match self {
+            Self::Message(message) => message.content = Bytes::copy_from_slice(&message.content),
+            Self::Row(row) => row.before.iter_mut().chain(&mut row.after).for_each(Row::detach),
+            Self::Oversized(_) => {}
+            Self::Unreadable(unreadable) => unreadable.change.detach(),
+        }
+    }
+
+    pub(crate) fn byte_len(&self) -> usize {
+        match self {
+            Self::Message(message) => message.content.len(),
+            Self::Row(row) => row.before.iter().chain(&row.after).map(Row::byte_len).sum(),
+            Self::Oversized(_) => 0,
+            Self::Unreadable(unreadable) => unreadable.change.byte_len(),
+        }
+    }
+
+    /// Marks the change as read only in part. A second flaw is added to the first.
+    pub(crate) fn with_flaw(self, flaw: Flaw) -> Self {
+        match self {
+            Self::Oversized(_) => self,
+            Self::Unreadable(mut unreadable) => {
+                unreadable.flaws.push(flaw);
+                Self::Unreadable(unreadable)
+            }
+            change => Self::Unreadable(Box::new(Unreadable {
+                change,
+                flaws: vec![flaw],
+            })),
+        }
+    }
+
+    /// The message or row itself, whatever its flaws.
+    pub(crate) fn salvaged(&self) -> &Self {
+        match self {
+            Self::Unreadable(unreadable) => &unreadable.change,
+            change => change,
+        }
+    }
+}
+
+/// A message or row that the source could read only in part. The event is invalid if the pipeline needs the missing part.
+#[derive(Debug, Clone)]
+pub struct Unreadable {
+    /// An unreadable cell holds its raw bytes. A column without a known name is called `@1`, `@2`, and so on.
+    pub change: Change,
+    pub flaws: Vec<Flaw>,
+}
+
+/// One reason why a change is [`Unreadable`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Flaw {
+    /// The columns that are affected; `None` if the whole change is.
+    pub columns: Option<Vec<String>>,
+    /// Cause and remedy, without any value of the row.
+    pub reason: String,
+}
+
+impl Flaw {
+    /// Whether it affects one of these columns.
+    pub(crate) fn affects(&self, names: &[String]) -> bool {
+        let is_affected = |name| self.columns.as_ref().is_none_or(|columns| columns.contains(name));
+        names.iter().any(is_affected)
+    }
 }
 
 #[derive(Debug, Clone)]

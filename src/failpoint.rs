@@ -10,6 +10,7 @@
 //! | `before_save`, `after_save` | the checkpoint is to be saved; it is durable and may be confirmed |
 //! | `after_numbers` | sequence numbers are written, and the checkpoint is not saved yet |
 //! | `before_confirm`, `after_confirm` | PostgreSQL is to be told; it was |
+//! | `after_add_table` | a table is in the publication, and its rows are not copied yet |
 //! | `before_commit`, `after_commit` | a sink that commits is to do so; it did, and nothing is acked yet |
 
 /// Comes by a point, and does not come back where it is the one, this time.

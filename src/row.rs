@@ -12,6 +12,16 @@ pub struct Table {
     /// Whether the key columns identify a row. False where the log's old rows are whole rows (REPLICA IDENTITY FULL) and
     /// the table has no primary key: there every column counts as part of the identity.
     pub keyed: bool,
+    pub name_case: NameCase,
+}
+
+/// How a server compares the names of schemas and tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum NameCase {
+    #[default]
+    Sensitive,
+    /// MySQL and MariaDB with `lower_case_table_names` 1 or 2.
+    Insensitive,
 }
 
 impl Table {
@@ -73,7 +83,7 @@ impl Row {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Value {
     Null,
     /// The server's text for the value, UTF-8.

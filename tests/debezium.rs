@@ -576,7 +576,7 @@ fn headers_come_of_an_hstore_and_of_a_trace_s_properties() {
     .unwrap();
     let pipeline = ANY_OUTBOX.replace("<outbox>", "tables: [public.o]").replace(
         "topic: '<topic>', raw_payload: true",
-        "topic: '<topic>', raw_payload: true, on_null: keep, columns: {headers: meta, trace: span}, \
+        "topic: '<topic>', raw_payload: true, on_null: keep, columns: {aggregate_id: aggregateid, headers: meta, trace: span}, \
          header_names: {event_id: id, aggregate_type: null, aggregate_id: null, event_type: null}",
     );
     let mut relay = bed.relay(&pipeline);

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::support::cli::tailpost;
 use crate::support::postgres::connect;
+use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::{OwnServer, Postgres};
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, found, variable};
@@ -338,4 +339,35 @@ fn a_server_process_that_stands_still_for_no_reason_costs_its_connection_and_is_
     relay.wait_settled(1);
     relay.wait_ready();
     bed.reader(&["events"]).exactly(1);
+}
+
+#[test]
+fn an_address_that_leads_to_a_standby_for_a_while_is_waited_out() {
+    let primary = OwnServer::postgres("");
+    let bed = TestBed::on(primary.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    let standby = OwnServer::standby_of(&primary, "");
+    let [primary_at, standby_at] =
+        [&primary, &standby].map(|server| format!("127.0.0.1:{}", server.variable("TAILPOST_TEST_PG_PORT")));
+    let address = Proxy::start(&standby_at);
+    let lead_to = |server: &str| {
+        address.forward_to(server);
+        address.cut();
+        address.heal();
+    };
+    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.url.replace(&primary_at, &address.address())));
+    // At the first start, while it runs, and at a later start.
+    for round in 1..=3 {
+        if round == 3 {
+            relay.stop();
+        }
+        lead_to(&standby_at);
+        if round != 2 {
+            relay.start();
+        }
+        relay.wait_not_ready("is a standby");
+        lead_to(&primary_at);
+        relay.wait_ready();
+        bed.app().emit("outbox", r#"{"payload": 1}"#);
+        bed.values(round);
+    }
 }

@@ -48,7 +48,7 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
         word: OperatorWord::Nothing,
         again: false,
     };
-    PostgresSource::new(Arc::new(source.as_ref().clone()), options)
+    PostgresSource::new(Arc::new(source.as_ref().clone()), options, Default::default())
 }
 
 fn begin(runtime: &Runtime, pipeline: &Pipeline) -> Life {

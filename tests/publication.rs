@@ -3,27 +3,8 @@
 use postgres::Client;
 use serde_json::Value;
 
-use crate::support::relay::Relay;
-use crate::support::{DEADLINE, OUTBOX, TestBed, eventually, unique_name};
-
-/// A pipeline of outbox tables.
-fn outboxes(bed: &TestBed, tables: &str) -> Relay {
-    bed.relay(&OUTBOX.replace("prefixes: [outbox]", &format!("tables: [{tables}]")))
-}
-
-/// A pipeline of ordinary tables.
-fn ordinary(bed: &TestBed, tables: &str) -> Relay {
-    bed.relay(&format!(
-        "
-apiVersion: tailpost/v1
-kind: Pipeline
-metadata: {{name: <name>}}
-spec:
-  source: {{type: postgres, config: {{<source>, tables: [{tables}]}}}}
-  sinks: [{{type: kafka, config: {{id: k1, brokers: '<brokers>', topic: '<topic>'}}}}]
-"
-    ))
-}
+use crate::support::server::OwnServer;
+use crate::support::{DEADLINE, OUTBOX, TestBed, eventually, unique_name, variable};
 
 /// What a refusal says is to be done, done.
 fn follow(bed: &TestBed, error: &str) {
@@ -59,7 +40,7 @@ fn partitions_that_are_listed_by_name_are_published() {
         let bed = TestBed::new();
         let mut app = bed.app();
         app.batch_execute(PARTITIONED).unwrap();
-        let mut relay = outboxes(&bed, tables);
+        let mut relay = bed.outboxes(tables);
         relay.start();
         relay.wait_ready();
         app.batch_execute(ONE_EACH).unwrap();
@@ -76,7 +57,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
     app.batch_execute(PARTITIONED).unwrap();
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
     bed.admin().batch_execute(&publish).unwrap();
-    let mut relay = outboxes(&bed, "'*.*'");
+    let mut relay = bed.outboxes("'*.*'");
     relay.checked(0, &["has what the pipeline lists"]);
     relay.start();
     relay.wait_ready();
@@ -103,7 +84,7 @@ fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_nam
         bed.publication
     );
     bed.admin().batch_execute(&publish).unwrap();
-    let mut relay = outboxes(&bed, "public.o_a");
+    let mut relay = bed.outboxes("public.o_a");
     relay.checked(1, &[r#"arrive under the name of "public"."o": list that in its place"#]);
     relay.start();
     relay.wait_halted(&[
@@ -126,7 +107,7 @@ fn the_statements_for_a_partitioned_table_mend_each_publication_that_lacks_it() 
         app.batch_execute("CREATE TABLE other (id INT)").unwrap();
         let publish = format!("CREATE PUBLICATION {} {publication}", bed.publication);
         bed.admin().batch_execute(&publish).unwrap();
-        let mut relay = outboxes(&bed, "public.o");
+        let mut relay = bed.outboxes("public.o");
         relay.checked(1, &["does not publish"]);
         relay.start();
         let error = relay.wait_halted(&[r#""public"."o""#]);
@@ -146,7 +127,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
         let bed = TestBed::new();
         let mut app = bed.app();
         app.batch_execute("CREATE TABLE there (payload TEXT)").unwrap();
-        let mut relay = outboxes(&bed, tables);
+        let mut relay = bed.outboxes(tables);
         let pattern = tables.trim_matches('\'').split(',').next().unwrap();
         relay.checked(1, &[&format!("no table matches `{pattern}`")]);
         relay.start();
@@ -157,7 +138,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE a (payload TEXT); CREATE TABLE b (payload TEXT)")
         .unwrap();
-    let mut relay = outboxes(&bed, "public.a, public.b");
+    let mut relay = bed.outboxes("public.a, public.b");
     relay.start();
     relay.wait_ready();
     app.batch_execute("INSERT INTO a VALUES ('1')").unwrap();
@@ -167,18 +148,16 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
     // An old outbox that was given up keeps no other from going on, and what it was written before is still read.
     app.batch_execute("INSERT INTO b VALUES ('2'); ALTER TABLE b RENAME TO old; CREATE VIEW b AS SELECT * FROM old")
         .unwrap();
-    relay.checked(0, &[r#""public"."b", which the pipeline lists, is a view"#]);
+    relay.checked(1, &[r#""public"."b", which the pipeline lists, is a view"#]);
     relay.start();
-    relay.wait_ready();
-    relay.wait_log(r#""public"."b", which the pipeline lists, is a view"#);
+    relay.wait_not_captured(&["is a view", r#""public"."b""#]);
     relay.wait_settled(1);
     relay.sigterm();
     relay.wait_exit(DEADLINE);
     app.batch_execute("DROP VIEW b; DROP TABLE old").unwrap();
-    relay.checked(0, &["no table matches `public.b`"]);
+    relay.checked(1, &["no table matches `public.b`"]);
     relay.start();
-    relay.wait_ready();
-    relay.wait_log("no table matches `public.b`");
+    relay.wait_not_captured(&["no table matches `public.b`"]);
     app.batch_execute("INSERT INTO a VALUES ('3')").unwrap();
     relay.wait_settled(1);
     assert_eq!(values(&bed, 3), ["1", "2", "3"]);
@@ -189,7 +168,7 @@ fn tables_to_come_are_awaited_where_the_publication_will_have_them() {
     let bed = TestBed::new();
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
     bed.admin().batch_execute(&publish).unwrap();
-    let mut relay = outboxes(&bed, "public.later, '*.outbox_*'");
+    let mut relay = bed.outboxes("public.later, '*.outbox_*'");
     relay.checked(0, &["no table matches `public.later`", "no table matches `*.outbox_*`"]);
     relay.start();
     relay.wait_ready();
@@ -212,7 +191,7 @@ fn what_is_never_in_the_log_is_no_outbox() {
     ] {
         let bed = TestBed::new();
         bed.app().batch_execute(made).unwrap();
-        let mut relay = outboxes(&bed, "public.o");
+        let mut relay = bed.outboxes("public.o");
         relay.checked(1, &[what, remedy]);
         relay.start();
         relay.wait_halted(&[r#""public"."o""#, what, "never in the log"]);
@@ -225,14 +204,14 @@ fn a_publication_that_no_first_start_could_make_is_told_by_check() {
     bed.admin()
         .batch_execute("CREATE TABLE public.foreign_o (payload TEXT)")
         .unwrap();
-    let mut relay = outboxes(&bed, "public.foreign_o");
+    let mut relay = bed.outboxes("public.foreign_o");
     relay.checked(1, &["is not the owner of", "as an administrator"]);
     relay.start();
     relay.wait_halted(&["must be owner"]);
 
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE o (payload TEXT)").unwrap();
-    let mut relay = ordinary(&bed, "public.o");
+    let mut relay = bed.ordinary("public.o");
     relay.checked(1, &["no replica identity"]);
     relay.start();
     relay.wait_halted(&["no replica identity"]);
@@ -248,7 +227,7 @@ fn operations_that_a_publication_leaves_out_are_told_with_the_statement_that_men
         bed.publication
     );
     bed.admin().batch_execute(&publish).unwrap();
-    let mut relay = ordinary(&bed, "public.t");
+    let mut relay = bed.ordinary("public.t");
     relay.checked(0, &["update, delete, truncate of ordinary tables never arrive"]);
     relay.start();
     let warning = relay.wait_log("of ordinary tables never arrive");
@@ -285,14 +264,14 @@ fn rows_and_columns_that_a_publication_leaves_out_are_told() {
         bed.publication
     );
     bed.admin().batch_execute(&publish).unwrap();
-    let mut relay = outboxes(&bed, "public.o");
+    let mut relay = bed.outboxes("public.o");
     let told = [
         r#"rows of "public"."o" without (tenant = 1) never arrive"#,
         r#"rows of "public"."o" come without the columns aggregate_id"#,
     ];
-    relay.checked(0, &told);
+    relay.checked(1, &told);
     relay.start();
-    relay.wait_ready();
+    relay.wait_not_captured(&["`aggregate_id`", "no key"]);
     for text in told {
         let warning = relay.wait_log(text);
         assert!(warning.contains("WARN"), "{warning}");
@@ -356,16 +335,18 @@ fn a_publication_that_lacks_a_listed_table_halts_with_the_statement_that_mends_i
     relay.start();
     relay.wait_ready();
 
-    // One that comes later must not end a pipeline that runs: it is warned of at the next connection.
+    // One that comes later must not end a pipeline that runs: it makes it not ready, also over a new connection.
     app.batch_execute("CREATE TABLE c_outbox (payload text)").unwrap();
+    let error = relay.wait_not_captured(&["c_outbox", "ALTER PUBLICATION"]);
     let before = bed.active_pid().unwrap();
     admin.execute("SELECT pg_terminate_backend($1)", &[&before]).unwrap();
-    let warning = relay.wait_log("the publication no longer fits the pipeline");
-    assert!(warning.contains("WARN") && warning.contains("c_outbox"), "{warning}");
-    relay.wait_ready();
     app.batch_execute("INSERT INTO b_outbox VALUES ('goes on')").unwrap();
     relay.wait_settled(1);
     assert_eq!(bed.reader(&["events"]).exactly(1)[0].value_text(), Some("goes on"));
+    relay.wait_not_ready("c_outbox");
+    assert_eq!(relay.count_log("not captured"), 1);
+    follow(&bed, &error);
+    relay.wait_ready();
 }
 
 /// Servers before 18 have none in old rows; later ones refuse UPDATEs where the publication lacks it.
@@ -375,7 +356,7 @@ fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates()
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (a INT, s INT GENERATED ALWAYS AS (a * 2) STORED PRIMARY KEY)")
         .unwrap();
-    let mut relay = ordinary(&bed, "public.t");
+    let mut relay = bed.ordinary("public.t");
     if version_of(&mut app) < 180_000 {
         relay.checked(1, &["one with a generated column is none"]);
         return;
@@ -405,7 +386,7 @@ fn a_publication_that_was_made_before_its_slot_is_not_called_younger_for_another
         .unwrap();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE o (payload TEXT)").unwrap();
-    let mut relay = outboxes(&bed, "public.o");
+    let mut relay = bed.outboxes("public.o");
     for payload in ["1", "2"] {
         relay.start();
         relay.wait_ready();
@@ -416,4 +397,47 @@ fn a_publication_that_was_made_before_its_slot_is_not_called_younger_for_another
         assert_eq!(relay.count_log("may be younger"), 0, "{}", relay.log());
     }
     admin.execute("SELECT pg_drop_replication_slot($1)", &[&other]).unwrap();
+}
+
+#[test]
+fn no_publication_is_made_that_would_refuse_the_applications_updates() {
+    for (tables, named) in [
+        ("CREATE TABLE t (id INT PRIMARY KEY DEFERRABLE)", r#""t""#),
+        (
+            "CREATE TABLE t (id INT) PARTITION BY LIST (id); ALTER TABLE t REPLICA IDENTITY FULL;
+             CREATE TABLE middle PARTITION OF t DEFAULT PARTITION BY LIST (id); CREATE TABLE leaf PARTITION OF middle DEFAULT",
+            "leaf",
+        ),
+        ("CREATE TABLE t (id INT PRIMARY KEY); CREATE TABLE child () INHERITS (t)", "child"),
+    ] {
+        let bed = TestBed::new();
+        bed.run(tables);
+        let mut relay = bed.ordinary("public.t");
+        relay.checked(1, &["no replica identity", named]);
+        assert!(relay.fails().contains(named));
+        bed.run("INSERT INTO t VALUES (1); UPDATE t SET id = 2; DELETE FROM t");
+    }
+}
+
+#[test]
+fn a_publication_that_was_away_for_a_row_halts_in_any_language() {
+    for kind in ["pg18", "pg17"] {
+        let server = OwnServer::start(kind, &[("OPTS", "-c lc_messages=de_DE.UTF-8")]);
+        let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+        bed.run("CREATE TABLE o (payload TEXT)");
+        let mut relay = bed.outboxes("public.o");
+        relay.start_ready();
+        relay.stop();
+        for statement in [
+            "DROP PUBLICATION <publication>",
+            "INSERT INTO o VALUES ('a')",
+            "CREATE PUBLICATION <publication> FOR TABLE o",
+        ] {
+            bed.admin().batch_execute(&bed.fill(statement)).unwrap();
+        }
+        relay.start();
+        relay.wait_halted(&["did not exist yet", "Publikation"]);
+        bed.admin().batch_execute("ALTER ROLE repl NOREPLICATION").unwrap();
+        relay.checked(1, &["ALTER ROLE ... REPLICATION"]);
+    }
 }

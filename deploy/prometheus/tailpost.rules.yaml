@@ -23,6 +23,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} does not stream"
           description: "It waits for something to heal. /readyz says for what. Events stay in the database's log."
+      - alert: TailpostNotCaptured
+        expr: tailpost_not_captured == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} misses changes of a selected table"
+          description: "/readyz and the log name the table and the remedy. Events may be lost until then."
       - alert: TailpostDeadLetters
         expr: sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m])) >= 1
         labels: {severity: warning}

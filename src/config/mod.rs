@@ -17,6 +17,7 @@ pub mod dsn;
 pub mod environment;
 pub mod error;
 mod file;
+mod outbox_fields;
 pub mod path;
 pub mod pattern;
 pub mod payload_schemas;
@@ -39,6 +40,7 @@ pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::{ConfigError, ConfigErrors, Note, Place, Problem, Violation};
 pub(crate) use file::RESERVED_HEADERS;
+pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
     Audit, AuditNames, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic, CloudEvents, CloudEventsMode,

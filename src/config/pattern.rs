@@ -6,6 +6,8 @@ use std::fmt;
 
 use thiserror::Error;
 
+use crate::row::NameCase;
+
 /// Why a text is no pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PatternError {
@@ -84,6 +86,24 @@ impl NamePattern {
         self.table.matches(table) && self.is_in(schema)
     }
 
+    /// Whether a table matches on a server that compares names in this way.
+    pub fn matches_in(&self, case: NameCase, schema: &str, table: &str) -> bool {
+        self.table.matches_in(case, table)
+            && self
+                .schema
+                .as_ref()
+                .is_none_or(|pattern| pattern.matches_in(case, schema))
+    }
+
+    /// The patterns of schema and table for SQL's LIKE. They may match more names than this pattern does.
+    pub fn like(&self) -> (String, String) {
+        let like = |glob: &Glob| glob.text.replace('*', "%").replace(['?', '\\'], "_");
+        (
+            self.schema.as_ref().map_or_else(|| "%".to_owned(), like),
+            like(&self.table),
+        )
+    }
+
     /// Whether it names tables of this schema.
     pub fn is_in(&self, schema: &str) -> bool {
         self.schema.as_ref().is_none_or(|pattern| pattern.matches(schema))
@@ -127,9 +147,14 @@ impl OutboxPattern {
 
     /// Whether an outbox table matches, in this schema.
     pub fn matches_table(&self, schema: &str, table: &str) -> bool {
+        self.matches_table_in(NameCase::Sensitive, schema, table)
+    }
+
+    /// Whether an outbox table matches on a server that compares names in this way.
+    pub fn matches_table_in(&self, case: NameCase, schema: &str, table: &str) -> bool {
         self.table
             .as_ref()
-            .is_some_and(|pattern| pattern.matches(schema, table))
+            .is_some_and(|pattern| pattern.matches_in(case, schema, table))
     }
 
     /// Whether it has no `*`, `%` or `?`.
@@ -178,11 +203,17 @@ impl Glob {
         })
     }
 
-    /// Only the last run is ever widened: what an earlier run could take instead, the last one can take as well.
     fn matches(&self, text: &str) -> bool {
-        if self.literal {
+        self.matches_in(NameCase::Sensitive, text)
+    }
+
+    /// Only the last run is ever widened: what an earlier run could take instead, the last one can take as well.
+    fn matches_in(&self, case: NameCase, text: &str) -> bool {
+        if self.literal && case == NameCase::Sensitive {
             return self.text == text;
         }
+        let is_same =
+            |a: char, b: char| a == b || (case == NameCase::Insensitive && a.to_lowercase().eq(b.to_lowercase()));
         let (mut pattern, mut rest) = (self.text.chars(), text.chars());
         let mut last_run: Option<(std::str::Chars<'_>, std::str::Chars<'_>)> = None;
         loop {
@@ -194,7 +225,7 @@ impl Glob {
                     continue;
                 }
                 (Some('?'), Some(_)) => continue,
-                (Some(wanted), Some(found)) if wanted == found => continue,
+                (Some(wanted), Some(found)) if is_same(wanted, found) => continue,
                 (None, None) => return true,
                 _ => {}
             }

@@ -33,6 +33,7 @@ pub use sink::{
 pub use validate::{OnFault, OnMissingSchema, Requirement, SchemaPlace, SchemaRegistry, Schemas, Sequence, Validate};
 
 use super::dsn::{MysqlDsn, PostgresDsn};
+use super::outbox_fields::OutboxFields;
 use super::pattern::{NamePattern, PrefixPattern};
 use crate::gtid::{GtidSet, MariadbGtids};
 use crate::position::Lsn;
@@ -141,6 +142,13 @@ impl Source {
         }
     }
 
+    pub(super) fn set_outbox_fields(&mut self, fields: OutboxFields) {
+        match self {
+            Self::Postgres(postgres) => postgres.outbox_fields = fields,
+            Self::Mysql(mysql) => mysql.outbox_fields = fields,
+        }
+    }
+
     pub(super) fn set_on_update(&mut self, on_update: OnUpdate) {
         match self {
             Self::Postgres(postgres) => postgres.on_update = on_update,
@@ -178,6 +186,7 @@ pub struct Postgres {
     pub outbox: OutboxSelection,
     /// The gravest of the processors': above [`OnUpdate::Skip`], UPDATEs of outboxes must be seen.
     pub on_update: OnUpdate,
+    pub outbox_fields: OutboxFields,
     pub start: Start,
 }
 
@@ -216,6 +225,7 @@ pub struct Mysql {
     pub outbox: Vec<NamePattern>,
     /// The gravest of the processors': above [`OnUpdate::Skip`], UPDATEs of outboxes are told of.
     pub on_update: OnUpdate,
+    pub outbox_fields: OutboxFields,
     pub start: MysqlStart,
 }
 

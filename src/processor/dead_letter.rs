@@ -181,7 +181,8 @@ impl DeadLetters {
             attempts: 0,
         };
         self.push_headers(&mut headers, why, &error.position, now);
-        let value = match &event.change {
+        let value = match event.change.salvaged() {
+            Change::Unreadable(_) => Bytes::new(),
             Change::Message(message) => {
                 push(&mut headers, PREFIX, message.prefix.to_string());
                 message.content.clone()

@@ -40,10 +40,10 @@ impl ProcessError {
             Selection::Outbox => "outbox ",
             Selection::Table => "",
         };
-        let name = match &event.change {
+        let name = match event.change.salvaged() {
             Change::Message(message) => format!("{outbox}message with prefix `{}`", message.prefix),
             Change::Row(row) => format!("{outbox}row of `{}.{}`", row.table.schema, row.table.name),
-            Change::Oversized(_) => format!("{outbox}event"),
+            Change::Oversized(_) | Change::Unreadable(_) => format!("{outbox}event"),
         };
         Self {
             event: name,
@@ -177,6 +177,8 @@ pub enum Problem {
         "its cloudevents attribute `{attribute}` has a control character or a noncharacter: expected text without them"
     )]
     IllegalAttribute { attribute: &'static str },
+    #[error("{reason}")]
+    Unreadable { reason: String },
     #[error("the change holds no new row: expected one with an insert")]
     NoNewRow,
 
@@ -298,6 +300,7 @@ impl Problem {
             | Self::PayloadNotText
             | Self::IllegalAttribute { .. }
             | Self::NoNewRow
+            | Self::Unreadable { .. }
             | Self::KeyNotLogged { .. }
             | Self::Unmaskable { .. }
             | Self::MaskedNotJson { .. }

@@ -205,16 +205,35 @@ pub(super) struct Slot(usize);
 pub(super) struct Names {
     names: Vec<String>,
     columns: Vec<Option<usize>>,
+    /// Names with dots, each with the path that it means in an event without a field of exactly that name.
+    dotted: Vec<(Slot, FieldPath)>,
     /// Whose columns `columns` are. Held, so that its address can't become another table's.
     table: Option<Arc<Table>>,
 }
 
 impl Names {
     pub(super) fn slot(&mut self, name: &str) -> Slot {
-        Slot(self.names.iter().position(|known| known == name).unwrap_or_else(|| {
-            self.names.push(name.to_owned());
-            self.names.len() - 1
-        }))
+        if let Some(known) = self.names.iter().position(|known| known == name) {
+            return Slot(known);
+        }
+        let slot = Slot(self.names.len());
+        self.names.push(name.to_owned());
+        slot
+    }
+
+    /// Like [`Self::slot`], but a name with dots may also lead into a JSON field.
+    pub(super) fn field(&mut self, name: &str) -> Slot {
+        let slot = self.slot(name);
+        if name.contains('.') {
+            let steps: Vec<String> = name.split('.').map(str::to_owned).collect();
+            let path = self.path(&steps);
+            self.dotted.push((slot, path));
+        }
+        slot
+    }
+
+    pub(super) fn all(&self) -> &[String] {
+        &self.names
     }
 
     pub(super) fn path(&mut self, path: &[String]) -> FieldPath {
@@ -241,6 +260,10 @@ impl Names {
             }
         })
         .ok()?;
+        for (slot, path) in &self.dotted {
+            let inside = |outer| path.rest.iter().try_fold(outer, |text, name| json::member(text, name));
+            members[slot.0] = members[slot.0].or_else(|| inside(members[path.slot.0]?));
+        }
         Some(Fields::Members { members, content })
     }
 
@@ -265,7 +288,7 @@ impl Names {
     /// row, where the log has it.
     pub(super) fn of_row<'a>(&'a self, table: &'a Table, row: &'a Row, old: Option<&'a Row>) -> Fields<'a> {
         Fields::Cells {
-            columns: &self.columns,
+            names: self,
             table,
             row,
             old,
@@ -297,7 +320,7 @@ pub(super) enum Fields<'a> {
         content: &'a Bytes,
     },
     Cells {
-        columns: &'a [Option<usize>],
+        names: &'a Names,
         table: &'a Table,
         row: &'a Row,
         old: Option<&'a Row>,
@@ -313,19 +336,21 @@ impl<'a> Fields<'a> {
                 .copied()
                 .flatten()
                 .map(|text| Field::of_json(text, content)),
-            Self::Cells {
-                columns,
-                table,
-                row,
-                old,
-            } => columns.get(slot.0).copied().flatten().and_then(|column| {
-                Some(Field::of_cell(
-                    cell(row, *old, column)?,
-                    table.columns.get(column)?.kind,
-                ))
-            }),
+            Self::Cells { names, table, row, old } => match names.column(slot) {
+                Some(column) => {
+                    let found = cell(row, *old, column).zip(table.columns.get(column));
+                    found.map(|(value, column)| Field::of_cell(value, column.kind))
+                }
+                None => self.dotted(names, slot),
+            },
         };
         field.unwrap_or(Field::Missing)
+    }
+
+    #[cold]
+    fn dotted(&self, names: &Names, slot: Slot) -> Option<Field<'a>> {
+        let (_, path) = names.dotted.iter().find(|(dotted, _)| *dotted == slot)?;
+        Some(self.at(path))
     }
 
     pub(super) fn at(&self, path: &FieldPath) -> Field<'a> {
@@ -334,10 +359,10 @@ impl<'a> Fields<'a> {
 
     /// Whether a path leads into a column whose value the log does not have.
     pub(super) fn is_withheld(&self, path: &FieldPath) -> bool {
-        let Self::Cells { columns, row, old, .. } = self else {
+        let Self::Cells { names, row, old, .. } = self else {
             return false;
         };
-        let column = columns.get(path.slot.0).copied().flatten();
+        let column = names.column(path.slot);
         let value = column.and_then(|column| cell(row, *old, column));
         matches!(value, Some(Value::Unchanged | Value::Absent))
     }

@@ -79,6 +79,11 @@ impl Filter {
         (Arc::clone(&self.id), self.unknown.take())
     }
 
+    /// The members and columns that it reads.
+    pub(super) fn fields(&self) -> &[String] {
+        self.names.all()
+    }
+
     pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.taken))
     }

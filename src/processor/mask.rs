@@ -256,7 +256,7 @@ impl Mask {
                     }
                 }
             }
-            Change::Oversized(_) => {}
+            Change::Oversized(_) | Change::Unreadable(_) => {}
         }
         work
     }

@@ -22,6 +22,7 @@ mod table;
 mod template;
 mod topic;
 mod unknown;
+mod unreadable;
 mod url;
 mod validate;
 
@@ -274,9 +275,14 @@ impl Chain {
             Link::Filter(filter) => {
                 let (id, columns) = filter.take_unknown_columns();
                 let text = "a filter's condition finds no value in any row of the table: it has no such column";
+                Some((id, text, columns)) }
+            Link::Outbox(outbox) => {
+                let (id, columns) = outbox.take_missing_keys();
+                let text = "an event lacks the field for its key, so its record has no key and no order per aggregate; name the \
+                            field by `columns.aggregate_id` or `key` of the outbox processor";
                 Some((id, text, columns))
             }
-            Link::Outbox(_) | Link::Validate(_) => None,
+            Link::Validate(_) => None,
         });
         let of_sink = self.tables.take_unknown_columns();
         let text = "the sink's template of a key finds nothing in any row of the table: it has no such column";
@@ -360,6 +366,11 @@ impl Chain {
                 Err(error) => return Err(self.outlined(error, index)),
             }
         }
+        // No processor takes an unreadable change.
+        if let Change::Unreadable(unreadable) = event.change {
+            event.change = unreadable.change;
+            return self.process_unreadable(event, &unreadable.flaws);
+        }
         self.untaken(&event).map_err(|problem| {
             let outline = self.untaken_outline(&event);
             ProcessError::new(event, problem, outline)
@@ -396,7 +407,7 @@ impl Chain {
             (Change::Row(row), Selection::Outbox) => SkipReason::of_outbox_row(row.operation)
                 .map(Outcome::Skip)
                 .ok_or(Problem::NotTaken),
-            (Change::Message(_), _) => Err(Problem::NotTaken),
+            (Change::Message(_) | Change::Unreadable(_), _) => Err(Problem::NotTaken),
         }
     }
 }

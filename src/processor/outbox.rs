@@ -14,6 +14,7 @@
 mod carried;
 mod connect;
 mod idempotency;
+mod missing_key;
 mod moment;
 mod payload;
 
@@ -30,7 +31,7 @@ use super::place::{Facts, OutboxPlace};
 use super::template::{Compiled, Rendering};
 use super::topic::{OwnTopic, SinkTopic, TopicCascade, TopicNames};
 use super::url::UrlTemplate;
-use super::{Outcome, Processor, SinkTarget, SinkWishes, Step};
+use super::{Outcome, Processor, SinkTarget, SinkWishes, Step, UnknownColumn};
 use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::{self, HeadersAs, JsonAs, KeyAs, OnMissing, OnNull, OnUpdate, TimeUnit, TopicRule};
 use crate::config::template::Template;
@@ -40,6 +41,7 @@ use crate::skip::SkipReason;
 use carried::TraceColumn;
 use connect::SchemaEnvelope;
 use idempotency::Idempotency;
+use missing_key::MissingKeys;
 use payload::PayloadForm;
 
 /// A processor of type `outbox`.
@@ -60,6 +62,7 @@ pub struct Outbox {
     /// None: the value is the payload in the envelope.
     payload_form: Option<PayloadForm>,
     envelope: Envelope,
+    missing_keys: MissingKeys,
 }
 
 /// Where an event's record goes.
@@ -140,7 +143,7 @@ impl<'a> OutboxChange<'a> {
             _ if event.selection != Selection::Outbox => None,
             Change::Message(message) => Some(Self::Message(message)),
             Change::Row(row) => (row.operation == Operation::Insert).then_some(Self::Insert(row)),
-            Change::Oversized(_) => None,
+            Change::Oversized(_) | Change::Unreadable(_) => None,
         }
     }
 }
@@ -178,23 +181,23 @@ impl Outbox {
     pub(super) fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, envelope: Envelope) -> Self {
         let mut names = Names::default();
         let columns = Columns {
-            payload: names.slot(&config.columns.payload),
-            aggregate_type: names.slot(&config.columns.aggregate_type),
-            aggregate_id: names.slot(&config.columns.aggregate_id),
-            event_type: names.slot(&config.columns.event_type),
-            event_id: names.slot(&config.columns.event_id),
+            payload: names.field(&config.columns.payload),
+            aggregate_type: names.field(&config.columns.aggregate_type),
+            aggregate_id: names.field(&config.columns.aggregate_id),
+            event_type: names.field(&config.columns.event_type),
+            event_id: names.field(&config.columns.event_id),
             timestamp: config
                 .columns
                 .timestamp
                 .as_ref()
-                .map(|column| (names.slot(&column.name), column.unit)),
-            partition: config.columns.partition.as_ref().map(|name| names.slot(name)),
-            headers: config.columns.headers.as_ref().map(|name| names.slot(name)),
+                .map(|column| (names.field(&column.name), column.unit)),
+            partition: config.columns.partition.as_ref().map(|name| names.field(name)),
+            headers: config.columns.headers.as_ref().map(|name| names.field(name)),
             trace: config
                 .columns
                 .trace
                 .as_ref()
-                .map(|name| TraceColumn::new(names.slot(name))),
+                .map(|name| TraceColumn::new(names.field(name))),
         };
         let mut compiled =
             |template: Option<&Template>| template.map(|template| Compiled::new(template, |path| names.path(path)));
@@ -209,11 +212,11 @@ impl Outbox {
             .collect();
         let additional = config.additional_headers.iter();
         let additional = additional
-            .map(|(header, column)| (Arc::from(header.as_str()), names.slot(column)))
+            .map(|(header, column)| (Arc::from(header.as_str()), names.field(column)))
             .collect();
         let own = match &config.topic {
             Some(TopicRule::Route(route)) => Some(OwnTopic::Route {
-                by: names.slot(&route.by),
+                by: names.field(&route.by),
                 rewrite: route.rewrite().clone(),
             }),
             Some(TopicRule::Template(_)) | None => template.map(OwnTopic::Template),
@@ -223,7 +226,7 @@ impl Outbox {
             SinkTarget::Topic(topic) => Target::Topic(TopicCascade {
                 own,
                 sink: SinkTopic::new(topic, sink.has_tables, &mut names),
-                column: config.topic_column().map(|name| names.slot(name)),
+                column: config.topic_column().map(|name| names.field(name)),
                 default_topic: config.default_topic.clone(),
                 strict: config.strict,
                 names: TopicNames::default(),
@@ -274,11 +277,22 @@ impl Outbox {
             audited,
             payload_form,
             envelope,
+            missing_keys: MissingKeys::default(),
         }
+    }
+
+    /// The members and columns that it reads.
+    pub(super) fn fields(&self) -> &[String] {
+        self.layout.names.all()
     }
 
     pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.taken))
+    }
+
+    /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
+    pub(super) fn take_missing_keys(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+        (Arc::clone(&self.id), self.missing_keys.take())
     }
 
     /// The event as one of this processor's, if it is.
@@ -302,7 +316,7 @@ impl Outbox {
     }
 
     fn is_for(&self, row: &RowChange) -> bool {
-        self.matches(|pattern| pattern.matches_table(&row.table.schema, &row.table.name))
+        self.matches(|pattern| pattern.matches_table_in(row.table.name_case, &row.table.schema, &row.table.name))
     }
 
     fn matches(&self, matches: impl Fn(&OutboxPattern) -> bool) -> bool {
@@ -346,6 +360,9 @@ impl Outbox {
         self.layout.push_idempotency(&fields, &mut headers)?;
         self.layout.carry(&fields, &mut headers)?;
         let key = self.layout.key(&fields, facts, aggregate_id)?;
+        if key.is_none() {
+            self.missing_keys.note(change, &self.layout, &fields);
+        }
         let by_key = matches!(self.about, Some(Ordering::Key));
         let about = about.transpose()?.map(|mut about| {
             if let (true, Some(key)) = (by_key, &key) {
@@ -425,7 +442,7 @@ fn demanded(config: &pipeline::Outbox, names: &mut Names) -> Vec<(String, Slot)>
         .chain(members)
         .chain(columns)
         .chain(idempotency)
-        .map(|(place, field)| (place, names.slot(field)))
+        .map(|(place, field)| (place, names.field(field)))
         .collect()
 }
 

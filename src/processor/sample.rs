@@ -168,6 +168,7 @@ pub(super) fn table(name: &str, columns: &[(&str, ColumnKind)]) -> Arc<Table> {
         schema: "public".to_owned(),
         name: name.to_owned(),
         columns: columns.iter().map(|(name, kind)| column(name, *kind)).collect(),
+        name_case: Default::default(),
         keyed: true,
     })
 }

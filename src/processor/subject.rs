@@ -28,7 +28,7 @@ impl<'a> Subject<'a> {
     /// Whether one of the patterns is of its table or prefix.
     pub(super) fn is_of(self, patterns: &[OutboxPattern]) -> bool {
         patterns.iter().any(|pattern| match self {
-            Self::Row(row) => pattern.matches_table(&row.table.schema, &row.table.name),
+            Self::Row(row) => pattern.matches_table_in(row.table.name_case, &row.table.schema, &row.table.name),
             Self::Message(message) => pattern.matches_prefix(&message.prefix),
         })
     }

@@ -16,7 +16,7 @@ use crate::sink::kafka::{KafkaSinkParts, Positions, UnknownTopics};
 use crate::sink::{AnySink, Sink, SinkError, SinkParts};
 use crate::source::mysql::{AcceptedLog, MysqlSource};
 use crate::source::postgres::PostgresSource;
-use crate::source::{LogChannel, Source, SourceError, SourceOptions};
+use crate::source::{CaptureReport, LogChannel, Source, SourceError, SourceOptions};
 use crate::telemetry::status::PipelineStatus;
 
 use super::branch::Branch;
@@ -64,7 +64,10 @@ pub(super) struct PipelineParts {
 
 /// A source as its file has it, from which each connection is made anew.
 pub(super) enum SourceConfig {
-    Postgres(Arc<config::Postgres>),
+    Postgres {
+        config: Arc<config::Postgres>,
+        report: CaptureReport,
+    },
     Mysql {
         config: Arc<config::Mysql>,
         accepted: AcceptedLog,
@@ -74,7 +77,10 @@ pub(super) enum SourceConfig {
 impl SourceConfig {
     pub(super) fn new(source: &config::Source) -> Self {
         match source {
-            config::Source::Postgres(source) => Self::Postgres(Arc::new(source.as_ref().clone())),
+            config::Source::Postgres(source) => Self::Postgres {
+                config: Arc::new(source.as_ref().clone()),
+                report: CaptureReport::default(),
+            },
             config::Source::Mysql(source) => Self::Mysql {
                 config: Arc::new(source.as_ref().clone()),
                 accepted: AcceptedLog::default(),
@@ -84,7 +90,7 @@ impl SourceConfig {
 
     fn id(&self) -> &str {
         match self {
-            Self::Postgres(config) => &config.id,
+            Self::Postgres { config, .. } => &config.id,
             Self::Mysql { config, .. } => &config.id,
         }
     }
@@ -97,7 +103,11 @@ impl SourceConfig {
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
         match self {
-            Self::Postgres(config) => PostgresSource::new(Arc::clone(config), options).run(log).await,
+            Self::Postgres { config, report } => {
+                PostgresSource::new(Arc::clone(config), options, report.clone())
+                    .run(log)
+                    .await
+            }
             Self::Mysql { config, accepted } => {
                 MysqlSource::new(Arc::clone(config), name, options, accepted.clone())
                     .run(log)

@@ -3,6 +3,7 @@
 //! A source owns its connection and answers the server whatever the relay does. What it hands on are [`LogBatch`]es;
 //! what comes back is only the position that was saved, which it may then confirm to its server.
 
+mod capture;
 pub mod mysql;
 pub mod postgres;
 
@@ -23,6 +24,7 @@ use crate::skip::SkipCounts;
 use crate::telemetry::status::{PipelineStatus, SourceView};
 
 pub use crate::tls::TlsSetupError;
+pub use capture::CaptureReport;
 pub use mysql::MysqlError;
 pub use postgres::PostgresError;
 

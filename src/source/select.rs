@@ -2,6 +2,7 @@
 
 use crate::config::{self, NamePattern, OnUpdate, PrefixPattern};
 use crate::event::{Operation, Selection};
+use crate::row::NameCase;
 use crate::skip::SkipReason;
 
 #[derive(Debug, Clone)]
@@ -10,6 +11,7 @@ pub(super) struct Selector {
     outbox_tables: Vec<NamePattern>,
     tables: Vec<NamePattern>,
     on_update: OnUpdate,
+    name_case: NameCase,
 }
 
 impl Selector {
@@ -32,12 +34,21 @@ impl Selector {
             outbox_tables,
             tables,
             on_update: OnUpdate::Skip,
+            name_case: NameCase::Sensitive,
         }
     }
 
     /// The same with another word on UPDATEs of outboxes.
     pub(super) fn on_update(self, on_update: OnUpdate) -> Self {
         Self { on_update, ..self }
+    }
+
+    pub(super) fn with_name_case(self, name_case: NameCase) -> Self {
+        Self { name_case, ..self }
+    }
+
+    pub(super) fn name_case(&self) -> NameCase {
+        self.name_case
     }
 
     /// Why a change of an outbox's row is passed over. None: an event, or an UPDATE that is told of: as an event too, but
@@ -61,7 +72,11 @@ impl Selector {
 
     /// What a table's rows are; None: nothing of ours. A table that both lists name is an outbox.
     pub(super) fn table(&self, schema: &str, table: &str) -> Option<Selection> {
-        let listed = |patterns: &[NamePattern]| patterns.iter().any(|pattern| pattern.matches(schema, table));
+        let listed = |patterns: &[NamePattern]| {
+            patterns
+                .iter()
+                .any(|pattern| pattern.matches_in(self.name_case, schema, table))
+        };
         if listed(&self.outbox_tables) {
             Some(Selection::Outbox)
         } else {

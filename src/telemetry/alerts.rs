@@ -98,6 +98,8 @@ pub enum Kind {
     Failed,
     /// A pipeline has not streamed for as long as `stalled` says.
     Down,
+    /// Changes of a selected table do not arrive as the pipeline file asks.
+    NotCaptured,
     DeadLetters,
     Restarts,
     PendingEvents,
@@ -107,10 +109,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
+        Self::NotCaptured,
         Self::DeadLetters,
         Self::Restarts,
         Self::PendingEvents,
@@ -124,6 +127,7 @@ impl Kind {
             Self::Unreachable => "unreachable",
             Self::Failed => "failed",
             Self::Down => "down",
+            Self::NotCaptured => "not_captured",
             Self::DeadLetters => "dead_letters",
             Self::Restarts => "restarts",
             Self::PendingEvents => "pending_events",
@@ -179,6 +183,9 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
             }
         }
         State::Streaming | State::Paused | State::StandBy { .. } | State::Draining | State::Stopped => {}
+    }
+    for line in &p.not_captured {
+        alert(Kind::NotCaptured, line.clone());
     }
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");
     if let Some(limit) = t.dead_letters.reached_by(p.states.dead) {

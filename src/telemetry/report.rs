@@ -34,6 +34,9 @@ pub struct PipelineReport {
     pub not_ready_because: Option<String>,
     /// The same, part by part.
     pub not_ready: Vec<NotReady>,
+    /// A line for each selected table whose changes do not arrive as the file asks. Older processes do not send it.
+    #[serde(default)]
+    pub not_captured: Vec<String>,
     /// An operator holds it back, whatever its state.
     pub paused: bool,
     /// It is paused, and all that was sent is settled: nothing more comes out of it.
@@ -239,6 +242,7 @@ impl PipelineReport {
             ready: not_ready.is_empty(),
             not_ready_because,
             not_ready,
+            not_captured: s.not_captured,
             paused: s.paused,
             at_rest: s.paused && s.rests && s.sinks.iter().all(|sink| sink.in_flight_records == 0),
             last_error_at: s.last_error_at.map(unix_seconds),
@@ -470,6 +474,7 @@ pub(super) mod tests {
         report
             .pipelines
             .extend(Report::of([&*status], &ReadyBounds::default()).pipelines);
+        report.pipelines[0].not_captured.push("a table".to_owned());
         let mut found = BTreeSet::new();
         for pipeline in &report.pipelines {
             fields("", &serde_json::to_value(pipeline).unwrap(), &mut found);

@@ -71,6 +71,11 @@ impl SourceView {
         news
     }
 
+    /// Replaces the list of selected tables whose changes do not arrive. The pipeline is ready only while it is empty.
+    pub fn not_captured(&self, lines: Vec<String>) {
+        self.0.inner().not_captured = lines;
+    }
+
     /// A position was confirmed to the server.
     pub fn confirmed(&self, place: ShownPlace) {
         self.0.inner().confirmed = Some((place, Instant::now()));

@@ -121,6 +121,7 @@ pub struct SinkRetry {
 pub(super) struct Troubles<'a> {
     /// Why nothing comes though a server streams.
     pub(super) source: Option<&'a str>,
+    pub(super) not_captured: &'a [String],
     pub(super) sink: Option<&'a str>,
     pub(super) checkpoint: Option<&'a str>,
     pub(super) audit: Option<&'a str>,
@@ -158,7 +159,11 @@ pub(super) fn not_ready(
         (Part::Audit, troubles.audit),
         (Part::Registry, troubles.registry),
     ];
-    let of_parts = of_parts.into_iter().filter(|_| is_at_work);
+    let not_captured = troubles
+        .not_captured
+        .iter()
+        .map(|line| (Part::Source, Some(line.as_str())));
+    let of_parts = not_captured.chain(of_parts).filter(|_| is_at_work);
     let of_parts = of_parts.filter_map(|(part, trouble)| Some((part, trouble?.to_owned())));
     let all = paused.into_iter().chain(of_state).chain(of_parts);
     all.map(|(part, reason)| NotReady { part, reason }).collect()

@@ -77,6 +77,8 @@ pub(super) struct Inner {
     registry_trouble: Option<String>,
     /// Why nothing comes though a server streams.
     pub(super) source_trouble: Option<String>,
+    /// A line for each selected table whose changes do not arrive as the file asks.
+    pub(super) not_captured: Vec<String>,
     last_error: Option<(String, SystemTime)>,
     /// The last wait before another try, and how many there were in a row.
     retry: Option<Retry>,
@@ -171,6 +173,7 @@ impl PipelineStatus {
                 audit_trouble: None,
                 registry_trouble: None,
                 source_trouble: None,
+                not_captured: Vec::new(),
                 last_error: None,
                 retry: None,
                 attempts: 0,

@@ -25,6 +25,23 @@ spec:
     - {type: kafka, config: {id: k1, brokers: '<brokers>'}}
 ";
 
+/// Added to a pipeline: dead letters go to the file `dead.sqlite`.
+pub const DEAD_LETTERS: &str = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
+
+/// A pipeline that sends the changes of these tables to the bed's topic.
+pub fn ordinary_tables(tables: &str) -> String {
+    format!(
+        "
+apiVersion: tailpost/v1
+kind: Pipeline
+metadata: {{name: <name>}}
+spec:
+  source: {{type: <type>, config: {{<source>, tables: [{tables}]}}}}
+  sinks: [{{type: kafka, config: {{id: k1, brokers: '<brokers>', topic: '<topic>'}}}}]
+"
+    )
+}
+
 /// See the module's text.
 pub enum Bed {
     Postgres(TestBed),

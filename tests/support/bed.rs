@@ -55,11 +55,21 @@ impl TestBed {
 
     /// On these servers.
     pub fn on(server: Postgres, brokers: &str) -> Self {
+        Self::with_options(server, brokers, "")
+    }
+
+    /// On the shared servers, with a database in this encoding.
+    pub fn in_encoding(encoding: &str) -> Self {
+        let options = format!("ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0");
+        Self::with_options(Postgres::shared(), &variable("TAILPOST_TEST_KAFKA"), &options)
+    }
+
+    fn with_options(server: Postgres, brokers: &str, options: &str) -> Self {
         let name = unique_name();
         let mut admin = connect(&server.admin_url);
         let role = role_of(&server.url);
         for statement in [
-            format!("CREATE DATABASE {name} OWNER {}", role_of(&server.app_url)),
+            format!("CREATE DATABASE {name} OWNER {} {options}", role_of(&server.app_url)),
             format!("GRANT CREATE ON DATABASE {name} TO {role}"),
         ] {
             admin
@@ -109,6 +119,21 @@ impl TestBed {
     /// A connection of the application.
     pub fn app(&self) -> Client {
         connect(&self.postgres.app_url)
+    }
+
+    /// Runs statements as the application, in one transaction.
+    pub fn run(&self, statements: &str) {
+        self.app().batch_execute(statements).unwrap();
+    }
+
+    /// A pipeline of outbox tables.
+    pub fn outboxes(&self, tables: &str) -> Relay {
+        self.relay(&OUTBOX.replace("prefixes: [outbox]", &format!("tables: [{tables}]")))
+    }
+
+    /// A pipeline of ordinary tables.
+    pub fn ordinary(&self, tables: &str) -> Relay {
+        self.relay(&super::ordinary_tables(tables))
     }
 
     /// A connection of the administrator.

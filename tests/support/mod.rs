@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use any_bed::{ANY_OUTBOX, Bed};
+pub use any_bed::{ANY_OUTBOX, Bed, DEAD_LETTERS, ordinary_tables};
 pub use app::Event;
 pub use bed::{OUTBOX, TestBed};
 pub use db::Db;

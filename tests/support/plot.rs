@@ -40,6 +40,15 @@ impl Plot {
         self.kafka.committed_reader(&self.topics(topics))
     }
 
+    /// The values of the first topic, once it has exactly this many records.
+    pub fn values(&self, count: usize) -> Vec<String> {
+        let mut reader = self.committed_reader(&["events"]);
+        let records = reader.exactly(count).iter();
+        records
+            .map(|record| record.value_text().expect("a value").to_owned())
+            .collect()
+    }
+
     fn topics(&self, names: &[&str]) -> Vec<String> {
         names.iter().map(|name| self.topic(name)).collect()
     }

@@ -267,6 +267,27 @@ impl Relay {
         });
     }
 
+    /// Waits until `/readyz`, `alert check` and one ERROR line report a table that is not captured, with these texts.
+    pub fn wait_not_captured(&mut self, texts: &[&str]) -> String {
+        let has_all = |line: &&str| texts.iter().all(|text| line.contains(text));
+        self.expect_error("not captured");
+        self.wait_not_ready(texts[0]);
+        let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &self.http()]);
+        let alert = alerts.stdout.lines().find(has_all);
+        assert!(
+            alerts.code != 0 && alert.is_some_and(|line| line.contains("not_captured")),
+            "{alerts:?}"
+        );
+        assert_eq!(self.metric("tailpost_not_captured", &[]), 1.0);
+        found(DEADLINE, &format!("an ERROR line with {texts:?}"), || {
+            self.log()
+                .lines()
+                .filter(|line| is_error(line))
+                .find(has_all)
+                .map(str::to_owned)
+        })
+    }
+
     /// Starts it and waits until it is ready.
     pub fn start_ready(&mut self) {
         self.start();

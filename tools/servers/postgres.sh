@@ -131,6 +131,12 @@ CONF
   while readlink /proc/[0-9]*/cwd | grep -qx "$dir/data"; do sleep 0.02; done
   rm -f "$dir/data/postmaster.pid" "$dir"/.s.PGSQL.*
   options=$(option OPTS)
+  # The name of a locale alone chooses the language of messages, so the host's neutral one stands in for German.
+  if [[ $options = *lc_messages=de_DE.UTF-8* ]]; then
+    mkdir -p "$dir/locales"
+    ln -sfn /usr/lib/locale/C.utf8 "$dir/locales/de_DE.UTF-8"
+    export LOCPATH=$dir/locales LANGUAGE=de
+  fi
   # It gives back control when connections are accepted, or when the server has died.
   run "$bin/pg_ctl" -s -w -t 120 -D "$dir/data" -l "$dir/log" -o "$options" start >"$dir/pg_ctl.log" 2>&1 9>&- || {
     cat "$dir/pg_ctl.log" >&2; show_log "$dir/log"

@@ -73,7 +73,7 @@ get install --download-only "${packages[@]}"
 for d in bin sbin lib lib64; do ln -s "usr/$d" "$new/$d"; done
 for deb in "$apt"/archives/*.deb; do
   dpkg-deb --fsys-tarfile "$deb" | tar -x --keep-directory-symlink --no-same-owner -C "$new" \
-    --exclude='./usr/share/doc' --exclude='./usr/share/man' --exclude='./usr/share/locale'
+    --exclude='./usr/share/doc' --exclude='./usr/share/man' --exclude='./usr/share/locale/[!d]*' # a test needs German
 done
 for f in "${folders[@]}"; do cp -a --no-preserve=ownership "$f" "$new"; done
 

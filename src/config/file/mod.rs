@@ -267,6 +267,10 @@ fn read_spec(reader: &mut Reader<'_>, field: &Field<'_>, pipeline: &str) -> Read
         source.set_on_update(on_update);
     }
     let (leading, further, commit_policy) = whole_sinks(sinks?, &errors)?;
+    source.set_outbox_fields(super::OutboxFields::new(
+        &processors,
+        further.iter().map(|further| &further.sink).chain([&leading]),
+    ));
     let spec = Spec {
         source,
         processors,

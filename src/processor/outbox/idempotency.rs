@@ -31,7 +31,7 @@ enum Key {
 impl Idempotency {
     pub(super) fn new(config: &Config, names: &mut Names) -> Self {
         let key = match &config.key {
-            IdempotencyKey::Column(name) => Key::Field(names.slot(name)),
+            IdempotencyKey::Column(name) => Key::Field(names.field(name)),
             IdempotencyKey::Sha256 { parts, separator } => Key::Digest {
                 parts: parts
                     .iter()

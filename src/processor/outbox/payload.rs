@@ -36,7 +36,7 @@ impl PayloadForm {
             name.push(b':');
             Member {
                 name,
-                slot: names.slot(field),
+                slot: names.field(field),
                 field: field.clone(),
             }
         });

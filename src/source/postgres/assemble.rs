@@ -7,27 +7,37 @@
 //!   change of that LSN before any choice of ours, so that another table filter cannot shift it.
 //! - A keep-alive outside a transaction moves the base: what the server passed over holds nothing for us.
 
-use std::collections::{HashMap, HashSet};
+mod adoption;
+mod rows;
+mod tables;
+
+use std::collections::HashMap;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::event::{Change, ChangeEvent, LogMessage, Operation, Origin, Oversized, RowChange, Selection};
+use crate::event::{Change, ChangeEvent, Flaw, LogMessage, Operation, Origin, Oversized, Selection};
 use crate::position::{EventPosition, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition};
-use crate::row::{Row, Table};
+
 use crate::skip::{SkipCounts, SkipReason};
 use crate::source::LogBatch;
 
+use self::adoption::Adoptions;
+use self::rows::{Made, RowParts};
+use self::tables::StreamTables;
+use super::encoding::{Encoding, Transcoded, Transcoder};
 use super::error::PostgresError;
 use super::link::BACKLOG_LAG;
+use super::lookup::{Found, Lookup};
 use super::oversized::OversizedHead;
-use super::pgoutput::{LogicalMessage, ReplicaIdentity, decode};
-use super::primary_key::PrimaryKey;
-use super::relation::Relations;
-use super::tuple::{OldTuple, Tuple};
+use super::pgoutput::{LogicalMessage, decode};
+use super::publication::adoption::is_own_prefix;
+use crate::source::capture::RenamedOutbox;
 use crate::source::select::Selector;
+
+pub(super) use self::tables::KnownTables;
 
 /// Prefixes remembered with what becomes of them; an application that makes up prefixes must not grow us.
 const PREFIX_CACHE: usize = 1024;
@@ -36,13 +46,14 @@ const PREFIX_CACHE: usize = 1024;
 #[derive(Debug)]
 pub(super) struct Assembler {
     selector: Selector,
-    relations: Relations,
-    /// What the rows of a relation are.
-    selections: HashMap<u32, Option<Selection>>,
-    /// A table that was just described, whose old rows are whole rows: its key is to be asked for before its rows are read.
-    unidentified: Option<u32>,
-    /// Tables of which it was told that their rows have no key.
-    told_keyless: HashSet<u32>,
+    tables: StreamTables,
+    /// `None` if the database is in UTF-8.
+    transcoder: Option<Transcoder>,
+    adoptions: Adoptions,
+    /// Must be answered before the next message is applied.
+    lookup: Option<Lookup>,
+    /// The message to apply again after that answer, with its start and its send time.
+    deferred: Option<(Lsn, i64, Bytes)>,
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
     position: PostgresPosition,
     unit: Option<Unit>,
@@ -71,21 +82,25 @@ struct Unit {
     has_events: bool,
 }
 
-/// What is at hand for one row change.
-struct RowParts {
-    operation: Operation,
-    old: Option<OldTuple>,
-    new: Option<Tuple>,
+/// The facts about a database that a session finds before its stream starts.
+#[derive(Debug)]
+pub(super) struct DatabaseFacts {
+    pub(super) encoding: Encoding,
+    pub(super) publication: String,
+    pub(super) tables: KnownTables,
+    /// The stream starts at the slot's position rather than at ours, to meet an unfinished adoption again.
+    pub(super) rereads: bool,
 }
 
 impl Assembler {
     pub(super) fn new(database: &str, selector: Selector, position: PostgresPosition) -> Self {
         Self {
+            tables: StreamTables::new(database, selector.clone()),
             selector,
-            relations: Relations::new(database.to_owned()),
-            selections: HashMap::new(),
-            unidentified: None,
-            told_keyless: HashSet::new(),
+            transcoder: None,
+            adoptions: Adoptions::default(),
+            lookup: None,
+            deferred: None,
             prefixes: HashMap::new(),
             position,
             unit: None,
@@ -97,6 +112,22 @@ impl Assembler {
             moved: true,
             lag: Duration::ZERO,
         }
+    }
+
+    pub(super) fn with_facts(mut self, facts: DatabaseFacts) -> Self {
+        self.transcoder = Transcoder::new(facts.encoding);
+        self.tables.known = facts.tables;
+        self.adoptions = Adoptions::new(facts.publication, facts.rereads);
+        self
+    }
+
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.unit.is_some()
+    }
+
+    /// The outboxes that got their first row under a name which is not selected, since the last call.
+    pub(super) fn take_renamed_outboxes(&mut self) -> Vec<RenamedOutbox> {
+        mem::take(&mut self.tables.renamed)
     }
 
     /// The place to go on from after everything handed out and still at hand.
@@ -160,7 +191,11 @@ impl Assembler {
     /// Takes a keep-alive's log position.
     pub(super) fn keep_alive(&mut self, end: Lsn) {
         // Inside a transaction it is that transaction's place, which is not done yet.
-        if self.unit.is_some() || end <= self.position.base {
+        if self.unit.is_some() {
+            return;
+        }
+        self.adoptions.reread_to(end);
+        if end <= self.position.base {
             return;
         }
         self.position.base = end;
@@ -176,8 +211,57 @@ impl Assembler {
     /// What cannot be decoded or does not fit the protocol's order: nothing is passed over.
     pub(super) fn apply(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
         self.read_bytes += payload.len();
+        if self.transcoder.is_none() {
+            self.apply_utf8(start, sent_us, payload, payload)
+        } else {
+            self.apply_transcoded(start, sent_us, payload)
+        }
+    }
+
+    fn apply_transcoded(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
+        let Some(transcoded) = self.transcode(payload) else {
+            self.deferred = Some((start, sent_us, payload.clone()));
+            return Ok(());
+        };
+        let before = self.events.len();
+        self.apply_utf8(start, sent_us, &transcoded.payload, payload)?;
+        if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
+            let reason = "its text cannot be converted from the database's encoding to UTF-8: mend the application that writes it";
+            event.change = event.change.clone().with_flaw(Flaw {
+                columns: None,
+                reason: reason.to_owned(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if characters must be looked up first.
+    fn transcode(&mut self, payload: &Bytes) -> Option<Transcoded> {
+        let Some(transcoder) = &mut self.transcoder else {
+            return Some(Transcoded {
+                payload: payload.clone(),
+                has_bad_content: false,
+            });
+        };
+        transcoder
+            .message(payload)
+            .map_err(|missing| self.lookup = Some(Lookup::Characters(missing)))
+            .ok()
+    }
+
+    /// `received` is the message as the server sent it.
+    fn apply_utf8(&mut self, start: Lsn, sent_us: i64, payload: &Bytes, received: &Bytes) -> Result<(), PostgresError> {
         let message = decode(payload).map_err(|source| PostgresError::Decode { lsn: start, source })?;
         match message {
+            LogicalMessage::Message {
+                transactional: true,
+                lsn,
+                prefix,
+                content,
+            } if is_own_prefix(prefix) => {
+                self.own_message(lsn, prefix, &content)?;
+                self.deferred = self.lookup.is_some().then(|| (start, sent_us, received.clone()));
+            }
             LogicalMessage::Message {
                 transactional: true,
                 lsn,
@@ -257,51 +341,38 @@ impl Assembler {
                 self.begin(final_lsn, commit_time_us, xid)?;
             }
             LogicalMessage::Commit { end_lsn, .. } => self.commit(end_lsn)?,
-            LogicalMessage::Relation(relation) => {
-                let table = self.relations.describe(&relation);
-                let selection = self.selector.table(&table.schema, &table.name);
-                self.selections.insert(relation.id, selection);
-                // An outbox's event has a key of its own.
-                if relation.identity == ReplicaIdentity::Full && selection == Some(Selection::Table) {
-                    self.unidentified = Some(relation.id);
-                }
-            }
-            LogicalMessage::Type { id, schema, name } => self.relations.name_type(id, schema, name),
+            LogicalMessage::Relation(relation) => self.lookup = self.tables.describe(&relation),
+            LogicalMessage::Type { id, schema, name } => self.tables.relations.name_type(id, schema, name),
             LogicalMessage::Origin { .. } => {}
         }
         Ok(())
     }
 
-    /// The relation whose primary key is to be asked for before anything more is applied.
-    pub(super) fn unidentified(&self) -> Option<u32> {
-        self.unidentified
+    /// The lookup that must be answered before anything more is applied.
+    pub(super) fn lookup(&self) -> Option<&Lookup> {
+        self.lookup.as_ref()
     }
 
-    /// Takes what the catalog says of that relation's primary key.
-    pub(super) fn identify(&mut self, key: &PrimaryKey) {
-        let Some(relation) = self.unidentified.take() else {
-            return;
-        };
-        let unknown = match key {
-            PrimaryKey::None => "it has no primary key",
-            PrimaryKey::Columns(columns) if self.relations.identify(relation, columns) => return,
-            PrimaryKey::Columns(_) => {
-                "its primary key has a column that the row does not have: it was altered since, or the publication leaves the column out"
+    /// Takes the answer, and applies the message that waited for it.
+    pub(super) fn answer(&mut self, found: Found) -> Result<(), PostgresError> {
+        self.lookup = None;
+        match found {
+            Found::Table(relation, entry) => self.tables.complete(relation, entry.as_ref()),
+            Found::Characters(characters) => {
+                if let Some(transcoder) = &mut self.transcoder {
+                    transcoder.learn(characters);
+                }
             }
-            PrimaryKey::Gone => "the table is not there any more",
-        };
-        if self.told_keyless.insert(relation)
-            && let Ok(table) = self.relations.table(relation)
-        {
-            tracing::warn!(
-                table = format!("{}.{}", table.schema, table.name),
-                reason = unknown,
-                "rows of a table with REPLICA IDENTITY FULL have no key: their order is not kept, unless the sink has a `key`"
-            );
+            Found::Adoption { is_genuine } => self.adoptions.verified(is_genuine),
+        }
+        match self.deferred.take() {
+            Some((start, sent_us, payload)) => self.apply(start, sent_us, &payload),
+            None => Ok(()),
         }
     }
 
-    /// Takes the head of a message or row whose bytes were discarded for their size.
+    /// Takes the head of a message or row whose bytes were discarded for their size. If this leaves a [`Self::lookup`], the
+    /// head was not taken and must be given again.
     pub(super) fn oversized(
         &mut self,
         start: Lsn,
@@ -313,6 +384,17 @@ impl Assembler {
         let oversized = |origin| Change::Oversized(Oversized { origin, bytes, limit });
         match head {
             OversizedHead::Message { transactional, prefix } => {
+                let prefix = &match self.transcoder.as_mut().map(|transcoder| transcoder.prefix(prefix)) {
+                    None => String::from_utf8_lossy(prefix).into_owned(),
+                    Some(Ok(prefix)) => prefix,
+                    Some(Err(missing)) => {
+                        self.lookup = Some(Lookup::Characters(missing));
+                        return Ok(());
+                    }
+                };
+                if *transactional && is_own_prefix(prefix) {
+                    return self.oversized_copy(start, oversized);
+                }
                 let index = if *transactional {
                     match self.next_change(start, "a transactional message")? {
                         None => return Ok(()),
@@ -338,22 +420,9 @@ impl Assembler {
                 }
             }
             OversizedHead::Row { relation, operation } => {
-                let Some(index) = self.next_change(start, "a row")? else {
-                    return Ok(());
-                };
-                let (table, selection) = self.choice(start, *relation)?;
-                match (selection, self.selector.passes_over(*operation)) {
-                    (None, _) => self.skip(SkipReason::UnlistedTable),
-                    (Some(Selection::Outbox), Some(reason)) => self.skip(reason),
-                    (Some(Selection::Outbox), None) if *operation == Operation::Update => {
-                        self.updated(start, index, table);
-                    }
-                    (Some(selection), _) => {
-                        let origin = Origin::Table(format!("{}.{}", table.schema, table.name));
-                        self.event(start, Some(index), sent_us, selection, oversized(origin));
-                    }
-                }
-                self.pass(start, index);
+                self.take_row(start, *relation, *operation, |table| {
+                    Ok(oversized(Origin::Table(format!("{}.{}", table.schema, table.name))))
+                })?;
             }
         }
         Ok(())
@@ -387,6 +456,7 @@ impl Assembler {
     }
 
     fn commit(&mut self, end: Lsn) -> Result<(), PostgresError> {
+        self.end_adoption_step(end)?;
         let unit = self
             .unit
             .take()
@@ -443,54 +513,16 @@ impl Assembler {
         }
     }
 
-    fn row(&mut self, lsn: Lsn, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
-        if let Some(index) = self.next_change(lsn, "a row")? {
-            self.change(lsn, index, relation, parts)?;
-            self.pass(lsn, index);
-        }
-        Ok(())
-    }
-
-    /// Tells of an UPDATE of an outbox.
-    fn updated(&mut self, lsn: Lsn, index: u32, table: Arc<Table>) {
-        let change = Change::Row(RowChange {
-            operation: Operation::Update,
-            table,
-            before: None,
-            after: None,
-        });
-        self.event(lsn, Some(index), 0, Selection::Outbox, change);
-    }
-
-    fn change(&mut self, lsn: Lsn, index: u32, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
-        let (table, selection) = self.choice(lsn, relation)?;
-        let Some(selection) = selection else {
-            self.skip(SkipReason::UnlistedTable);
-            return Ok(());
-        };
-        match (selection, self.selector.passes_over(parts.operation)) {
-            (Selection::Outbox, Some(reason)) => {
-                self.skip(reason);
-                return Ok(());
+    /// Hands on a change of the open transaction.
+    fn emit(&mut self, lsn: Lsn, index: u32, made: Made) {
+        match made {
+            Made::Skip(reason) => self.skip(reason),
+            Made::Event(selection, change) => {
+                self.kept_bytes += change.byte_len();
+                self.event(lsn, Some(index), 0, selection, change);
             }
-            (Selection::Outbox, None) if parts.operation == Operation::Update => {
-                self.updated(lsn, index, table);
-                return Ok(());
-            }
-            _ => {}
         }
-        let wrong = |source| PostgresError::Row { lsn, source };
-        let before = parts.old.map(|old| old.row(&table)).transpose().map_err(wrong)?;
-        let after = parts.new.map(|new| new.row(&table)).transpose().map_err(wrong)?;
-        self.kept_bytes += before.iter().chain(&after).map(Row::byte_len).sum::<usize>();
-        let change = Change::Row(RowChange {
-            operation: parts.operation,
-            table,
-            before,
-            after,
-        });
-        self.event(lsn, Some(index), 0, selection, change);
-        Ok(())
+        self.pass(lsn, index);
     }
 
     /// `sent_us` is the time of a message outside a transaction, which has no commit time.
@@ -548,14 +580,6 @@ impl Assembler {
         }
         self.prefixes.insert(prefix.into(), choice.clone());
         choice
-    }
-
-    /// The relation's table, and what its rows are; None: nothing of ours.
-    fn choice(&self, lsn: Lsn, relation: u32) -> Result<(Arc<Table>, Option<Selection>), PostgresError> {
-        match self.relations.table(relation) {
-            Ok(table) => Ok((Arc::clone(table), self.selections.get(&relation).copied().flatten())),
-            Err(source) => Err(PostgresError::UnknownRelation { lsn, source }),
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{self, ScramSha256};
 use postgres_protocol::message::backend::{self, DataRowBody, Message};
@@ -32,7 +32,7 @@ const MAX_SETUP_FRAME: u64 = 1 << 20;
 
 /// Makes the server print values in one way, whatever the role's or database's settings: the text of a value is part of
 /// what we publish.
-const TEXT_SETTINGS: [(&str, &str); 5] = [
+pub(super) const TEXT_SETTINGS: [(&str, &str); 5] = [
     ("client_encoding", "UTF8"),
     ("DateStyle", "ISO"),
     ("IntervalStyle", "postgres"),
@@ -46,6 +46,10 @@ pub(super) fn connect_timeout(dsn: &PostgresDsn) -> Duration {
     given
         .filter(|limit| !limit.is_zero())
         .unwrap_or(DEFAULT_CONNECT_TIMEOUT)
+}
+
+pub(super) fn application_name(dsn: &PostgresDsn) -> &str {
+    dsn.config.get_application_name().unwrap_or("tailpost")
 }
 
 /// One of the DSN's servers.
@@ -170,7 +174,7 @@ impl ReplicationClient {
             ("user", user),
             ("database", config.get_dbname().unwrap_or(user)),
             ("replication", "database"),
-            ("application_name", config.get_application_name().unwrap_or("tailpost")),
+            ("application_name", application_name(dsn)),
             ("options", options.as_str()),
         ];
         let mut out = BytesMut::new();
@@ -349,11 +353,17 @@ impl ReplicationClient {
 
     /// Starts streaming and gives up the socket and what was already received behind the answer.
     ///
+    /// `command` is in the connection's encoding. The frames in `behind` go out in the same write.
+    ///
     /// # Errors
     /// What the server says of the slot; see [`PostgresError::recovery`].
-    pub(super) async fn start_replication(mut self, command: &str) -> Result<Started, PostgresError> {
+    pub(super) async fn start_replication(mut self, command: &[u8], behind: &[u8]) -> Result<Started, PostgresError> {
         let mut out = BytesMut::new();
-        frontend::query(command, &mut out).map_err(writing)?;
+        out.put_u8(b'Q');
+        out.put_u32(u32::try_from(command.len() + 5).unwrap_or(u32::MAX));
+        out.put_slice(command);
+        out.put_u8(0);
+        out.put_slice(behind);
         self.send(&mut out).await?;
         loop {
             // CopyBothResponse, which the message parser does not know.
@@ -519,6 +529,7 @@ fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<ServerError, Po
         message: String::new(),
         detail: None,
         hint: None,
+        routine: String::new(),
     };
     while let Some(field) = fallible_iterator::FallibleIterator::next(&mut fields).map_err(malformed)? {
         let text = String::from_utf8_lossy(field.value_bytes()).into_owned();
@@ -530,6 +541,7 @@ fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<ServerError, Po
             b'M' => error.message = text,
             b'D' => error.detail = Some(text),
             b'H' => error.hint = Some(text),
+            b'R' => error.routine = text,
             _ => {}
         }
     }

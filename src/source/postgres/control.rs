@@ -16,7 +16,7 @@ use crate::config::{PostgresDsn, SslMode};
 use crate::position::Lsn;
 use crate::source::Recovery;
 
-use super::client::{Endpoint, ReplicationClient, connect_timeout};
+use super::client::{Endpoint, ReplicationClient, application_name, connect_timeout};
 use super::error::PostgresError;
 
 /// The first version that keeps slots in step on standbys, as `server_version_num`.
@@ -147,6 +147,20 @@ impl Control {
         }
     }
 
+    /// Runs statements without a time limit of ours.
+    pub(super) async fn execute(&self, action: &'static str, statements: &str) -> Result<(), PostgresError> {
+        let result = self.client.batch_execute(statements).await;
+        result.map_err(|error| PostgresError::control(action, error))
+    }
+
+    /// `max_slot_wal_keep_size` in bytes; `None` if there is no limit.
+    pub(super) async fn slot_limit(&self) -> Result<Option<u64>, PostgresError> {
+        const ACTION: &str = "read max_slot_wal_keep_size";
+        let sql = "SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size'))";
+        let bytes: i64 = first(&self.rows(ACTION, sql, &[]).await?, ACTION)?;
+        Ok(u64::try_from(bytes).ok())
+    }
+
     /// Whether our role may make publications in this database.
     pub(super) async fn may_create_in_database(&self) -> Result<bool, PostgresError> {
         const ACTION: &str = "ask for the right to make publications";
@@ -254,6 +268,9 @@ impl Control {
     /// Makes a publication by its statement; `false` says that another pipeline or instance made one of that name in the
     /// meantime.
     pub(super) async fn create_publication(&self, name: &str, statement: &str) -> Result<bool, PostgresError> {
+        // Otherwise the commit would hang while a synchronous standby is away.
+        self.execute("set synchronous_commit", "SET synchronous_commit = local")
+            .await?;
         match self.client.batch_execute(statement).await {
             Ok(()) => Ok(true),
             // The second is what a statement meets that waited for the other's transaction.
@@ -326,7 +343,7 @@ fn single_host(dsn: &PostgresDsn, endpoint: &Endpoint) -> Config {
     config
         .user(given.get_user().unwrap_or("postgres"))
         .dbname(given.get_dbname().or(given.get_user()).unwrap_or("postgres"))
-        .application_name(given.get_application_name().unwrap_or("tailpost"))
+        .application_name(application_name(dsn))
         .connect_timeout(connect_timeout(dsn))
         .channel_binding(given.get_channel_binding())
         .port(endpoint.port)
@@ -372,7 +389,7 @@ pub(super) fn quote_literal(text: &str) -> String {
     postgres_protocol::escape::escape_literal(text)
 }
 
-fn first<T: for<'a> tokio_postgres::types::FromSql<'a>>(
+pub(super) fn first<T: for<'a> tokio_postgres::types::FromSql<'a>>(
     rows: &[Row],
     action: &'static str,
 ) -> Result<T, PostgresError> {
@@ -389,7 +406,7 @@ pub(super) fn column<'a, T: tokio_postgres::types::FromSql<'a>>(
         .map_err(|error| PostgresError::control(action, error))
 }
 
-fn lsn(text: String, action: &'static str) -> Result<Lsn, PostgresError> {
+pub(super) fn lsn(text: String, action: &'static str) -> Result<Lsn, PostgresError> {
     text.parse().map_err(|error| PostgresError::Control {
         action: action.to_owned(),
         source: Box::new(error),

@@ -112,10 +112,12 @@ pub enum PostgresError {
         "the role {what}, so it cannot make publication `{publication}`: grant that, or make the publication as an administrator before the first start"
     )]
     MayNotPublish { publication: String, what: String },
+    #[error("the table has {bytes} bytes, and tailpost copies at most {limit} into the log")]
+    TooLargeToCopy { bytes: u64, limit: u64 },
     #[error("publication `{publication}` does not publish INSERTs, which the pipeline's tables need: {remedy}")]
     PublicationLacksInserts { publication: String, remedy: String },
     #[error(
-        "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity (one with a generated column is none before PostgreSQL 18): the application's own statements would fail; ALTER TABLE ... REPLICA IDENTITY, or add a primary key{alternative}"
+        "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity (a DEFERRABLE key is none, one with a generated column is none before PostgreSQL 18, and each partition or child table needs its own): the application's own statements would fail; ALTER TABLE ... REPLICA IDENTITY, or add a primary key{alternative}"
     )]
     NoReplicaIdentity {
         publication: String,
@@ -210,6 +212,13 @@ pub enum PostgresError {
         "replication slot `{slot}` on the standby at {address} is kept in step with its primary's: waiting for a primary among the DSN's servers, or for a promotion"
     )]
     SlotOfPrimary { slot: String, address: String },
+    #[error(
+        "the server at {address} is a standby: waiting for the address to lead to the primary, or for a promotion. If this standby is meant to be read"
+    )]
+    OnStandby {
+        address: String,
+        source: Box<PostgresError>,
+    },
     #[error("replication slot `{slot}` was made by another instance just now")]
     SlotMadeMeanwhile { slot: String },
     #[error("read a replication message")]
@@ -252,6 +261,7 @@ impl PostgresError {
             | Self::Silent { .. }
             | Self::NoProgress { .. }
             | Self::SlotNotOnStandby { .. }
+            | Self::OnStandby { .. }
             | Self::SlotOfPrimary { .. }
             | Self::SlotMadeMeanwhile { .. }
             | Self::SessionAttributes { .. }
@@ -267,6 +277,30 @@ impl PostgresError {
                 _ => Recovery::Halt,
             },
             _ => Recovery::Halt,
+        }
+    }
+
+    /// Turns an error of a standby into a wait, if the primary may not have that error: a virtual address or a DNS name can lead
+    /// to a standby for a moment.
+    pub(super) fn on_standby(self, address: String) -> Self {
+        let primary_may_do = match &self {
+            Self::SlotLost { .. }
+            | Self::SlotMissing { .. }
+            | Self::SlotNotSynchronised { .. }
+            | Self::BeyondLog { .. }
+            | Self::OlderTimeline { .. }
+            | Self::PublicationLost { .. }
+            | Self::WalLevel { .. } => true,
+            // A standby is read-only, and cannot decode before PostgreSQL 16.
+            Self::Server { source, .. } => matches!(&*source.code, "25006" | "0A000"),
+            _ => false,
+        };
+        match primary_may_do {
+            true => Self::OnStandby {
+                address,
+                source: Box::new(self),
+            },
+            false => self,
         }
     }
 
@@ -306,6 +340,8 @@ pub struct ServerError {
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,
+    /// The server's function that raised the error. Unlike the texts, it does not depend on `lc_messages`.
+    pub routine: String,
 }
 
 impl fmt::Display for ServerError {
@@ -331,7 +367,16 @@ impl ServerError {
             message: error.message().to_owned(),
             detail: error.detail().map(str::to_owned),
             hint: error.hint().map(str::to_owned),
+            routine: error.routine().unwrap_or_default().to_owned(),
         }
+    }
+
+    /// Whether pgoutput did not find the publication. PostgreSQL 18 warns and skips the rows; older servers fail.
+    pub(super) fn is_missing_publication(&self) -> bool {
+        matches!(
+            (&*self.code, &*self.routine),
+            ("55000", "LoadPublications") | ("42704", "get_publication_oid" | "GetPublicationByName")
+        )
     }
 
     fn remedy(&self) -> Option<&'static str> {
@@ -341,7 +386,12 @@ impl ServerError {
             }
             "28000" => Some("check the user in the DSN and the server's pg_hba.conf"),
             "3D000" => Some("check the database's name in the DSN"),
-            "42501" if self.message.contains("replication") || self.message.contains("WAL sender") => {
+            "42501"
+                if matches!(
+                    &*self.routine,
+                    "InitPostgres" | "CheckSlotPermissions" | "check_permissions"
+                ) =>
+            {
                 Some("ALTER ROLE ... REPLICATION, or your provider's replication role")
             }
             "42501" => Some("grant the role that right, or have an administrator run the statement"),
@@ -358,14 +408,8 @@ impl ServerError {
             "57014" | "55P03" | "57P01" | "57P02" | "57P03" | "53300" | "53200" | "53100" | "58030" | "40001"
             | "40P01" => Recovery::Retry,
             // The standby's slot is still being synchronised: it can be used after a promotion.
-            "55000"
-                if self
-                    .detail
-                    .as_deref()
-                    .is_some_and(|detail| detail.contains("synchronized from the primary")) =>
-            {
-                Recovery::Retry
-            }
+            // The other refusals of this function are found by the next attempt, before it starts a stream.
+            "55000" if self.routine == "CreateDecodingContext" => Recovery::Retry,
             code if code.starts_with("08") => Recovery::Retry,
             _ => Recovery::Halt,
         }

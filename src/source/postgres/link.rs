@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
@@ -106,21 +106,12 @@ impl Link {
         confirmed: Lsn,
         reply_requested: bool,
     ) -> Result<(), PostgresError> {
-        let mut body = BytesMut::with_capacity(64);
-        let status = StandbyStatus {
-            written: received,
-            flushed: confirmed,
-            applied: confirmed,
-            clock_us: unix_now_us(),
-            reply_requested,
-        };
-        status.encode(&mut body);
         let writing = |source| PostgresError::Io {
             action: "write to PostgreSQL",
             source,
         };
         self.out.clear();
-        frontend::CopyData::new(body).map_err(writing)?.write(&mut self.out);
+        write_status(&mut self.out, received, confirmed, reply_requested);
         match timeout(WRITE_TIMEOUT, self.transport.write_all(&self.out)).await {
             Ok(written) => written.map_err(writing)?,
             Err(_) => return Err(PostgresError::Silent { silence: WRITE_TIMEOUT }),
@@ -129,7 +120,7 @@ impl Link {
     }
 
     /// Ends the connection. The server frees the slot when it sees it; that it may be gone already is no matter.
-    pub(super) async fn close(mut self) {
+    pub(super) async fn close(&mut self) {
         self.out.clear();
         frontend::copy_done(&mut self.out);
         frontend::terminate(&mut self.out);
@@ -147,6 +138,26 @@ impl Link {
         if let Ok(Err(error)) = timeout(FAREWELL, farewell).await {
             tracing::debug!(error = %error, "connection was gone before it was closed");
         }
+    }
+}
+
+/// Writes a status update. A confirmation is followed at once by an update without a flush position: the server never chooses
+/// a client without one as a synchronous standby.
+pub(super) fn write_status(out: &mut BytesMut, received: Lsn, confirmed: Lsn, reply_requested: bool) {
+    /// CopyData's length field and a status update.
+    const LENGTH: u32 = 4 + 34;
+    let confirmation = (confirmed != Lsn::ZERO).then_some(confirmed);
+    for flushed in confirmation.into_iter().chain([Lsn::ZERO]) {
+        out.put_u8(b'd');
+        out.put_u32(LENGTH);
+        let status = StandbyStatus {
+            written: received,
+            flushed,
+            applied: Lsn::ZERO,
+            clock_us: unix_now_us(),
+            reply_requested,
+        };
+        status.encode(out);
     }
 }
 

@@ -2,14 +2,15 @@
 //!
 //! | module | its part |
 //! |---|---|
-//! | `client` | the replication connection up to START_REPLICATION |
+//! | `client`, `starter` | the replication connection up to START_REPLICATION |
 //! | `session`, `control`, `publication`, `setup`, `timeline` | what is asked, made and compared before the stream starts |
 //! | `hold` | the slot held while it is asked where to begin |
 //! | `link` | the stream's socket: bytes in, the server answered |
 //! | `stream` | frames in, batches out |
-//! | `wire`, `pgoutput`, `tuple`, `relation`, `oversized` | bytes to messages and rows, pure |
+//! | `wire`, `pgoutput`, `tuple`, `relation`, `oversized`, `encoding` | bytes to messages and rows, pure |
 //! | `assemble` | messages to change events with positions, pure |
-//! | `monitor` | the server beside the stream: log end, slot, process, publication, shutdown |
+//! | `synchronous` | never a synchronous standby |
+//! | `monitor`, `table_watch`, `lookup` | the server beside the stream: log end, slot, process, publication, shutdown |
 //! | `progress` | whether anything comes while the log moves, pure |
 
 mod assemble;
@@ -18,24 +19,28 @@ pub mod bench;
 mod bytea;
 mod client;
 mod control;
+mod encoding;
 mod error;
 #[cfg(test)]
 mod golden;
 mod hold;
 mod link;
+mod lookup;
 mod monitor;
 mod oversized;
 mod pgoutput;
 mod place;
 mod preflight;
-mod primary_key;
 mod progress;
 mod publication;
 mod reader;
 mod relation;
 mod session;
 mod setup;
+mod starter;
 mod stream;
+mod synchronous;
+mod table_watch;
 mod timeline;
 mod tuple;
 mod wire;
@@ -47,11 +52,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::config;
-use crate::source::{LogChannel, Source, SourceError, SourceOptions};
+use crate::source::{CaptureReport, LogChannel, Source, SourceError, SourceOptions};
 
 use crate::source::select::Selector;
 use assemble::Assembler;
-use monitor::{Monitor, Observed};
+use monitor::{Monitor, Observed, StreamState};
 use session::Session;
 use stream::{Stream, StreamOptions};
 
@@ -73,11 +78,16 @@ const OLDEST_VERSION: u32 = 140_000;
 pub struct PostgresSource {
     config: Arc<config::Postgres>,
     options: SourceOptions,
+    report: CaptureReport,
 }
 
 impl PostgresSource {
-    pub fn new(config: Arc<config::Postgres>, options: SourceOptions) -> Self {
-        Self { config, options }
+    pub fn new(config: Arc<config::Postgres>, options: SourceOptions, report: CaptureReport) -> Self {
+        Self {
+            config,
+            options,
+            report,
+        }
     }
 
     async fn stream(&self, log: &mut LogChannel) -> Result<(), SourceError> {
@@ -86,21 +96,20 @@ impl PostgresSource {
         let session = tokio::select! {
             biased; // a stop ends a connection attempt, which has handed over nothing yet
             () = stop.cancelled() => return Ok(()),
-            session = session::open(&self.config, &selector, self.options, log) => session?,
+            session = Box::pin(session::open(&self.config, &selector, self.options, &self.report, log)) => session?,
         };
         let Session {
             control,
             link,
-            endpoint,
-            tls,
+            starter,
             database,
             position,
             gap,
             log_end,
-            left_out,
+            facts,
         } = session;
         tracing::info!(
-            server = endpoint.address(),
+            server = starter.endpoint.address(),
             slot = self.config.slot,
             position = %position,
             pid = link.pid(),
@@ -112,19 +121,22 @@ impl PostgresSource {
         }
         log.view.streaming();
         let (observed_sender, observed) = watch::channel(Observed::default());
-        let (primary_keys, questions) = primary_key::channel();
+        let (lookups, requests) = lookup::channel();
+        let (state, stream) = watch::channel(StreamState {
+            pid: link.pid(),
+            ..StreamState::default()
+        });
         let monitor = Monitor {
-            config: Arc::clone(&self.config),
-            endpoint,
-            tls,
+            starter: starter.clone(),
             selector: selector.clone(),
             view: log.view.clone(),
-            pid: link.pid(),
+            report: self.report.clone(),
+            stream,
         };
         let stop_monitor = CancellationToken::new();
         let watching = tokio::spawn(
             monitor
-                .run(control, observed_sender, questions, left_out, stop_monitor.clone())
+                .run(control, observed_sender, requests, stop_monitor.clone())
                 .in_current_span(),
         );
         let options = StreamOptions {
@@ -133,9 +145,11 @@ impl PostgresSource {
             stall_timeout: self.options.stall_timeout,
             progress_timeout: self.options.progress_timeout,
             until: self.options.once.then_some(log_end),
+            report: self.report.clone(),
+            starter: (!self.config.temporary).then_some(starter),
         };
-        let assembler = Assembler::new(&database, selector, position);
-        let stream = Stream::new(link, assembler, primary_keys, self.config.max_message_bytes);
+        let assembler = Assembler::new(&database, selector, position).with_facts(facts);
+        let stream = Stream::new(link, assembler, lookups, state, self.config.max_message_bytes);
         let result = stream.run(log, observed, &options).await;
         stop_monitor.cancel();
         if let Err(error) = watching.await {

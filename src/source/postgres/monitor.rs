@@ -5,32 +5,30 @@
 //! `admin_shutdown` before it waits for the replication ones.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
-use crate::config;
 use crate::position::{LogPlace, Lsn};
+use crate::source::CaptureReport;
 use crate::telemetry::error_chain;
 use crate::telemetry::status::{Kept, SourceView};
 
-use super::client::Endpoint;
 use super::control::{Control, Walsender};
 use super::error::PostgresError;
-use super::primary_key::{Question, Questions};
-use super::publication;
+use super::lookup::{Request, Requests};
+use super::publication::adoption::Adopter;
+use super::starter::Starter;
+use super::synchronous;
+use super::table_watch::TableWatch;
 use crate::source::select::Selector;
 
 const POLL: Duration = Duration::from_secs(2);
 /// An observation older than this says nothing about now.
 const FRESH: Duration = Duration::from_secs(10);
-/// Every how many polls the publication is compared with the pipeline's patterns.
-const POLLS_PER_COMPARISON: u32 = 30;
 const RECONNECT: Duration = Duration::from_secs(5);
 
 /// The server as it was last seen.
@@ -43,6 +41,23 @@ pub(super) struct Observed {
     /// Our stream's process.
     pub(super) walsender: Option<Walsender>,
     pub(super) shutting_down: bool,
+    pub(super) slot_confirmed: Lsn,
+    pub(super) slot_restart: Lsn,
+    /// `max_slot_wal_keep_size`; read only while confirmations need a new stream.
+    pub(super) slot_limit: Option<u64>,
+    /// The last offered position for which `synchronous_standby_names` was read.
+    pub(super) examined: Lsn,
+    /// The last offered position that the running stream may confirm.
+    pub(super) cleared: Lsn,
+}
+
+/// The stream's news for the monitor.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct StreamState {
+    /// The server's process of the stream.
+    pub(super) pid: i32,
+    /// The position that the stream wants to confirm.
+    pub(super) offered: Lsn,
 }
 
 impl Observed {
@@ -60,35 +75,41 @@ impl Observed {
 /// What the monitor needs.
 #[derive(Debug)]
 pub(super) struct Monitor {
-    pub(super) config: Arc<config::Postgres>,
-    pub(super) endpoint: Endpoint,
-    pub(super) tls: Arc<ClientConfig>,
+    pub(super) starter: Starter,
     pub(super) selector: Selector,
     pub(super) view: SourceView,
-    /// The server's process of the stream.
-    pub(super) pid: i32,
+    pub(super) report: CaptureReport,
+    pub(super) stream: watch::Receiver<StreamState>,
 }
 
 impl Monitor {
-    /// Watches until cancelled, over lost connections. `warned` is what of the publication is told already.
+    /// Watches until cancelled, over lost connections.
     pub(super) async fn run(
         self,
         control: Control,
         observed: watch::Sender<Observed>,
-        questions: Questions,
-        mut warned: String,
+        requests: Requests,
         stop: CancellationToken,
     ) {
+        let Starter {
+            config, endpoint, tls, ..
+        } = &self.starter;
+        let (mut tables, adopting) = TableWatch::new(Adopter {
+            starter: &self.starter,
+            selector: &self.selector,
+            report: &self.report,
+            view: &self.view,
+        });
         let watching = async {
             let mut control = Some(control);
-            let mut asked = Asked { questions, open: None };
+            let mut asked = Asked { requests, open: None };
             loop {
                 let connection = match control.take() {
                     Some(connection) => Ok(connection),
-                    None => Control::connect(&self.config.dsn, &self.endpoint, &self.tls).await,
+                    None => Control::connect(&config.dsn, endpoint, tls).await,
                 };
                 let ended = match connection {
-                    Ok(connection) => self.watch(connection, &observed, &mut asked, &mut warned).await,
+                    Ok(connection) => self.watch(connection, &observed, &mut asked, &mut tables).await,
                     Err(error) => {
                         if server_code(&error) == Some(SqlState::CANNOT_CONNECT_NOW.code()) {
                             observed.send_modify(|observed| observed.shutting_down = true);
@@ -104,6 +125,7 @@ impl Monitor {
             biased; // nothing here must outlive the stream
             () = stop.cancelled() => {}
             () = watching => {}
+            () = adopting => {}
         }
     }
 
@@ -112,13 +134,15 @@ impl Monitor {
         mut control: Control,
         observed: &watch::Sender<Observed>,
         asked: &mut Asked,
-        warned: &mut String,
+        tables: &mut TableWatch<'_>,
     ) -> PostgresError {
         let mut timer = interval(POLL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut polls = 0_u32;
+        let mut stream = self.stream.clone();
+        stream.mark_changed();
+        let mut warned = None;
         loop {
-            tokio::select! {
+            let result = tokio::select! {
                 biased; // the end of the connection before the next use of it
                 ended = control.ended() => {
                     let code = ended.as_ref().and_then(tokio_postgres::Error::code).cloned();
@@ -128,42 +152,64 @@ impl Monitor {
                     }
                     return PostgresError::Closed;
                 }
-                question = asked.next() => {
-                    if let Err((question, error)) = question.put_to(&control).await {
-                        asked.open = Some(question);
-                        return error;
-                    }
+                Ok(()) = stream.changed() => self.examine_offer(&control, observed, &mut warned).await,
+                request = asked.next() => {
+                    let answered = request.put_to(&control, &self.starter.config.publication).await;
+                    answered.map_err(|(request, error)| {
+                        asked.open = Some(request);
+                        error
+                    })
                 }
-                _ = timer.tick() => {
-                    if let Err(error) = self.poll(&control, observed, polls, warned).await {
-                        // The statement can fail on a connection that a shutdown has just ended.
-                        if server_code(&error) == Some(SqlState::ADMIN_SHUTDOWN.code()) {
-                            observed.send_modify(|observed| observed.shutting_down = true);
-                        }
-                        return error;
-                    }
-                    polls = polls.wrapping_add(1);
+                _ = timer.tick() => self.poll(&control, observed, tables).await,
+            };
+            if let Err(error) = result {
+                // The statement can fail on a connection that a shutdown has just ended.
+                if server_code(&error) == Some(SqlState::ADMIN_SHUTDOWN.code()) {
+                    observed.send_modify(|observed| observed.shutting_down = true);
                 }
+                return error;
             }
         }
+    }
+
+    /// Clears the offered position, unless the server would take its confirmation for a synchronous standby's.
+    async fn examine_offer(
+        &self,
+        control: &Control,
+        observed: &watch::Sender<Observed>,
+        warned: &mut Option<String>,
+    ) -> Result<(), PostgresError> {
+        let offered = self.stream.borrow().offered;
+        let warning = synchronous::warning(control, &self.starter.config.dsn).await?;
+        if let Some(text) = &warning {
+            if *warned != warning {
+                tracing::warn!("{text}");
+            }
+            let slot_limit = control.slot_limit().await?;
+            observed.send_modify(|observed| (observed.examined, observed.slot_limit) = (offered, slot_limit));
+        } else {
+            observed.send_modify(|observed| (observed.examined, observed.cleared) = (offered, offered));
+        }
+        *warned = warning;
+        Ok(())
     }
 
     async fn poll(
         &self,
         control: &Control,
         observed: &watch::Sender<Observed>,
-        polls: u32,
-        warned: &mut String,
+        tables: &mut TableWatch<'_>,
     ) -> Result<(), PostgresError> {
         let end = control.log_end().await?;
         self.view.log_files(vec![LogPlace { file: 0, offset: end.0 }]);
-        if let Some(slot) = control.slot(&self.config.slot).await? {
+        if let Some(slot) = control.slot(&self.starter.config.slot).await? {
             self.view.kept(Kept::Slot {
-                slot: self.config.slot.clone(),
+                slot: self.starter.config.slot.clone(),
                 bytes: slot.restart.map(|restart| end.0.saturating_sub(restart.0)),
                 wal_status: slot.wal_status.clone(),
             });
-            let walsender = control.walsender(self.pid).await?;
+            let pid = self.stream.borrow().pid;
+            let walsender = control.walsender(pid).await?;
             observed.send_modify(|observed| {
                 *observed = Observed {
                     at: Some(Instant::now()),
@@ -172,43 +218,31 @@ impl Monitor {
                     log_end: end,
                     walsender: Some(walsender),
                     shutting_down: false,
+                    slot_confirmed: slot.confirmed.unwrap_or_default(),
+                    slot_restart: slot.restart.unwrap_or_default(),
+                    ..*observed
                 };
             });
         }
-        if polls % POLLS_PER_COMPARISON == POLLS_PER_COMPARISON - 1 {
-            let finding = match publication::compare(control, &self.config, &self.selector).await {
-                Ok(left_out) => left_out.join("; "),
-                Err(
-                    error @ (PostgresError::PublicationMissing { .. }
-                    | PostgresError::PublicationLacksInserts { .. }
-                    | PostgresError::PublicationLacksTables { .. }),
-                ) => error.to_string(),
-                Err(error) => return Err(error),
-            };
-            if !finding.is_empty() && *warned != finding {
-                tracing::warn!(error = %finding, "the publication no longer fits the pipeline");
-            }
-            *warned = finding;
-        }
-        Ok(())
+        tables.poll(control).await
     }
 }
 
 /// What the stream asks.
 struct Asked {
-    questions: Questions,
+    requests: Requests,
     /// What a connection that failed did not answer.
-    open: Option<Question>,
+    open: Option<Request>,
 }
 
 impl Asked {
     /// Never ends where nobody can ask any more. Cancel safe.
-    async fn next(&mut self) -> Question {
-        if let Some(question) = self.open.take() {
-            return question;
+    async fn next(&mut self) -> Request {
+        if let Some(request) = self.open.take() {
+            return request;
         }
-        match self.questions.recv().await {
-            Some(question) => question,
+        match self.requests.recv().await {
+            Some(request) => request,
             None => pending().await,
         }
     }

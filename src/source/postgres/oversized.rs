@@ -14,8 +14,15 @@ pub(super) const HEAD_BYTES: usize = 64 << 10;
 /// What an oversized frame is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum OversizedHead {
-    Message { transactional: bool, prefix: String },
-    Row { relation: u32, operation: Operation },
+    Message {
+        transactional: bool,
+        /// In the database's encoding.
+        prefix: Vec<u8>,
+    },
+    Row {
+        relation: u32,
+        operation: Operation,
+    },
 }
 
 /// Reads the head of an XLogData; its start LSN and the server's clock (Unix microseconds) come first.
@@ -35,7 +42,7 @@ pub(super) fn parse(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHead)> {
             let length = memchr::memchr(0, body).unwrap_or(body.len());
             OversizedHead::Message {
                 transactional,
-                prefix: String::from_utf8_lossy(body.get(..length)?).into_owned(),
+                prefix: body.get(..length)?.to_vec(),
             }
         }
         tag @ (b'I' | b'U' | b'D') => {

@@ -15,10 +15,8 @@ use crate::tls;
 use super::client::{Endpoint, ReplicationClient};
 use super::control::{Control, session_attributes};
 use super::error::PostgresError;
-use super::publication::Gap;
 use super::setup::{Wanted, check_kind, how_to_keep_slots};
-use super::{OLDEST_VERSION, publication};
-use crate::source::select::Selector;
+use super::{OLDEST_VERSION, publication, synchronous};
 
 /// Looks at everything that matters and changes nothing.
 ///
@@ -79,49 +77,10 @@ async fn look(
         Ok(_) => findings.push(Finding::good("replication", "allowed, not encrypted")),
         Err(error) => findings.push(Finding::bad("replication", error_chain(&error))),
     }
-    let selector = Selector::of_postgres(config);
-    match publication::exists(&control, config).await? {
-        false if config.create => findings.push(match publication::could_be_made(&control, config, &selector).await {
-            Ok(()) => Finding::good(
-                "publication",
-                format!("`{}` does not exist; the first start makes it", config.publication),
-            ),
-            Err(error) => Finding::bad("publication", error_chain(&error)),
-        }),
-        false => findings.push(Finding::bad(
-            "publication",
-            format!(
-                "`{}` does not exist and create is false: make it, before the slot",
-                config.publication
-            ),
-        )),
-        true => match publication::compare(&control, config, &selector).await {
-            Ok(left_out) if left_out.is_empty() => findings.push(Finding::good(
-                "publication",
-                format!("`{}` has what the pipeline lists", config.publication),
-            )),
-            Ok(left_out) => findings.extend(left_out.into_iter().map(|what| {
-                Finding::warning(
-                    "publication",
-                    format!("`{}` leaves out a part: {what}", config.publication),
-                )
-            })),
-            Err(error) => findings.push(Finding::bad("publication", error_chain(&error))),
-        },
-    }
-    if let Some(reason) = publication::sees_no_updates(&control, config, &selector).await? {
-        let text = format!("`on_update` has no effect: {reason}");
-        findings.push(Finding::warning("publication", text));
-    }
+    let warning = synchronous::warning(&control, &config.dsn).await?;
+    findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
     let is_first_start = first_start.unwrap_or(control.slot(&config.slot).await?.is_none());
-    for gap in publication::look_for_gaps(&control, config, &selector).await? {
-        findings.push(match gap {
-            Gap::Unlogged(error) | Gap::Missing(error) if is_first_start => Finding::bad("tables", error_chain(&error)),
-            Gap::Unlogged(error) | Gap::Missing(error) | Gap::Awaited(error) => {
-                Finding::warning("tables", error_chain(&error))
-            }
-        });
-    }
+    findings.extend(publication::findings(&control, config, is_first_start).await?);
     slot(&control, config, findings).await
 }
 

@@ -5,10 +5,40 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::fmt;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
+use super::control::quote_identifier;
 use super::pgoutput::{RelationColumn, RelationMessage, ReplicaIdentity};
-use crate::row::{Column, ColumnKind, Table};
+use crate::row::{Column, ColumnKind, NameCase, Table};
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct RelationName {
+    pub(super) schema: String,
+    pub(super) name: String,
+}
+
+impl RelationName {
+    pub(super) fn of(table: &Table) -> Self {
+        Self {
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+        }
+    }
+
+    /// The name as SQL writes it.
+    pub(super) fn quoted(&self) -> String {
+        format!("{}.{}", quote_identifier(&self.schema), quote_identifier(&self.name))
+    }
+}
+
+impl fmt::Display for RelationName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.schema, self.name)
+    }
+}
 
 /// Tables by their relation's id. May outlive a connection: the server describes each one anew.
 #[derive(Debug)]
@@ -64,6 +94,14 @@ impl Relations {
         }
     }
 
+    /// Lets the rows of a child table arrive under the name of its parent.
+    pub(super) fn rename(&mut self, id: u32, parent: &RelationName) {
+        if let Some(table) = self.tables.get_mut(&id).map(Arc::make_mut) {
+            table.schema.clone_from(&parent.schema);
+            table.name.clone_from(&parent.name);
+        }
+    }
+
     /// Gives a table whose old rows are whole rows the key that these columns are. False: it does not have all of them.
     pub(super) fn identify(&mut self, id: u32, key: &[String]) -> bool {
         let Some(table) = self.tables.get_mut(&id) else {
@@ -87,7 +125,7 @@ impl Relations {
         self.tables.get(&id).ok_or(UnknownRelation { id })
     }
 
-    fn described_table(&self, relation: &RelationMessage<'_>) -> Table {
+    pub(super) fn described_table(&self, relation: &RelationMessage<'_>) -> Table {
         let RelationMessage {
             schema, name, identity, ..
         } = *relation;
@@ -101,6 +139,7 @@ impl Relations {
             database: self.database.clone(),
             schema: if is_catalog(schema) { CATALOG } else { schema }.to_owned(),
             name: name.to_owned(),
+            name_case: NameCase::Sensitive,
             keyed: by_key && columns.iter().any(|column| column.key),
             columns,
         }

@@ -4,26 +4,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_postgres::config::TargetSessionAttrs;
 
 use crate::config;
 use crate::position::{Lsn, PostgresPosition};
-use crate::source::{LogChannel, OperatorWord, Recovery, SourceError, SourceOptions, own_position};
+use crate::source::{CaptureReport, LogChannel, OperatorWord, Recovery, SourceError, SourceOptions, own_position};
 use crate::telemetry::error_chain;
+use crate::telemetry::status::SourceView;
 use crate::tls;
 
+use super::assemble::DatabaseFacts;
 use super::client::{Endpoint, ReplicationClient};
-use super::control::{Control, SlotFacts, quote_identifier, quote_literal, session_attributes};
+use super::control::{Control, SlotFacts, quote_identifier, session_attributes};
+use super::encoding::Encoding;
 use super::error::PostgresError;
 use super::link::Link;
+use super::publication::adoption::Adopter;
 use super::setup::{Plan, ServerFacts, Wanted, check_kind, how_to_keep_slots, plan};
+use super::starter::Starter;
 use super::timeline::History;
 use super::{OLDEST_VERSION, hold, publication};
 use crate::source::select::Selector;
-
-/// For the server to answer START_REPLICATION, which reads nothing of the log yet.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a slot may be in the making without a word.
 const SLOT_PATIENCE: Duration = Duration::from_secs(5);
@@ -37,14 +39,12 @@ const OPEN_TRANSACTIONS: &str = "SELECT string_agg(name, ', ') FROM ( \
 pub(super) struct Session {
     pub(super) control: Control,
     pub(super) link: Link,
-    pub(super) endpoint: Endpoint,
-    pub(super) tls: Arc<ClientConfig>,
+    pub(super) starter: Starter,
     pub(super) database: String,
     pub(super) position: PostgresPosition,
     /// What the operator let pass.
     pub(super) gap: Option<String>,
-    /// What the publication leaves out, as it was told.
-    pub(super) left_out: String,
+    pub(super) facts: DatabaseFacts,
     /// End of the log when the stream was started.
     pub(super) log_end: Lsn,
 }
@@ -54,7 +54,7 @@ struct Settled {
     link: Link,
     position: PostgresPosition,
     gap: Option<String>,
-    left_out: String,
+    facts: DatabaseFacts,
 }
 
 /// Tries the DSN's servers in order; the first that takes part is used.
@@ -62,9 +62,10 @@ struct Settled {
 /// A server in recovery comes after all others, unless the DSN asks for one: a standby without the slot is no sign that
 /// the slot was lost. Nor is a primary on an older timeline, which another server has replaced.
 pub(super) async fn open(
-    config: &config::Postgres,
+    config: &Arc<config::Postgres>,
     selector: &Selector,
     options: SourceOptions,
+    report: &CaptureReport,
     log: &mut LogChannel,
 ) -> Result<Session, SourceError> {
     let endpoints = Endpoint::all(&config.dsn);
@@ -72,6 +73,8 @@ pub(super) async fn open(
         config,
         selector,
         options,
+        report,
+        view: log.view.clone(),
         several: endpoints.len() > 1,
         tls: tls::client_config(&config.dsn.ssl, tls::LIBPQ).map_err(PostgresError::from)?,
     };
@@ -101,7 +104,9 @@ pub(super) async fn open(
 
 /// What is the same for each of the DSN's servers.
 struct Opening<'a> {
-    config: &'a config::Postgres,
+    config: &'a Arc<config::Postgres>,
+    report: &'a CaptureReport,
+    view: SourceView,
     selector: &'a Selector,
     options: SourceOptions,
     /// The DSN has more than one server.
@@ -110,10 +115,10 @@ struct Opening<'a> {
 }
 
 /// A server that takes part.
-struct Reached<'a> {
-    endpoint: &'a Endpoint,
+struct Reached {
+    starter: Starter,
     control: Control,
-    server: ServerFacts,
+    in_recovery: bool,
     database: String,
     slot: Option<SlotFacts>,
 }
@@ -142,7 +147,7 @@ impl Opening<'_> {
         });
         let (from, replication) = if lock_first && can_be_held {
             self.refuse_active(reached.slot.as_ref())?;
-            let mut link = self.start(client, Lsn::ZERO).await?;
+            let mut link = reached.starter.start(client, Lsn::ZERO, None).await?;
             log.view.starting();
             let (slot, stall_timeout) = (&self.config.slot, self.options.stall_timeout);
             let from = match hold::begin(&mut link, &mut reached.control, slot, stall_timeout, log).await {
@@ -163,38 +168,38 @@ impl Opening<'_> {
         };
         let from = own_position(from, self.options.word)?;
         // Another instance may have saved a place beyond what was the log's end before we held the slot.
-        reached.server.log_end = reached.control.log_end().await?;
+        reached.starter.server.log_end = reached.control.log_end().await?;
         match self.settle(&reached, replication, from.as_ref()).await {
             Ok(Settled {
                 link,
                 position,
                 gap,
-                left_out,
+                facts,
             }) => Ok(Session {
                 log_end: reached.control.log_end().await?,
                 control: reached.control,
                 link,
-                endpoint: endpoint.clone(),
-                tls: Arc::clone(&self.tls),
+                starter: reached.starter,
                 database: reached.database,
                 position,
                 gap,
-                left_out,
+                facts,
             }),
             // It was asked where to begin before anything was held.
             Err(error) if lock_first && !can_be_held && log.may_be_overtaken() && error.may_be_overtaken() => {
                 Err(SourceError::TakenOver(Box::new(error.into())))
             }
+            Err(error) if reached.in_recovery => Err(error.on_standby(endpoint.address()).into()),
             Err(error) => Err(error.into()),
         }
     }
 
     /// Connects, and reads what the server says of itself and of the slot.
-    async fn reach<'e>(
+    async fn reach(
         &self,
-        endpoint: &'e Endpoint,
+        endpoint: &Endpoint,
         attributes: TargetSessionAttrs,
-    ) -> Result<(Reached<'e>, ReplicationClient), PostgresError> {
+    ) -> Result<(Reached, ReplicationClient), PostgresError> {
         let config = self.config;
         let control = Control::connect(&config.dsn, endpoint, &self.tls).await?;
         let in_recovery = control.in_recovery().await?;
@@ -206,7 +211,12 @@ impl Opening<'_> {
         }
         let wal_level = control.setting("wal_level").await?;
         if wal_level != "logical" {
-            return Err(PostgresError::WalLevel { found: wal_level });
+            let error = PostgresError::WalLevel { found: wal_level };
+            return Err(if in_recovery {
+                error.on_standby(endpoint.address())
+            } else {
+                error
+            });
         }
         // Whether the role may replicate is found by trying: managed services have rights of their own for it.
         let mut client = ReplicationClient::connect(&config.dsn, endpoint, &self.tls).await?;
@@ -229,9 +239,15 @@ impl Opening<'_> {
             _ => {}
         }
         let reached = Reached {
-            endpoint,
+            starter: Starter {
+                config: Arc::clone(config),
+                endpoint: endpoint.clone(),
+                tls: Arc::clone(&self.tls),
+                server,
+                encoding: Encoding::named(&control.setting("server_encoding").await?),
+            },
             control,
-            server,
+            in_recovery,
             database,
             slot,
         };
@@ -241,23 +257,33 @@ impl Opening<'_> {
     /// Compares everything, makes what is missing, and starts the stream where that was not done yet.
     async fn settle(
         &self,
-        reached: &Reached<'_>,
+        reached: &Reached,
         replication: Replication,
         from: Option<&PostgresPosition>,
     ) -> Result<Settled, PostgresError> {
         let (config, word) = (self.config, self.options.word);
         let Reached {
-            control, server, slot, ..
+            control, starter, slot, ..
         } = reached;
+        let server = &starter.server;
         let first_start = from.is_none() || word != OperatorWord::Nothing;
-        let left_out = publication::ensure(control, config, self.selector, first_start, self.options.again).await?;
+        let survey = publication::ensure(control, config, self.selector, first_start, self.options.again).await?;
+        let rereads = slot
+            .as_ref()
+            .and_then(|slot| slot.confirmed)
+            .is_some_and(|confirmed| survey.has_adoption_after(confirmed));
         let (link, position, gap) = match plan(from, server, slot.as_ref(), self.wanted(reached))? {
             Plan::Resume { position, gap } => {
+                if self.options.once && survey.needs_adoption() {
+                    self.adopt_now(starter).await?;
+                }
                 let link = match replication {
                     Replication::Holding(link) => link,
                     Replication::Asking(client) => {
                         self.refuse_active(slot.as_ref())?;
-                        self.start(client, position.base).await?
+                        starter
+                            .start(client, if rereads { Lsn::ZERO } else { position.base }, None)
+                            .await?
                     }
                 };
                 let catalog_xmin_age = slot.as_ref().and_then(|slot| slot.catalog_xmin_age);
@@ -275,9 +301,9 @@ impl Opening<'_> {
                 let mut client = match replication {
                     Replication::Asking(client) => client,
                     // It was lost while it was held.
-                    Replication::Holding(link) => {
+                    Replication::Holding(mut link) => {
                         link.close().await;
-                        ReplicationClient::connect(&config.dsn, reached.endpoint, &self.tls).await?
+                        ReplicationClient::connect(&config.dsn, &starter.endpoint, &self.tls).await?
                     }
                 };
                 if drop_first {
@@ -292,20 +318,29 @@ impl Opening<'_> {
                     last_event_end: Lsn::ZERO,
                 };
                 tracing::info!(slot = config.slot, position = %position, "replication slot made");
-                (self.start(client, position.base).await?, position, gap)
+                (starter.start(client, position.base, None).await?, position, gap)
             }
         };
+        if from.is_none() {
+            self.report.note_first_start();
+        }
+        self.report.update(&self.view, survey.comparison());
         let set_aside =
             || (word == OperatorWord::FromSlot).then(|| "--from-slot: the checkpoint is set aside".to_owned());
         Ok(Settled {
             link,
             position,
             gap: gap.or_else(set_aside),
-            left_out,
+            facts: DatabaseFacts {
+                encoding: starter.encoding,
+                publication: config.publication.clone(),
+                tables: survey.known_tables(),
+                rereads,
+            },
         })
     }
 
-    fn wanted<'w>(&'w self, reached: &'w Reached<'_>) -> Wanted<'w> {
+    fn wanted<'w>(&'w self, reached: &'w Reached) -> Wanted<'w> {
         Wanted {
             slot: &self.config.slot,
             database: &reached.database,
@@ -326,11 +361,20 @@ impl Opening<'_> {
         }
     }
 
-    async fn start(&self, client: ReplicationClient, at: Lsn) -> Result<Link, PostgresError> {
-        let command = start_command(self.config, at);
-        let started = timeout(START_TIMEOUT, client.start_replication(&command)).await;
-        let started = started.unwrap_or(Err(PostgresError::Silent { silence: START_TIMEOUT }))?;
-        Ok(Link::new(started))
+    /// Adopts new tables before the log's end is taken, so that `--once` publishes their rows.
+    async fn adopt_now(&self, starter: &Starter) -> Result<(), PostgresError> {
+        let adopter = Adopter {
+            starter,
+            selector: self.selector,
+            report: self.report,
+            view: &self.view,
+        };
+        let tell = |obstacles: Vec<String>| {
+            obstacles
+                .into_iter()
+                .for_each(|text| self.report.lost(&self.view, text))
+        };
+        Box::pin(adopter.run(tell)).await
     }
 }
 
@@ -415,13 +459,4 @@ async fn history(client: &mut ReplicationClient, timeline: u32) -> Result<Result
         Err(PostgresError::Server { source, .. }) => Ok(Err(source.to_string())),
         Err(error) => Err(error),
     }
-}
-
-fn start_command(config: &config::Postgres, base: Lsn) -> String {
-    // Names in publication_names are folded and split at commas like identifiers, so the name is quoted inside the string.
-    format!(
-        "START_REPLICATION SLOT {} LOGICAL {base} (proto_version '1', publication_names {}, messages 'true')",
-        quote_identifier(&config.slot),
-        quote_literal(&quote_identifier(&config.publication)),
-    )
 }

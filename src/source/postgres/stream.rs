@@ -4,29 +4,29 @@
 //! reading, while a batch waits for room, and after the stop until the last saved position was confirmed. In each the
 //! server is told our position on a timer, since it ends a connection that is silent for `wal_sender_timeout`.
 
+mod confirm;
+mod frames;
+
 use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use bytes::Buf;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
-use crate::failpoint;
 use crate::pause::until;
-use crate::position::{Lsn, Position, ShownPlace};
-use crate::source::{LogBatch, LogChannel};
+use crate::position::Lsn;
+use crate::source::{CaptureReport, LogBatch, LogChannel};
 
+use self::confirm::Confirmations;
 use super::assemble::Assembler;
-use super::client::{parse_report, show_notice};
 use super::control::{Walsender, is_endangered};
 use super::error::PostgresError;
 use super::link::{BACKLOG_LAG, Link, STATUS_INTERVAL, frame_header};
-use super::monitor::Observed;
-use super::oversized::{self, HEAD_BYTES};
-use super::primary_key::PrimaryKeys;
+use super::lookup::{Lookup, Lookups};
+use super::monitor::{Observed, StreamState};
 use super::progress::Progress;
-use super::wire::ReplicationMessage;
+use super::starter::Starter;
 
 /// The server sends a keep-alive at half its `wal_sender_timeout`; after this silence it is asked, and after three times
 /// this it is taken for dead unless it shows itself alive elsewhere.
@@ -60,13 +60,15 @@ pub(super) enum End {
 pub(super) struct Stream {
     link: Link,
     assembler: Assembler,
-    primary_keys: PrimaryKeys,
+    lookups: Lookups,
     /// Rest of an oversized frame that is being thrown away.
     discard: u64,
     message_limit: u64,
-    confirmed: Lsn,
+    confirmations: Confirmations,
     reply_due: bool,
     progress: Progress,
+    /// When the monitor saw the log end that `progress` knows.
+    observed_at: Option<Instant>,
     /// Something has come since that was last noted.
     progressed: bool,
     /// It may stand in the status that nothing comes.
@@ -86,21 +88,31 @@ pub(super) struct StreamOptions {
     pub(super) progress_timeout: Duration,
     /// End when everything before this was handed over.
     pub(super) until: Option<Lsn>,
+    pub(super) report: CaptureReport,
+    /// Starts a new stream to confirm by; `None` for a temporary slot, which ends with its connection.
+    pub(super) starter: Option<Starter>,
 }
 
 impl Stream {
-    pub(super) fn new(link: Link, assembler: Assembler, primary_keys: PrimaryKeys, message_limit: u64) -> Self {
+    pub(super) fn new(
+        link: Link,
+        assembler: Assembler,
+        lookups: Lookups,
+        state: watch::Sender<StreamState>,
+        message_limit: u64,
+    ) -> Self {
         let mut status_timer = interval(STATUS_INTERVAL);
         status_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             link,
             assembler,
-            primary_keys,
+            lookups,
             discard: 0,
             message_limit,
-            confirmed: Lsn::ZERO,
+            confirmations: Confirmations::new(state),
             reply_due: false,
             progress: Progress::new(),
+            observed_at: None,
             progressed: false,
             // By a former connection.
             troubled: true,
@@ -121,6 +133,9 @@ impl Stream {
             // What stands before something that ends the stream goes out before that.
             let parsed = self.parse(options);
             self.note_progress(log);
+            for renamed in self.assembler.take_renamed_outboxes() {
+                options.report.written_after_rename(&log.view, renamed);
+            }
             if self.reply_due {
                 self.send_status(false).await?;
             }
@@ -140,11 +155,15 @@ impl Stream {
                 self.handed = Instant::now();
             }
             let more = parsed?;
-            if let Some(relation) = self.assembler.unidentified() {
-                match self.identify(relation, log, &mut observed).await? {
+            if let Some(lookup) = self.assembler.lookup().cloned() {
+                match self.look_up(lookup, log, &mut observed).await? {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(end) => break end,
                 }
+            }
+            if self.must_restart() {
+                self.restart(log, options).await?;
+                continue;
             }
             if more {
                 continue;
@@ -155,10 +174,15 @@ impl Stream {
             tokio::select! {
                 biased; // the server's patience before more data
                 () = log.stop.cancelled() => break End::Stopped,
-                Ok(()) = log.confirmed.changed() => self.confirm(log).await?,
+                Ok(()) = log.confirmed.changed() => self.offer_confirmation(log),
                 Ok(()) = observed.changed() => {
                     leave_if_shutting_down(&observed)?;
-                    self.progressed |= self.progress.observe(observed.borrow().log_end, self.assembler.base());
+                    self.confirm(log, &observed).await?;
+                    let observed = observed.borrow();
+                    // A cleared position alone says nothing new about the log's end.
+                    if mem::replace(&mut self.observed_at, observed.at) != observed.at {
+                        self.progressed |= self.progress.observe(observed.log_end, self.assembler.base());
+                    }
                 }
                 _ = self.status_timer.tick() => self.tick(&observed, log, options).await?,
                 () = until(gathers), if gathers.is_some() => {}
@@ -170,43 +194,36 @@ impl Stream {
         };
         // Closing the channel tells the relay that nothing more comes.
         log.batches.close();
-        self.leave(log, &observed).await?;
+        self.leave(log, &mut observed, options).await?;
         Ok(end)
     }
 
-    /// Asks for a table's primary key, and answers the server meanwhile.
-    async fn identify(
+    /// Waits for the answer to a lookup, and answers the server meanwhile.
+    async fn look_up(
         &mut self,
-        relation: u32,
+        lookup: Lookup,
         log: &mut LogChannel,
         observed: &mut watch::Receiver<Observed>,
     ) -> Result<ControlFlow<End>, PostgresError> {
-        let asking = self.primary_keys.of(relation);
+        let asking = self.lookups.ask(lookup);
         tokio::pin!(asking);
         let long = sleep(LONG_QUESTION);
         tokio::pin!(long);
         let mut is_told = false;
-        let key = loop {
+        let found = loop {
             tokio::select! {
-                biased; // a stop ends the question, whose table will be described again; then the answer
+                biased; // a stop ends the question, whose message will be read again; then the answer
                 () = log.stop.cancelled() => return Ok(ControlFlow::Break(End::Stopped)),
-                key = &mut asking => break key?,
+                found = &mut asking => break found?,
                 Ok(()) = observed.changed() => leave_if_shutting_down(observed)?,
                 () = &mut long, if !is_told => {
                     is_told = true;
-                    tracing::warn!(
-                        relation,
-                        "waits for the catalog to say the primary key of a table with REPLICA IDENTITY FULL: the connection for questions \
-                         was lost, and is made anew"
-                    );
+                    tracing::warn!("waits for the catalog: the connection for questions is slow, or was lost and is made anew");
                 }
-                _ = self.status_timer.tick() => {
-                    let received = self.assembler.base().max(self.confirmed);
-                    self.link.send_status(received, self.confirmed, false).await?;
-                }
+                _ = self.status_timer.tick() => self.link.send_status(self.assembler.base(), Lsn::ZERO, false).await?,
             }
         };
-        self.assembler.identify(&key);
+        self.assembler.answer(found)?;
         Ok(ControlFlow::Continue(()))
     }
 
@@ -232,9 +249,10 @@ impl Stream {
                 biased; // the stop, then room, which ends the wait; a status is written whole, never cancelled
                 () = log.stop.cancelled() => return Ok(HandOver::Stopped),
                 () = log.batches.hand_over(&mut batch) => return Ok(HandOver::Done),
-                Ok(()) = log.confirmed.changed() => self.confirm(log).await?,
+                Ok(()) = log.confirmed.changed() => self.offer_confirmation(log),
                 Ok(()) = observed.changed() => {
                     leave_if_shutting_down(observed)?;
+                    self.confirm(log, observed).await?;
                     let status = observed.borrow().wal_status.clone();
                     let endangered = status.filter(|status| is_endangered(status));
                     // A sink that is slow and moves is let go on: a new connection would make the server read much again.
@@ -257,7 +275,7 @@ impl Stream {
     /// Closes the connection, then waits for room: a reader that leaves its socket unread hangs the server's checkpointer
     /// when the slot must go.
     async fn give_way(
-        self,
+        mut self,
         mut batch: Option<LogBatch>,
         error: PostgresError,
         log: &mut LogChannel,
@@ -273,28 +291,15 @@ impl Stream {
         Err(error)
     }
 
-    async fn confirm(&mut self, log: &mut LogChannel) -> Result<(), PostgresError> {
-        let Some(Position::Postgres(position)) = log.confirmed.borrow_and_update().clone() else {
-            return Ok(());
-        };
-        // Only whole units, never back, and never beyond what this connection has sent.
-        let base = position.base.min(self.assembler.base());
-        if base > self.confirmed {
-            self.confirmed = base;
-            failpoint::hit("before_confirm");
-            self.send_status(false).await?;
-            failpoint::hit("after_confirm");
-            log.view.confirmed(ShownPlace::Lsn(base));
-        }
-        Ok(())
-    }
-
     async fn tick(
         &mut self,
         observed: &watch::Receiver<Observed>,
         log: &LogChannel,
         options: &StreamOptions,
     ) -> Result<(), PostgresError> {
+        self.offer_confirmation(log);
+        self.confirm(log, observed).await?;
+        self.confirmations.plan_restart(&observed.borrow());
         let silence = self.link.silence();
         if silence >= SILENCE * 3 && !observed.borrow().shows_alive(self.link.pid()) {
             return Err(PostgresError::Silent { silence });
@@ -355,146 +360,7 @@ impl Stream {
 
     async fn send_status(&mut self, ask_reply: bool) -> Result<(), PostgresError> {
         self.reply_due = false;
-        let received = self.assembler.base().max(self.confirmed);
-        self.link.send_status(received, self.confirmed, ask_reply).await
-    }
-
-    /// Keeps the connection until the last position was saved and confirmed.
-    async fn leave(mut self, log: &mut LogChannel, observed: &watch::Receiver<Observed>) -> Result<(), PostgresError> {
-        self.confirm(log).await?;
-        loop {
-            tokio::select! {
-                biased; // the save that we wait for before the timer
-                changed = log.confirmed.changed() => match changed {
-                    Ok(()) => self.confirm(log).await?,
-                    Err(_) => break,
-                },
-                _ = self.status_timer.tick() => {
-                    leave_if_shutting_down(observed)?;
-                    self.send_status(false).await?;
-                }
-            }
-        }
-        self.link.close().await;
-        Ok(())
-    }
-
-    /// Reads all whole frames, as far as a batch goes. True: more whole frames may be waiting.
-    fn parse(&mut self, options: &StreamOptions) -> Result<bool, PostgresError> {
-        loop {
-            let full = self.assembler.event_count() >= BATCH_EVENTS || self.assembler.kept_bytes() >= BATCH_BYTES;
-            if full || self.assembler.unidentified().is_some() {
-                return Ok(true);
-            }
-            if self.discard > 0 {
-                let now = usize::try_from(self.discard)
-                    .unwrap_or(usize::MAX)
-                    .min(self.link.buffer.len());
-                self.link.buffer.advance(now);
-                self.discard -= now as u64;
-                if self.discard > 0 {
-                    return Ok(false);
-                }
-            }
-            let Some((tag, total)) = frame_header(&self.link.buffer)? else {
-                return Ok(false);
-            };
-            if tag == b'd' && total.saturating_sub(XLOG_DATA_OVERHEAD) > self.message_limit {
-                match self.oversized(total)? {
-                    Oversize::Discarded => continue,
-                    Oversize::HeadMissing => return Ok(false),
-                    Oversize::Kept => {}
-                }
-            }
-            if tag != b'd' && total > MAX_REPORT {
-                return Err(PostgresError::Frame {
-                    tag,
-                    length: total,
-                    limit: MAX_REPORT,
-                });
-            }
-            let Some(length) = usize::try_from(total)
-                .ok()
-                .filter(|length| *length <= self.link.buffer.len())
-            else {
-                return Ok(false);
-            };
-            let mut frame = self.link.buffer.split_to(length).freeze();
-            match tag {
-                b'd' => {
-                    frame.advance(5);
-                    self.replication_message(frame)?;
-                }
-                b'E' => return Err(stream_error(parse_report(frame)?, options)),
-                b'N' => {
-                    let notice = parse_report(frame)?;
-                    // PostgreSQL 18 goes on without the rows where older servers end the stream.
-                    if notice.message.starts_with("skipped loading publication") {
-                        return Err(too_young(options, notice.message));
-                    }
-                    show_notice(&notice);
-                }
-                b'S' => {}
-                // A server that shuts down says the second, and not the first, to whoever has confirmed all that there is.
-                b'c' | b'C' => return Err(PostgresError::ShuttingDown),
-                tag => {
-                    return Err(PostgresError::Unexpected {
-                        found: format!("a frame with tag `{}`", char::from(tag).escape_default()),
-                        expected: "copy data",
-                    });
-                }
-            }
-        }
-    }
-
-    fn replication_message(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {
-        match ReplicationMessage::parse(body)? {
-            ReplicationMessage::XLogData {
-                start,
-                clock_us,
-                payload,
-                ..
-            } => {
-                self.progressed = true;
-                self.assembler.apply(start, clock_us, &payload)
-            }
-            ReplicationMessage::KeepAlive {
-                end, reply_requested, ..
-            } => {
-                self.progressed |= self.progress.keep_alive(end, self.assembler.base());
-                self.assembler.keep_alive(end);
-                self.reply_due |= reply_requested;
-                Ok(())
-            }
-        }
-    }
-
-    /// Begins to discard a frame that is over the limit.
-    fn oversized(&mut self, total: u64) -> Result<Oversize, PostgresError> {
-        if self.link.buffer.len() < HEAD_BYTES && (self.link.buffer.len() as u64) < total {
-            return Ok(Oversize::HeadMissing);
-        }
-        let head = self
-            .link
-            .buffer
-            .get(5..self.link.buffer.len().min(HEAD_BYTES))
-            .unwrap_or_default();
-        let Some((start, clock_us, head)) = oversized::parse(head) else {
-            // Descriptions of tables and the like are no data; they have a limit of their own.
-            if total <= MAX_REPORT {
-                return Ok(Oversize::Kept);
-            }
-            return Err(PostgresError::Frame {
-                tag: b'd',
-                length: total,
-                limit: MAX_REPORT,
-            });
-        };
-        let bytes = total - XLOG_DATA_OVERHEAD;
-        self.assembler
-            .oversized(start, clock_us, &head, bytes, self.message_limit)?;
-        self.discard = total;
-        Ok(Oversize::Discarded)
+        self.link.send_status(self.assembler.base(), Lsn::ZERO, ask_reply).await
     }
 }
 
@@ -510,15 +376,6 @@ enum HandOver {
     },
 }
 
-/// What becomes of a frame that is over the limit for messages and rows.
-enum Oversize {
-    Discarded,
-    /// It is not known yet what it is.
-    HeadMissing,
-    /// It is neither.
-    Kept,
-}
-
 fn leave_if_shutting_down(observed: &watch::Receiver<Observed>) -> Result<(), PostgresError> {
     // A fast shutdown ends ordinary connections first and then waits for us to confirm all of its log. That can take for
     // ever while the sink is stuck, so we go.
@@ -526,21 +383,6 @@ fn leave_if_shutting_down(observed: &watch::Receiver<Observed>) -> Result<(), Po
         Err(PostgresError::ShuttingDown)
     } else {
         Ok(())
-    }
-}
-
-fn stream_error(error: super::error::ServerError, options: &StreamOptions) -> PostgresError {
-    if error.code == "42704" && error.message.starts_with("publication ") {
-        return too_young(options, error.message);
-    }
-    PostgresError::server(format!("stream from slot `{}`", options.slot), error)
-}
-
-fn too_young(options: &StreamOptions, detail: String) -> PostgresError {
-    PostgresError::PublicationTooYoung {
-        publication: options.publication.clone(),
-        slot: options.slot.clone(),
-        detail,
     }
 }
 

@@ -79,11 +79,21 @@ impl Tuple {
     /// # Errors
     /// The tuple is not of this table, or a cell is not what its column's type prints.
     pub(super) fn row(&self, table: &Table) -> Result<Row, RowError> {
-        self.row_of(table, |_| true)
+        self.row_of(table, |_| true, None)
+    }
+
+    /// Like [`Self::row`], but a cell that is no UTF-8 text keeps its bytes, and its column is added to `bad_columns`.
+    pub(super) fn salvage(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, RowError> {
+        self.row_of(table, |_| true, Some(bad_columns))
     }
 
     /// Makes a row of the columns that the tuple `holds`.
-    fn row_of(&self, table: &Table, holds: impl Fn(&Column) -> bool) -> Result<Row, RowError> {
+    fn row_of(
+        &self,
+        table: &Table,
+        holds: impl Fn(&Column) -> bool,
+        mut bad_columns: Option<&mut Vec<String>>,
+    ) -> Result<Row, RowError> {
         let expected = table.columns.len();
         if self.cell_count() != expected {
             return Err(RowError::CellCount {
@@ -95,7 +105,13 @@ impl Tuple {
         let mut values = Vec::with_capacity(expected);
         for (column, cell) in table.columns.iter().zip(self.cells()) {
             values.push(if holds(column) {
-                self.value(cell, column, table)?
+                match (self.value(cell, column, table), cell, &mut bad_columns) {
+                    (Err(_), Cell::Text(bytes) | Cell::Binary(bytes), Some(bad_columns)) => {
+                        bad_columns.push(column.name.clone());
+                        Value::Bytes(self.cells.slice_ref(bytes))
+                    }
+                    (value, ..) => value?,
+                }
             } else {
                 Value::Absent
             });
@@ -134,8 +150,16 @@ impl OldTuple {
     /// As [`Tuple::row`].
     pub(super) fn row(&self, table: &Table) -> Result<Row, RowError> {
         match self {
-            Self::Key(tuple) => tuple.row_of(table, |column| column.key),
+            Self::Key(tuple) => tuple.row_of(table, |column| column.key, None),
             Self::Full(tuple) => tuple.row(table),
+        }
+    }
+
+    /// See [`Tuple::salvage`].
+    pub(super) fn salvage(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, RowError> {
+        match self {
+            Self::Key(tuple) => tuple.row_of(table, |column| column.key, Some(bad_columns)),
+            Self::Full(tuple) => tuple.salvage(table, bad_columns),
         }
     }
 }
@@ -165,6 +189,7 @@ mod tests {
             schema,
             name,
             columns: columns.collect(),
+            name_case: Default::default(),
             keyed: true,
         }
     }

@@ -210,6 +210,13 @@ pub const METRICS: &[Metric] = &[
         reading: Reading::Gauge(|s| Some(truth(s.ready.is_ok()))),
     },
     Metric {
+        name: "not_captured",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while changes of a selected table do not arrive as the pipeline file asks",
+        reading: Reading::Gauge(|s| Some(truth(!s.not_captured.is_empty()))),
+    },
+    Metric {
         name: "sink_up",
         unit: "0 or 1",
         labels: &["sink"],

@@ -22,6 +22,7 @@ pub struct Snapshot {
     pub ready: Result<(), String>,
     /// The same, part by part.
     pub not_ready: Vec<NotReady>,
+    pub not_captured: Vec<String>,
     pub paused: bool,
     /// The relay sends nothing until it is let go on.
     pub rests: bool,
@@ -202,6 +203,7 @@ impl PipelineStatus {
         }
         let troubles = Troubles {
             source: inner.source_trouble.as_deref(),
+            not_captured: &inner.not_captured,
             sink: trouble_of_sinks.as_deref(),
             checkpoint: inner.checkpoint_trouble.as_deref(),
             audit: inner.audit_trouble.as_deref(),
@@ -212,6 +214,7 @@ impl PipelineStatus {
         let is_waiting = matches!(inner.state, State::Waiting { .. });
         Snapshot {
             ready: state::ready(&inner.state, &not_ready),
+            not_captured: inner.not_captured.clone(),
             state,
             since,
             not_ready,

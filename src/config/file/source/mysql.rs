@@ -40,6 +40,7 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &Field<'_>, pipeline: &str) -
         outbox,
         // What the processors say is known later.
         on_update: OnUpdate::default(),
+        outbox_fields: Default::default(),
         start: start?.unwrap_or(MysqlStart::Earliest),
     };
     refused.into_iter().collect::<Read<()>>()?;

@@ -51,6 +51,7 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &Field<'_>) -> Read<Postgres>
         outbox,
         // What the processors say is known later.
         on_update: OnUpdate::default(),
+        outbox_fields: Default::default(),
         start: start?.unwrap_or(Start::Earliest),
     };
     server_id?;

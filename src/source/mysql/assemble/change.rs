@@ -11,7 +11,7 @@ use super::super::statement::{Statement, TableName, Verb};
 use super::super::tables::{Missing, PlanFailure};
 use super::{Assembler, UnknownTable, Waiting};
 use crate::event::{Change, ChangeEvent, Operation, Origin, Oversized, RowChange, Selection};
-use crate::row::{Row, Table, Value};
+use crate::row::{NameCase, Row, Table, Value};
 use crate::skip::SkipReason;
 
 impl Assembler {
@@ -552,6 +552,7 @@ fn table_without_columns(schema: &str, name: &str) -> Arc<Table> {
         schema: schema.to_owned(),
         name: name.to_owned(),
         columns: Vec::new(),
+        name_case: NameCase::Sensitive,
         keyed: false,
     })
 }

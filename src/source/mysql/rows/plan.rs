@@ -17,7 +17,7 @@ use super::format::TextFormat;
 use super::old_temporal;
 use super::table_map::{MapColumn, TableMap};
 use super::temporal;
-use crate::row::{Column, ColumnKind, Table};
+use crate::row::{Column, ColumnKind, NameCase, Table};
 
 /// How the rows of a table are read, from one table map on.
 #[derive(Debug, Clone)]
@@ -138,6 +138,7 @@ impl TablePlan {
             database: map.schema.clone(),
             schema: map.schema.clone(),
             name: map.table.clone(),
+            name_case: NameCase::Sensitive,
             keyed: columns.iter().any(|column| column.key),
             columns,
         };

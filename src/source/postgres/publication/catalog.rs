@@ -1,10 +1,14 @@
 //! What the server's catalog says of a publication and of the tables that could be in it.
 
+use std::collections::{HashMap, HashSet};
+
 use crate::config::NamePattern;
 use crate::source::select::Selector;
 
-use super::super::control::{Control, column, quote_identifier};
+use super::super::control::{Control, column, first};
 use super::super::error::PostgresError;
+use super::super::relation::RelationName;
+use super::journal::Journal;
 
 /// From this version on a publication can leave out rows and columns, and have the tables of a schema.
 const PARTS_OF_TABLES: u32 = 150_000;
@@ -28,6 +32,9 @@ pub(super) struct PublicationFacts {
     pub(super) via_root: bool,
     /// How many transactions ago it was made or last altered.
     pub(super) age: i32,
+    /// Our role owns it, may write to this server, and the publication has the form in which tailpost makes one.
+    pub(super) is_ours: bool,
+    pub(super) journal: Journal,
 }
 
 impl PublicationFacts {
@@ -41,7 +48,11 @@ impl PublicationFacts {
             false => "'{}'::text[]",
         };
         let sql = format!(
-            "SELECT puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot, age(xmin), {schemas} \
+            "SELECT puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot, age(xmin), {schemas}, \
+             pg_get_userbyid(pubowner) = current_user AND NOT puballtables AND NOT pg_is_in_recovery() \
+             AND cardinality({schemas}) = 0 \
+             AND (pubviaroot OR NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid)), \
+             coalesce(obj_description(p.oid, 'pg_publication'), '') \
              FROM pg_publication p WHERE pubname = $1"
         );
         let rows = control.rows(ACTION, &sql, &[&name]).await?;
@@ -55,6 +66,8 @@ impl PublicationFacts {
             via_root: column(row, 5, ACTION)?,
             age: column(row, 6, ACTION)?,
             schemas: column(row, 7, ACTION)?,
+            is_ours: column(row, 8, ACTION)?,
+            journal: Journal::in_comment(column(row, 9, ACTION)?),
         }))
     }
 
@@ -74,144 +87,169 @@ impl PublicationFacts {
     }
 }
 
-/// A table whose rows arrive under its own name, and what of them does not.
+/// The tables whose rows arrive under their own names.
+pub(super) type PublishedTables = HashMap<RelationName, Published>;
+
+/// The parts of a published table that do not arrive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Published {
-    pub(super) schema: String,
-    pub(super) name: String,
     /// The condition that rows must meet.
     pub(super) row_filter: Option<String>,
-    /// Columns that no row comes with. Generated ones are told of by no list.
-    pub(super) left_out: Vec<String>,
+    /// The columns that arrive; `None` if the server has no column lists.
+    pub(super) columns: Option<Vec<String>>,
 }
 
 impl Published {
-    pub(super) async fn read(control: &Control, publication: &str) -> Result<Vec<Self>, PostgresError> {
+    pub(super) async fn read(control: &Control, publication: &str) -> Result<PublishedTables, PostgresError> {
         const ACTION: &str = "read the publication's tables";
         let parts = match control.version() >= PARTS_OF_TABLES {
-            true => {
-                "t.rowfilter, ARRAY(SELECT a.attname::text FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid \
-                 JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = t.schemaname AND c.relname = t.tablename \
-                 AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND a.attname <> ALL (t.attnames) \
-                 ORDER BY a.attnum)"
-            }
-            false => "NULL::text, '{}'::text[]",
+            true => "rowfilter, attnames::text[]",
+            false => "NULL::text, NULL::text[]",
         };
-        let sql = format!(
-            "SELECT t.schemaname::text, t.tablename::text, {parts} FROM pg_publication_tables t WHERE t.pubname = $1 ORDER BY 1, 2"
-        );
+        let sql =
+            format!("SELECT schemaname::text, tablename::text, {parts} FROM pg_publication_tables WHERE pubname = $1");
         let rows = control.rows(ACTION, &sql, &[&publication]).await?;
         rows.iter()
             .map(|row| {
-                Ok(Self {
+                let name = RelationName {
                     schema: column(row, 0, ACTION)?,
                     name: column(row, 1, ACTION)?,
-                    row_filter: column(row, 2, ACTION)?,
-                    left_out: column(row, 3, ACTION)?,
-                })
+                };
+                Ok((
+                    name,
+                    Self {
+                        row_filter: column(row, 2, ACTION)?,
+                        columns: column(row, 3, ACTION)?,
+                    },
+                ))
             })
             .collect()
     }
 
-    pub(super) fn is(&self, schema: &str, name: &str) -> bool {
-        self.schema == schema && self.name == name
+    pub(super) fn leaves_out(&self, column: &String) -> bool {
+        self.columns.as_ref().is_some_and(|columns| !columns.contains(column))
     }
 }
 
-/// A relation of the database with rows.
+/// A relation that the pipeline may select.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TableFacts {
-    pub(super) schema: String,
-    pub(super) name: String,
+    pub(super) oid: u32,
+    pub(super) name: RelationName,
     pub(super) partitioned: bool,
-    /// The tables that it is a partition of, the nearest first, with their schemas.
-    pub(super) ancestors: Vec<(String, String)>,
+    pub(super) is_partition: bool,
+    /// Other tables inherit from it, or did so until lately.
+    pub(super) has_children: bool,
+    /// The tables that it is a partition of or inherits from, the nearest first.
+    pub(super) ancestors: Vec<RelationName>,
     /// Whether UPDATE and DELETE can be published.
     pub(super) identified: bool,
     /// Whether our role may put it into a publication.
     pub(super) owned: bool,
-    /// Why the log has no rows of it: what it is.
+    /// The kind of relation, if the log has no rows of that kind.
     pub(super) unlogged: Option<String>,
+    pub(super) columns: Vec<String>,
+    /// The generated columns that this server never publishes.
+    pub(super) generated: Vec<String>,
 }
 
 impl TableFacts {
-    pub(super) fn quoted(&self) -> String {
-        quoted(&self.schema, &self.name)
+    /// The name that selects it: its own, or that of its nearest ancestor which a pattern matches.
+    pub(super) fn selected_as(&self, selector: &Selector) -> Option<&RelationName> {
+        [&self.name]
+            .into_iter()
+            .chain(&self.ancestors)
+            .find(|name| is_named(selector, name))
     }
 }
 
-fn quoted(schema: &str, name: &str) -> String {
-    format!("{}.{}", quote_identifier(schema), quote_identifier(name))
+fn is_named(selector: &Selector, table: &RelationName) -> bool {
+    selector.table(&table.schema, &table.name).is_some()
 }
 
-/// The tables of a database.
+/// The relations that a pattern matches, with their partitions and children.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
-    tables: Vec<TableFacts>,
+    pub(super) tables: Vec<TableFacts>,
 }
 
 impl Catalog {
-    /// Empty for a pipeline without tables.
     pub(super) async fn read(control: &Control, selector: &Selector) -> Result<Self, PostgresError> {
         const ACTION: &str = "read the database's tables";
         if !selector.has_tables() {
             return Ok(Self::default());
         }
-        // A generated column is in no old row of these servers.
-        let whole = match control.version() >= GENERATED_COLUMNS {
-            true => "",
-            false => {
-                "AND NOT EXISTS (SELECT 1 FROM pg_attribute g WHERE g.attrelid = c.oid AND g.attnum = ANY (i.indkey) \
-                 AND g.attgenerated <> '')"
-            }
+        // PostgreSQL 18 can publish stored generated columns. It refuses an UPDATE if the identity has any other generated one.
+        let (unpublished, full_is_whole) = match control.version() >= GENERATED_COLUMNS {
+            true => ("attgenerated = 'v'", "cardinality(g.names) = 0"),
+            false => ("attgenerated <> ''", "true"),
         };
-        // Identity: an index marked for it, FULL, or the default with a primary key.
+        // Identity: FULL, an index marked for it, or the default with a primary key. A DEFERRABLE key does not count.
         let sql = format!(
-            "SELECT n.nspname::text, c.relname::text, c.relkind = 'p', \
-                   c.relreplident = 'f' OR EXISTS (SELECT 1 FROM pg_index i WHERE i.indrelid = c.oid AND \
-                   CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END {whole}), \
-                   pg_has_role(c.relowner, 'USAGE'), \
-                   CASE WHEN c.relkind = 'v' THEN 'a view' WHEN c.relkind = 'm' THEN 'a materialized view' \
-                   WHEN c.relkind = 'f' THEN 'a foreign table' WHEN c.relpersistence = 'u' THEN '{UNLOGGED}' END, \
-                   coalesce(above.schemas, '{{}}'), coalesce(above.names, '{{}}') \
-                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-                   LEFT JOIN LATERAL (SELECT array_agg(an.nspname::text ORDER BY a.step) AS schemas, \
-                   array_agg(ac.relname::text ORDER BY a.step) AS names \
-                   FROM pg_partition_ancestors(c.oid) WITH ORDINALITY a(relid, step) \
-                   JOIN pg_class ac ON ac.oid = a.relid JOIN pg_namespace an ON an.oid = ac.relnamespace \
-                   WHERE a.relid <> c.oid) above ON c.relispartition \
-                   WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND c.relpersistence <> 't' \
-                   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast') ORDER BY 1, 2"
+            "WITH RECURSIVE wanted(oid) AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+               WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast') \
+               AND EXISTS (SELECT FROM unnest($1::text[], $2::text[]) p(s, t) WHERE n.nspname LIKE p.s AND c.relname LIKE p.t) \
+               UNION SELECT i.inhrelid FROM pg_inherits i JOIN wanted ON i.inhparent = wanted.oid) \
+             SELECT n.nspname::text, c.relname::text, c.relkind = 'p', \
+               c.relreplident = 'f' AND {full_is_whole} OR EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid \
+                 AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END \
+                 AND i.indimmediate AND i.indisvalid AND NOT i.indkey::int2[] && g.numbers), \
+               pg_has_role(c.relowner, 'USAGE'), \
+               CASE WHEN c.relkind = 'v' THEN 'a view' WHEN c.relkind = 'm' THEN 'a materialized view' \
+                 WHEN c.relkind = 'f' THEN 'a foreign table' WHEN c.relpersistence = 'u' THEN '{UNLOGGED}' END, \
+               coalesce(above.schemas, '{{}}'), coalesce(above.names, '{{}}'), \
+               c.oid, c.relispartition, c.relhassubclass AND c.relkind = 'r', g.names, \
+               ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) \
+             FROM wanted JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace, \
+             LATERAL (SELECT coalesce(array_agg(attname::text), '{{}}') AS names, coalesce(array_agg(attnum), '{{}}') AS numbers \
+               FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND {unpublished}) g, \
+             LATERAL (WITH RECURSIVE line(oid, step) AS (SELECT c.oid, 0 UNION ALL \
+                 SELECT i.inhparent, step + 1 FROM pg_inherits i JOIN line ON i.inhrelid = line.oid) \
+               SELECT array_agg(an.nspname::text ORDER BY step, ac.oid) AS schemas, \
+                 array_agg(ac.relname::text ORDER BY step, ac.oid) AS names \
+               FROM line JOIN pg_class ac USING (oid) JOIN pg_namespace an ON an.oid = ac.relnamespace WHERE step > 0) above \
+             WHERE c.relpersistence <> 't' ORDER BY 1, 2"
         );
-        let rows = control.rows(ACTION, &sql, &[]).await?;
-        let tables: Result<_, PostgresError> = rows
-            .iter()
-            .map(|row| {
-                let schemas: Vec<String> = column(row, 6, ACTION)?;
-                let names: Vec<String> = column(row, 7, ACTION)?;
-                Ok(TableFacts {
+        // The planner overrates recursive queries, and would compile this one for longer than it runs.
+        control.execute(ACTION, "SET jit = off").await?;
+        let (schemas, names): (Vec<_>, Vec<_>) = selector.table_patterns().map(NamePattern::like).unzip();
+        let mut tables = Vec::new();
+        for row in &control.rows(ACTION, &sql, &[&schemas, &names]).await? {
+            let schemas: Vec<String> = column(row, 6, ACTION)?;
+            let names: Vec<String> = column(row, 7, ACTION)?;
+            tables.push(TableFacts {
+                name: RelationName {
                     schema: column(row, 0, ACTION)?,
                     name: column(row, 1, ACTION)?,
-                    partitioned: column(row, 2, ACTION)?,
-                    identified: column(row, 3, ACTION)?,
-                    owned: column(row, 4, ACTION)?,
-                    unlogged: column(row, 5, ACTION)?,
-                    ancestors: schemas.into_iter().zip(names).collect(),
-                })
-            })
-            .collect();
-        Ok(Self { tables: tables? })
+                },
+                partitioned: column(row, 2, ACTION)?,
+                identified: column(row, 3, ACTION)?,
+                owned: column(row, 4, ACTION)?,
+                unlogged: column(row, 5, ACTION)?,
+                ancestors: schemas
+                    .into_iter()
+                    .zip(names)
+                    .map(|(schema, name)| RelationName { schema, name })
+                    .collect(),
+                oid: column(row, 8, ACTION)?,
+                is_partition: column(row, 9, ACTION)?,
+                has_children: column(row, 10, ACTION)?,
+                generated: column(row, 11, ACTION)?,
+                columns: column(row, 12, ACTION)?,
+            });
+        }
+        tables.retain(|table| table.selected_as(selector).is_some());
+        Ok(Self { tables })
     }
 
-    /// Those with rows in the log that a pattern names. A partition counts through a table above it that one names too.
-    pub(super) fn listed(&self, selector: &Selector) -> Vec<TableFacts> {
-        let is_named = |schema: &str, name: &str| selector.table(schema, name).is_some();
-        let is_listed = |table: &&TableFacts| {
-            table.unlogged.is_none()
-                && is_named(&table.schema, &table.name)
-                && !table.ancestors.iter().any(|(schema, name)| is_named(schema, name))
-        };
-        self.tables.iter().filter(is_listed).cloned().collect()
+    /// The tables that the publication must have. A partition counts through a selected table above it.
+    pub(super) fn listed(&self, selector: &Selector) -> Vec<&TableFacts> {
+        let is_covered =
+            |table: &TableFacts| table.is_partition && table.ancestors.iter().any(|name| is_named(selector, name));
+        self.tables
+            .iter()
+            .filter(|table| table.unlogged.is_none() && !is_covered(table))
+            .collect()
     }
 
     /// The patterns that name no table with rows in the log, each with a relation without such rows that it does name.
@@ -221,40 +259,55 @@ impl Catalog {
             let named = self
                 .tables
                 .iter()
-                .filter(|table| pattern.matches(&table.schema, &table.name));
+                .filter(|table| pattern.matches(&table.name.schema, &table.name.name));
             let (unlogged, logged): (Vec<_>, Vec<_>) = named.partition(|table| table.unlogged.is_some());
             logged.is_empty().then(|| (pattern, unlogged.first().copied()))
         });
         unmatched.collect()
     }
 
-    /// The partitions of a table under whose names its rows arrive.
-    pub(super) fn published_parts<'s>(
-        &'s self,
-        of: &'s TableFacts,
-        published: &'s [Published],
-    ) -> impl Iterator<Item = &'s TableFacts> {
-        self.tables.iter().filter(|table| {
-            let mut above = table.ancestors.iter();
-            let mut published = published.iter();
-            above.any(|(schema, name)| *schema == of.schema && *name == of.name)
-                && published.any(|published| published.is(&table.schema, &table.name))
-        })
+    /// The partitions of a table, at every level.
+    pub(super) fn partitions<'s>(&'s self, of: &'s TableFacts) -> impl Iterator<Item = &'s TableFacts> {
+        self.tables
+            .iter()
+            .filter(|table| table.is_partition && table.ancestors.contains(&of.name))
     }
 
     /// Whether patterns name all the partitions under whose names a table's rows arrive, as `*.*` does.
-    pub(super) fn arrives_in_parts(&self, table: &TableFacts, published: &[Published], selector: &Selector) -> bool {
-        let mut parts = self.published_parts(table, published).peekable();
-        parts.peek().is_some() && parts.all(|part| selector.table(&part.schema, &part.name).is_some())
+    pub(super) fn arrives_in_parts(
+        &self,
+        table: &TableFacts,
+        published: &PublishedTables,
+        selector: &Selector,
+    ) -> bool {
+        let mut parts = self
+            .partitions(table)
+            .filter(|part| published.contains_key(&part.name))
+            .peekable();
+        parts.peek().is_some() && parts.all(|part| is_named(selector, &part.name))
+    }
+
+    /// The tables and leaf partitions among these in which the application's UPDATE and DELETE fail once they are published.
+    pub(super) fn unidentified(&self, tables: &[&TableFacts]) -> Vec<&TableFacts> {
+        let names: HashSet<_> = tables.iter().map(|table| &table.name).collect();
+        let is_leaf = |table: &TableFacts| {
+            table.is_partition && !table.partitioned && table.ancestors.iter().any(|name| names.contains(name))
+        };
+        let lacking = self
+            .tables
+            .iter()
+            .filter(|table| !table.identified && table.unlogged.is_none());
+        lacking
+            .filter(|table| names.contains(&table.name) || is_leaf(table))
+            .collect()
     }
 }
 
-/// The table under whose name a partition's rows arrive, if that is another.
-pub(super) fn arrives_as(table: &TableFacts, published: &[Published]) -> Option<String> {
-    let is_published = |schema: &str, name: &str| published.iter().any(|published| published.is(schema, name));
-    let above = table
-        .ancestors
-        .iter()
-        .find(|(schema, name)| is_published(schema, name))?;
-    Some(quoted(&above.0, &above.1))
+/// A cheap summary that changes when a table, an index, a schema or a publication is created, renamed or dropped.
+pub(in super::super) async fn fingerprint(control: &Control) -> Result<String, PostgresError> {
+    const ACTION: &str = "look for changes of the catalog";
+    let sql = "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
+         UNION ALL SELECT xmin FROM pg_namespace UNION ALL SELECT xmin FROM pg_inherits \
+         UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel) entries";
+    first(&control.rows(ACTION, sql, &[]).await?, ACTION)
 }

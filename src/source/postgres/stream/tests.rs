@@ -11,9 +11,10 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::config::PrefixPattern;
 use crate::event::Change;
-use crate::position::PostgresPosition;
+use crate::position::{Position, PostgresPosition};
 use crate::source::postgres::client::Started;
-use crate::source::postgres::primary_key;
+use crate::source::postgres::lookup;
+use crate::source::postgres::oversized::HEAD_BYTES;
 use crate::source::select::Selector;
 use crate::source::transport::Transport;
 use crate::source::{BatchSender, LogBatch};
@@ -71,8 +72,17 @@ fn start(room: usize) -> Peer {
         stop: stop.clone(),
         view: SourceView::new(std::sync::Arc::clone(&status)),
     };
+    // Clears each offered position, as the monitor does on a server without synchronous standbys.
+    let (state, mut offers) = watch::channel(StreamState::default());
+    let clearing = observed.clone();
+    tokio::spawn(async move {
+        while offers.changed().await.is_ok() {
+            let offered = offers.borrow().offered;
+            clearing.send_modify(|observed| (observed.examined, observed.cleared) = (offered, offered));
+        }
+    });
     let assembler = Assembler::new("d", selector, position);
-    let stream = Stream::new(Link::new(started), assembler, primary_key::channel().0, LIMIT);
+    let stream = Stream::new(Link::new(started), assembler, lookup::channel().0, state, LIMIT);
     let stream = tokio::spawn(async move {
         let options = StreamOptions {
             slot: "s".to_owned(),
@@ -80,6 +90,8 @@ fn start(room: usize) -> Peer {
             stall_timeout: Duration::from_secs(60),
             progress_timeout: Duration::from_secs(60),
             until: None,
+            report: CaptureReport::default(),
+            starter: None,
         };
         stream.run(&mut log, observed_receiver, &options).await
     });
@@ -268,7 +280,7 @@ async fn a_stop_leaves_when_the_last_position_is_saved_and_confirms_it() {
         }
         let mut body = [0; 4 + 34];
         peer.server.read_exact(&mut body).await.unwrap();
-        last_confirmed = u64::from_be_bytes(body[13..21].try_into().unwrap());
+        last_confirmed = last_confirmed.max(u64::from_be_bytes(body[13..21].try_into().unwrap()));
     }
     assert_eq!((last_confirmed, sent), (90, vec![b'c']));
     drop(peer.server);
@@ -333,8 +345,8 @@ async fn what_is_not_the_protocol_halts_and_is_named() {
 
 #[tokio::test(start_paused = true)]
 async fn a_publication_that_is_too_young_halts_with_the_way_out() {
-    let missing = b"SERROR\0C42704\0Mpublication \"p\" does not exist\0\0";
-    let skipped = b"SWARNING\0C55000\0Mskipped loading publication \"p\"\0\0";
+    let missing = b"SERROR\0C42704\0MPublikation p existiert nicht\0Rget_publication_oid\0\0";
+    let skipped = b"SWARNING\0C55000\0MPublikation p wurde nicht geladen\0RLoadPublications\0\0";
     for bytes in [frame(b'E', missing), frame(b'N', skipped)] {
         let error = start(4).error_after(&bytes).await;
         assert!(matches!(error, PostgresError::PublicationTooYoung { .. }), "{error}");

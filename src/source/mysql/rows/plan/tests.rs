@@ -53,6 +53,7 @@ fn columns_without_names_need_the_database() {
             column("id", ColumnKind::Binary, true),
             column("note", ColumnKind::Text, false),
         ],
+        name_case: Default::default(),
         keyed: true,
     };
     assert_eq!(**plan.table(), expected);

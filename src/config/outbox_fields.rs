@@ -1,0 +1,177 @@
+//! The columns that the outbox processors ask for, so that a source can compare them with its tables before any row comes.
+
+use super::pattern::OutboxPattern;
+use super::pipeline::{Columns, Ordering, Outbox, Processor, Sink};
+use super::suggest::nearest;
+use crate::row::NameCase;
+
+/// The fields of each outbox processor, in the file's order.
+#[derive(Debug, Clone, Default)]
+pub struct OutboxFields(Vec<ProcessorFields>);
+
+#[derive(Debug, Clone)]
+struct ProcessorFields {
+    tables: Vec<OutboxPattern>,
+    fields: Vec<WantedField>,
+}
+
+#[derive(Debug, Clone)]
+struct WantedField {
+    name: String,
+    /// The processor's key in the pipeline file that names the field.
+    setting: String,
+    /// The name is tailpost's default, so a table may lack the column on purpose.
+    is_default: bool,
+    is_key: bool,
+}
+
+/// An outbox table as its server describes it.
+#[derive(Debug, Clone, Copy)]
+pub struct OutboxTable<'a> {
+    pub schema: &'a str,
+    pub name: &'a str,
+    pub name_case: NameCase,
+    pub columns: &'a [String],
+    /// The columns that the log leaves out.
+    pub unlogged: &'a [String],
+}
+
+/// A column that the file asks for and that the table's rows will not have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MissingColumn {
+    pub text: String,
+    /// Records were evidently meant to have a key, and will have none.
+    pub breaks_order: bool,
+}
+
+impl OutboxFields {
+    pub(super) fn new<'s>(processors: &[Processor], mut sinks: impl Iterator<Item = &'s Sink>) -> Self {
+        let needs_key = sinks.any(|sink| match sink {
+            Sink::Http(http) if !matches!(http.ordering, Ordering::Key) => false,
+            sink => sink.key().is_none(),
+        });
+        let outboxes = processors.iter().filter_map(Processor::outbox);
+        let fields = outboxes.map(|outbox| ProcessorFields {
+            tables: outbox.tables.clone(),
+            fields: wanted_by(outbox, needs_key),
+        });
+        Self(fields.collect())
+    }
+
+    /// Compares a table with the first processor that takes its rows.
+    pub fn missing_in(&self, table: OutboxTable<'_>) -> Vec<MissingColumn> {
+        let matches = |pattern: &OutboxPattern| pattern.matches_table_in(table.name_case, table.schema, table.name);
+        let takes = |processor: &&ProcessorFields| processor.tables.is_empty() || processor.tables.iter().any(matches);
+        let Some(ProcessorFields { fields, .. }) = self.0.iter().find(takes) else {
+            return Vec::new();
+        };
+        let columns = table.columns.iter().map(String::as_str);
+        let unused: Vec<&str> = columns
+            .filter(|column| !fields.iter().any(|field| field.reads(column)))
+            .collect();
+        fields
+            .iter()
+            .filter_map(|field| field.missing_in(table, &unused))
+            .collect()
+    }
+}
+
+fn wanted_by(outbox: &Outbox, needs_key: bool) -> Vec<WantedField> {
+    let (columns, defaults) = (&outbox.columns, Columns::default());
+    let named = |setting: String, name: &String| WantedField {
+        name: name.clone(),
+        setting,
+        is_default: false,
+        is_key: false,
+    };
+    let mut fields = Vec::new();
+    for (key, name, default) in [
+        (
+            "aggregate_id",
+            Some(&columns.aggregate_id),
+            Some(&defaults.aggregate_id),
+        ),
+        (
+            "aggregate_type",
+            Some(&columns.aggregate_type),
+            Some(&defaults.aggregate_type),
+        ),
+        ("event_type", Some(&columns.event_type), Some(&defaults.event_type)),
+        ("event_id", Some(&columns.event_id), Some(&defaults.event_id)),
+        ("payload", Some(&columns.payload), None),
+        ("topic", columns.topic.as_ref(), None),
+        ("timestamp", columns.timestamp.as_ref().map(|column| &column.name), None),
+        ("partition", columns.partition.as_ref(), None),
+        ("headers", columns.headers.as_ref(), None),
+    ] {
+        fields.extend(name.map(|name| WantedField {
+            is_default: Some(name) == default,
+            is_key: needs_key && key == "aggregate_id" && outbox.key.is_none(),
+            ..named(format!("columns.{key}"), name)
+        }));
+    }
+    let in_key = outbox
+        .key
+        .iter()
+        .flat_map(|key| key.fields())
+        .filter_map(<[String]>::first);
+    fields.extend(in_key.map(|name| WantedField {
+        is_key: needs_key,
+        ..named("key".to_owned(), name)
+    }));
+    for (key, entries) in [
+        ("additional_headers", &outbox.additional_headers),
+        ("envelope_fields", &outbox.envelope_fields),
+    ] {
+        fields.extend(
+            entries
+                .iter()
+                .map(|(entry, name)| named(format!("{key}.{entry}"), name)),
+        );
+    }
+    let in_idempotency = outbox
+        .idempotency
+        .iter()
+        .flat_map(|idempotency| idempotency.key.fields());
+    fields.extend(in_idempotency.map(|name| named("idempotency".to_owned(), name)));
+    fields
+}
+
+impl WantedField {
+    /// A name with dots may be a path into a JSON column.
+    fn reads(&self, column: &str) -> bool {
+        self.name == column || self.name.split('.').next() == Some(column)
+    }
+
+    fn missing_in(&self, table: OutboxTable<'_>, unused: &[&str]) -> Option<MissingColumn> {
+        let Self { name, setting, .. } = self;
+        let is_unlogged = table.unlogged.iter().any(|column| self.reads(column));
+        if !is_unlogged && table.columns.iter().any(|column| self.reads(column)) {
+            return None;
+        }
+        let similar = nearest(name, unused.iter().copied());
+        let is_meant = !self.is_default || is_unlogged || similar.is_some();
+        if !is_meant && !self.is_key {
+            return None;
+        }
+        let found = match is_unlogged {
+            true => format!(
+                "has the column `{name}`, but the log does not (it is generated, or the publication leaves it out)"
+            ),
+            false => format!("has no column `{name}`"),
+        };
+        let effect = if self.is_key {
+            ", so its records have no key and no order per aggregate"
+        } else {
+            ""
+        };
+        let column = similar.map_or_else(|| "another column".to_owned(), |similar| format!("`{similar}`"));
+        Some(MissingColumn {
+            text: format!(
+                "outbox `{}.{}` {found}{effect}: name {column} in `{setting}` of the outbox processor",
+                table.schema, table.name
+            ),
+            breaks_order: self.is_key && is_meant,
+        })
+    }
+}

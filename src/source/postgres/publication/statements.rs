@@ -1,0 +1,121 @@
+//! The SQL that makes or mends a publication: for tailpost to run, or for an operator.
+
+use super::super::control::quote_identifier;
+use super::super::error::PostgresError;
+use super::catalog::{GENERATED_COLUMNS, PublicationFacts, TableFacts};
+use super::survey::Survey;
+
+impl Survey<'_> {
+    /// # Errors
+    /// The publication would make the application's UPDATE or DELETE fail.
+    pub(super) fn create_statement(&self) -> Result<String, PostgresError> {
+        let create = format!("CREATE PUBLICATION {}", quote_identifier(&self.config.publication));
+        let tables = self.listed();
+        if tables.is_empty() {
+            return Ok(create);
+        }
+        self.check_identity(&tables)?;
+        Ok(format!(
+            "{create} FOR TABLE {} WITH ({})",
+            members(&tables),
+            self.options()
+        ))
+    }
+
+    /// Adds one table to our own publication. An empty publication gets its options first.
+    pub(super) fn add_statement(&self, table: &TableFacts) -> String {
+        let add = format!("{} ADD TABLE ONLY {}", self.alter(), table.name.quoted());
+        match self.published.is_empty() {
+            true => format!("{} SET ({}); {add}", self.alter(), self.options()),
+            false => add,
+        }
+    }
+
+    fn options(&self) -> String {
+        let publish = match (self.selector.has_ordinary_tables(), self.selector.sees_updates()) {
+            (true, _) => "insert, update, delete, truncate",
+            (false, true) => "insert, update",
+            // Nothing but INSERTs is an event of an outbox, and publishing more asks a replica identity of the table.
+            (false, false) => "insert",
+        };
+        // Without them the server refuses an UPDATE where one is part of the primary key.
+        let generated = match self.version >= GENERATED_COLUMNS {
+            true => ", publish_generated_columns = stored",
+            false => "",
+        };
+        format!("publish = '{publish}', publish_via_partition_root = true{generated}")
+    }
+
+    /// The steps that bring missing tables into the stream.
+    pub(super) fn remedy(&self, publication: &PublicationFacts, missing: &[&TableFacts]) -> String {
+        let mut steps = Vec::new();
+        let mut added = Vec::new();
+        let mut asks_root = false;
+        for table in missing {
+            if let Some(above) = self.published_root(table) {
+                steps.push(format!(
+                    "rows of {} arrive under the name of {}: list that in its place",
+                    table.name.quoted(),
+                    above.quoted()
+                ));
+                continue;
+            }
+            asks_root |= table.partitioned && !publication.via_root;
+            if !publication.all_tables && !self.has_published_partitions(table) {
+                added.push(*table);
+            }
+        }
+        let unidentified = self.catalog.unidentified(&added);
+        if (publication.updates || publication.deletes) && !unidentified.is_empty() {
+            steps.push(format!(
+                "first give {} a primary key or another replica identity, or the application's UPDATE and DELETE will fail",
+                names(&unidentified)
+            ));
+        }
+        if !added.is_empty() {
+            steps.push(format!("{} ADD TABLE {}", self.alter(), members(&added)));
+        }
+        if asks_root {
+            steps.push(format!("{} SET (publish_via_partition_root = true)", self.alter()));
+        }
+        let lost = match asks_root || !added.is_empty() {
+            true => ". What was written there before that is not in the stream",
+            false => "",
+        };
+        steps.join("; ") + lost
+    }
+
+    /// The statement that publishes these operations too.
+    pub(super) fn set_publish(&self, publication: &PublicationFacts, more: &[&str]) -> String {
+        let operations = publication.operations();
+        let wanted: Vec<&str> = operations
+            .iter()
+            .filter_map(|(operation, is_there)| (*is_there || more.contains(operation)).then_some(*operation))
+            .collect();
+        format!("{} SET (publish = '{}')", self.alter(), wanted.join(", "))
+    }
+
+    fn alter(&self) -> String {
+        format!("ALTER PUBLICATION {}", quote_identifier(&self.config.publication))
+    }
+}
+
+pub(super) fn names(tables: &[&TableFacts]) -> String {
+    tables
+        .iter()
+        .map(|table| table.name.quoted())
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// A list for `FOR TABLE`. Children are listed themselves, so a parent must not bring them along.
+fn members(tables: &[&TableFacts]) -> String {
+    let member = |table: &&TableFacts| {
+        format!(
+            "{}{}",
+            if table.has_children { "ONLY " } else { "" },
+            table.name.quoted()
+        )
+    };
+    tables.iter().map(member).collect::<Vec<_>>().join(", ")
+}

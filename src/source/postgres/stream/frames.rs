@@ -1,0 +1,163 @@
+//! Cuts the received bytes into frames and gives them to the assembler.
+
+use bytes::Buf;
+
+use super::super::client::{parse_report, show_notice};
+use super::super::error::{PostgresError, ServerError};
+use super::super::link::frame_header;
+use super::super::oversized::{self, HEAD_BYTES, OversizedHead};
+use super::super::publication::adoption::MARKER_PREFIX;
+use super::super::wire::ReplicationMessage;
+use super::{BATCH_BYTES, BATCH_EVENTS, MAX_REPORT, Stream, StreamOptions, XLOG_DATA_OVERHEAD};
+
+impl Stream {
+    /// Reads all whole frames, as far as a batch goes. True: more whole frames may be waiting.
+    pub(super) fn parse(&mut self, options: &StreamOptions) -> Result<bool, PostgresError> {
+        loop {
+            let full = self.assembler.event_count() >= BATCH_EVENTS || self.assembler.kept_bytes() >= BATCH_BYTES;
+            if full || self.assembler.lookup().is_some() || self.must_restart() {
+                return Ok(true);
+            }
+            if self.discard > 0 {
+                let now = usize::try_from(self.discard)
+                    .unwrap_or(usize::MAX)
+                    .min(self.link.buffer.len());
+                self.link.buffer.advance(now);
+                self.discard -= now as u64;
+                if self.discard > 0 {
+                    return Ok(false);
+                }
+            }
+            let Some((tag, total)) = frame_header(&self.link.buffer)? else {
+                return Ok(false);
+            };
+            if tag == b'd' && total.saturating_sub(XLOG_DATA_OVERHEAD) > self.message_limit {
+                match self.oversized(total)? {
+                    Oversize::Discarded => continue,
+                    Oversize::HeadMissing => return Ok(false),
+                    Oversize::Kept => {}
+                }
+            }
+            if tag != b'd' && total > MAX_REPORT {
+                return Err(PostgresError::Frame {
+                    tag,
+                    length: total,
+                    limit: MAX_REPORT,
+                });
+            }
+            let Some(length) = usize::try_from(total)
+                .ok()
+                .filter(|length| *length <= self.link.buffer.len())
+            else {
+                return Ok(false);
+            };
+            let mut frame = self.link.buffer.split_to(length).freeze();
+            match tag {
+                b'd' => {
+                    frame.advance(5);
+                    self.replication_message(frame)?;
+                }
+                b'E' => return Err(stream_error(parse_report(frame)?, options)),
+                b'N' => {
+                    let notice = parse_report(frame)?;
+                    // PostgreSQL 18 goes on without the rows where older servers end the stream.
+                    if notice.is_missing_publication() {
+                        return Err(too_young(options, notice.message));
+                    }
+                    show_notice(&notice);
+                }
+                b'S' => {}
+                // A server that shuts down says the second, and not the first, to whoever has confirmed all that there is.
+                b'c' | b'C' => return Err(PostgresError::ShuttingDown),
+                tag => {
+                    return Err(PostgresError::Unexpected {
+                        found: format!("a frame with tag `{}`", char::from(tag).escape_default()),
+                        expected: "copy data",
+                    });
+                }
+            }
+        }
+    }
+
+    fn replication_message(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {
+        match ReplicationMessage::parse(body)? {
+            ReplicationMessage::XLogData {
+                start,
+                clock_us,
+                payload,
+                ..
+            } => {
+                self.progressed = true;
+                self.assembler.apply(start, clock_us, &payload)
+            }
+            ReplicationMessage::KeepAlive {
+                end, reply_requested, ..
+            } => {
+                self.progressed |= self.progress.keep_alive(end, self.assembler.base());
+                self.assembler.keep_alive(end);
+                self.reply_due |= reply_requested;
+                Ok(())
+            }
+        }
+    }
+
+    /// Begins to discard a frame that is over the limit.
+    fn oversized(&mut self, total: u64) -> Result<Oversize, PostgresError> {
+        if self.link.buffer.len() < HEAD_BYTES && (self.link.buffer.len() as u64) < total {
+            return Ok(Oversize::HeadMissing);
+        }
+        let head = self
+            .link
+            .buffer
+            .get(5..self.link.buffer.len().min(HEAD_BYTES))
+            .unwrap_or_default();
+        let Some((start, clock_us, head)) = oversized::parse(head) else {
+            // Descriptions of tables and the like are no data; they have a limit of their own.
+            if total <= MAX_REPORT {
+                return Ok(Oversize::Kept);
+            }
+            return Err(PostgresError::Frame {
+                tag: b'd',
+                length: total,
+                limit: MAX_REPORT,
+            });
+        };
+        if total <= MAX_REPORT
+            && matches!(&head, OversizedHead::Message { prefix, .. } if prefix == MARKER_PREFIX.as_bytes())
+        {
+            return Ok(Oversize::Kept);
+        }
+        let bytes = total - XLOG_DATA_OVERHEAD;
+        self.assembler
+            .oversized(start, clock_us, &head, bytes, self.message_limit)?;
+        // After a lookup the same frame is looked at again.
+        if self.assembler.lookup().is_none() {
+            self.discard = total;
+        }
+        Ok(Oversize::Discarded)
+    }
+}
+
+/// What becomes of a frame that is over the limit for messages and rows.
+enum Oversize {
+    Discarded,
+    /// It is not known yet what it is.
+    HeadMissing,
+    /// It is neither.
+    Kept,
+}
+
+fn stream_error(error: ServerError, options: &StreamOptions) -> PostgresError {
+    if error.is_missing_publication() {
+        return too_young(options, error.message);
+    }
+    PostgresError::server(format!("stream from slot `{}`", options.slot), error)
+}
+
+fn too_young(options: &StreamOptions, detail: String) -> PostgresError {
+    PostgresError::PublicationTooYoung {
+        publication: options.publication.clone(),
+        slot: options.slot.clone(),
+        detail,
+    }
+}

@@ -1,0 +1,73 @@
+//! Text arrives as UTF-8 whatever the database's encoding. Text that has no UTF-8 costs at most its own event.
+
+use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Emit, TestBed, message};
+
+#[test]
+fn rows_messages_and_names_arrive_as_utf8() {
+    for (encoding, word) in [
+        ("LATIN1", "köln"),
+        ("WIN1251", "київ"),
+        ("EUC_JP", "東京ｱ丂"),
+        ("EUC_TW", "臺北乂"),
+        ("SQL_ASCII", "köln"),
+    ] {
+        let bed = TestBed::in_encoding(encoding);
+        bed.run(&format!("CREATE TABLE {word} (aggregate_id TEXT, payload TEXT)"));
+        let mut relay = bed.relay(&ANY_OUTBOX.replace("<outbox>", &format!("prefixes: [{word}], tables: [{word}]")));
+        relay.start_ready();
+        let payload = format!(r#"{{"city":"{word}"}}"#);
+        bed.run(&format!("INSERT INTO {word} VALUES ('{word}', '{payload}')"));
+        let content = message("Order", word, "Placed", &payload);
+        bed.app().emit(word, &content);
+        let binary = b"\x08\xF6\xA4\xA2";
+        for bytes in [content.as_bytes(), binary] {
+            bed.app()
+                .execute("SELECT pg_logical_emit_message(true, $1, $2::bytea)", &[&word, &bytes])
+                .unwrap();
+        }
+        let mut reader = bed.reader(&["events"]);
+        let records = reader.exactly(4);
+        for record in &records[..3] {
+            assert_eq!(
+                (record.key_text(), record.value_text()),
+                (Some(word), Some(&*payload)),
+                "{encoding}"
+            );
+        }
+        assert_eq!(records[3].value.as_deref(), Some(&binary[..]), "{encoding}");
+    }
+}
+
+#[test]
+fn text_without_utf8_costs_only_an_event_that_needs_it() {
+    for (encoding, hex) in [("WIN1252", "81"), ("SQL_ASCII", "f6"), ("EUC_JP", "f5a1")] {
+        let bed = TestBed::in_encoding(encoding);
+        bed.run("CREATE TABLE o (payload TEXT, note TEXT); CREATE TABLE other (note TEXT)");
+        bed.admin()
+            .batch_execute(&bed.fill("CREATE PUBLICATION <publication> FOR ALL TABLES"))
+            .unwrap();
+        let pipeline = ANY_OUTBOX.replace("<outbox>", "prefixes: [outbox], tables: [o]");
+        let pipeline = pipeline.replace(
+            "processors:",
+            "processors:\n    - {type: mask, rules: [{path: note, action: remove}]}",
+        );
+        let mut relay = bed.relay(&pipeline);
+        relay.start_ready();
+        let bad = format!(r"convert_from('\x{hex}', '{encoding}')");
+        bed.run(&format!(
+            r#"INSERT INTO other VALUES ({bad}); INSERT INTO o VALUES ('1', {bad}), ({bad}, 'secret'), ('2', '');
+               SELECT pg_logical_emit_message(true, 'outbox', '{{"payload": "' || {bad} || '"}}')"#
+        ));
+        relay.wait_halted(&["column `payload`", "UTF-8", "errors.invalid"]);
+        relay.rewrite(&bed.fill(&(pipeline + DEAD_LETTERS)));
+        relay.start();
+        relay.wait_settled(3);
+        assert_eq!(bed.values(2), ["1", "2"], "{encoding}");
+        assert_eq!(relay.letters("dead.sqlite").len(), 2, "{encoding}");
+        let letter = relay.command(&["dlq", "show"], &["1"]).stdout;
+        assert!(
+            letter.contains(&format!("x{hex}")) && !letter.contains("secret"),
+            "{letter}"
+        );
+    }
+}

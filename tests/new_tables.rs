@@ -1,0 +1,223 @@
+//! PostgreSQL: tables that begin or cease to match the pipeline file, and tables that inherit from a selected one.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use serde_json::Value;
+
+use crate::support::relay::Relay;
+use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed};
+
+const COLUMNS: &str = "(id SERIAL PRIMARY KEY, aggregate_id TEXT DEFAULT 'k', payload TEXT)";
+const ADDED: &str = "rows that were deleted before are lost";
+
+/// A running pipeline of the outboxes `o_*`, of which `o_a` exists.
+fn started(bed: &TestBed) -> Relay {
+    bed.run(&format!("CREATE TABLE o_a {COLUMNS}"));
+    let mut relay = bed.outboxes("'public.o_*'");
+    relay.start_ready();
+    relay
+}
+
+fn insert(table: &str, payload: impl ToString) -> String {
+    format!("INSERT INTO {table} (payload) VALUES ('{}');", payload.to_string())
+}
+
+fn numbers(count: usize) -> Vec<String> {
+    (1..=count).map(|number| number.to_string()).collect()
+}
+
+#[test]
+fn rows_of_child_tables_arrive_as_the_parents() {
+    let bed = TestBed::new();
+    bed.run(&format!("CREATE TABLE o {COLUMNS}; CREATE SCHEMA chunks; CREATE TABLE chunks.a () INHERITS (o); CREATE TABLE chunks.b (more INT) INHERITS (chunks.a)"));
+    let pipeline = ANY_OUTBOX
+        .replace("<outbox>", "tables: [public.o]")
+        .replace("raw_payload", "tables: [public.o], raw_payload");
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    bed.run(&(insert("chunks.a", 1) + &insert("chunks.b", 2) + "DROP TABLE chunks.b"));
+    bed.run(&format!(
+        "CREATE TABLE chunks.c () INHERITS (o); {}",
+        insert("chunks.c", 3)
+    ));
+    relay.wait_published(3);
+    bed.run(&insert("chunks.c", 4));
+    assert_eq!(bed.values(4), numbers(4));
+
+    bed.run("CREATE UNLOGGED TABLE chunks.d () INHERITS (o)");
+    relay.wait_not_captured(&["an unlogged table", "SET LOGGED"]);
+    relay.stop();
+    // Nothing is left to say whose child it was.
+    bed.run(&(insert("chunks.c", 5) + "DROP TABLE chunks.c, chunks.d"));
+    relay.start();
+    relay.wait_halted(&["`chunks.c`", "was dropped since"]);
+}
+
+#[test]
+fn a_replaced_outbox_is_added_and_its_rows_arrive() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    relay.checked(0, &["rows that were deleted before that are lost"]);
+    bed.run(&format!(
+        "{} DROP TABLE o_a; CREATE TABLE o_a {COLUMNS}; {}",
+        insert("o_a", 1),
+        insert("o_a", 2)
+    ));
+    relay.wait_published(2);
+    relay.wait_log(ADDED);
+    bed.run(&format!(
+        "CREATE TABLE new {COLUMNS}; ALTER TABLE o_a RENAME TO old; ALTER TABLE new RENAME TO o_a; {}",
+        insert("o_a", 3)
+    ));
+    assert_eq!(bed.values(3), numbers(3));
+    relay.wait_ready();
+    bed.run(&insert("old", "skipped"));
+    relay.wait_not_captured(&["`public.old`", "`public.o_a`", "outbox.tables"]);
+}
+
+#[test]
+fn a_table_that_is_written_to_while_it_is_added_gives_each_row_once_and_in_order() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    bed.run(&format!(
+        "CREATE TABLE o_b {COLUMNS} PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF o_b DEFAULT"
+    ));
+    let is_added = AtomicBool::new(false);
+    let mut app = bed.app();
+    // A wait for any lock fails the test.
+    app.batch_execute("SET lock_timeout = 1; ALTER TABLE part SET (autovacuum_enabled = false)")
+        .unwrap();
+    let count = thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let numbers = (1..200_000).take_while(|_| !is_added.load(Ordering::Relaxed));
+            numbers
+                .inspect(|number| app.batch_execute(&insert("o_b", number)).unwrap())
+                .count()
+        });
+        relay.wait_published(1);
+        is_added.store(true, Ordering::Relaxed);
+        writer.join().unwrap()
+    });
+    bed.wait_confirmed_to_the_end();
+    assert_eq!(bed.values(count), numbers(count));
+}
+
+#[test]
+fn an_open_transaction_and_a_restart_cost_a_new_table_no_row() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    relay.stop();
+    bed.run(&format!("CREATE TABLE o_b {COLUMNS}; {}", insert("o_b", 2)));
+    let mut slow = bed.app();
+    slow.batch_execute(&format!("BEGIN; {}", insert("o_b", 3))).unwrap();
+    relay.start();
+    relay.wait_log(ADDED);
+    // Only the log has this row. The other outbox is not held up, and takes the checkpoint past it.
+    bed.run(&(insert("o_b", 4) + "DELETE FROM o_b WHERE payload = '4';" + &insert("o_a", 1)));
+    relay.wait_published(1);
+    relay.stop();
+    relay.start();
+    relay.wait_not_captured(&["`public.o_b`", "open transactions"]);
+    slow.batch_execute(&(insert("o_b", 5) + "COMMIT")).unwrap();
+    bed.wait_confirmed_to_the_end();
+    assert_eq!(bed.values(5), numbers(5));
+    relay.wait_ready();
+}
+
+#[test]
+fn with_exactly_once_kills_while_a_table_is_added_lose_and_double_nothing() {
+    let bed = TestBed::new();
+    bed.run(&format!("CREATE TABLE o_a {COLUMNS}"));
+    let pipeline = ANY_OUTBOX
+        .replace("<outbox>", "tables: ['public.o_*']")
+        .replace("id: k1", "id: k1, exactly_once: true");
+    let mut relay = bed.relay(&format!("{pipeline}  delivery: {{max_in_flight_events: 200}}\n  checkpoint: {{type: kafka, config: {{topic: <name>.positions}}}}\n"));
+    relay.arm(Some("after_add_table:1"));
+    relay.start_ready();
+    bed.run(&format!(
+        "CREATE TABLE o_b {COLUMNS}; INSERT INTO o_b (payload) SELECT generate_series(1, 1000)"
+    ));
+    relay.wait_killed();
+    bed.run("INSERT INTO o_b (payload) SELECT generate_series(1001, 2000)");
+    for _ in 0..2 {
+        relay.arm(Some("send:750"));
+        relay.start();
+        relay.wait_killed();
+    }
+    relay.arm(None);
+    relay.start();
+    bed.wait_confirmed_to_the_end();
+    assert_eq!(bed.values(2000), numbers(2000));
+}
+
+#[test]
+fn copied_rows_of_an_ordinary_table_look_like_streamed_ones() {
+    let bed = TestBed::in_encoding("LATIN1");
+    bed.run(
+        r#"CREATE DOMAIN amount AS INT; CREATE TYPE pair AS (a INT, b INT);
+           CREATE TABLE t_a (id INT PRIMARY KEY, b BOOL, "ö" CHAR(4), j JSONB, x BYTEA, at TIMESTAMPTZ, f FLOAT8, d amount, l INT[], p pair, n TEXT, e TEXT)"#,
+    );
+    let mut relay = bed.ordinary("'public.t_*'");
+    relay.start_ready();
+    relay.stop();
+    bed.run(
+        r#"INSERT INTO t_a VALUES (1, true, 'ü', '{"a": 1}', '\x00ff', now(), 0.1, 7, '{1,2}', '(,)', NULL, '');
+           CREATE TABLE t_b (LIKE t_a INCLUDING ALL); INSERT INTO t_b SELECT * FROM t_a"#,
+    );
+    relay.start_with(&["--once"]);
+    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    let mut reader = bed.reader(&["events"]);
+    let [streamed, copied] = [0, 1].map(|at| {
+        let record = &reader.exactly(2)[at];
+        let value: Value = serde_json::from_str(record.value_text().unwrap()).unwrap();
+        (record.key.clone(), value["op"].clone(), value["after"].clone())
+    });
+    assert_eq!(streamed.2["ö"], "ü   ");
+    assert_eq!(copied, streamed);
+}
+
+#[test]
+fn a_table_is_not_added_while_that_would_refuse_the_applications_updates() {
+    let bed = TestBed::new();
+    bed.run("CREATE TABLE t_a (id INT PRIMARY KEY)");
+    let mut relay = bed.ordinary("'public.t_*'");
+    relay.start_ready();
+    bed.run("CREATE TABLE t_b (id INT); INSERT INTO t_b VALUES (1)");
+    relay.wait_not_captured(&["t_b", "primary key"]);
+    bed.run("UPDATE t_b SET id = 2; ALTER TABLE t_b ADD PRIMARY KEY (id)");
+    assert!(bed.values(1)[0].contains(r#""after":{"id":2}"#));
+    relay.wait_ready();
+    bed.run("ALTER TABLE t_a DROP CONSTRAINT t_a_pkey");
+    relay.wait_not_captured(&["t_a", "no replica identity"]);
+}
+
+#[test]
+fn rows_that_cannot_be_copied_are_reported_and_new_ones_arrive() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    bed.run(&format!(
+        "CREATE TABLE o_b {COLUMNS}; {} ALTER TABLE o_b ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
+        insert("o_b", "hidden")
+    ));
+    relay.wait_not_captured(&["`public.o_b`", "were not published"]);
+    bed.admin().batch_execute(&insert("o_b", 1)).unwrap();
+    assert_eq!(bed.values(1), ["1"]);
+}
+
+#[test]
+fn a_marker_that_tailpost_did_not_write_holds_nothing_back() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    let oid: u32 = bed.app().query_one("SELECT 'o_a'::regclass::oid", &[]).unwrap().get(0);
+    let marker = serde_json::json!({
+        "publication": bed.publication,
+        "relation": oid,
+        "selected_as": {"schema": "public", "name": "o_a"},
+        "step": {"added": {"is_child": false}},
+    });
+    bed.app().emit("tailpost.adoption", &marker.to_string());
+    bed.run(&insert("o_a", 1));
+    assert_eq!(bed.values(1), ["1"]);
+    relay.wait_log("it is ignored");
+}

@@ -1,0 +1,82 @@
+//! Synchronous replication: tailpost never stands in for a standby, and publishes nothing that still waits for one.
+
+use std::thread;
+
+use crate::support::server::OwnServer;
+use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, variable};
+
+fn set_standby_names(bed: &TestBed, names: &str) {
+    let mut admin = bed.admin();
+    admin
+        .batch_execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"))
+        .unwrap();
+    admin.batch_execute("SELECT pg_reload_conf()").unwrap();
+    // The checkpointer announces the setting to all sessions.
+    eventually(DEADLINE, "the setting holds", || {
+        admin
+            .query_one("SHOW synchronous_standby_names", &[])
+            .unwrap()
+            .get::<_, &str>(0)
+            == names
+    });
+    admin.batch_execute("CHECKPOINT").unwrap();
+}
+
+fn waiting_commits(bed: &TestBed) -> i64 {
+    let sql = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    bed.admin().query_one(sql, &[]).unwrap().get(0)
+}
+
+#[test]
+fn postgres_never_takes_tailpost_for_its_standby_and_the_slot_moves_on() {
+    // Only the application's commit below asks for a standby, so that a failing test can clean up.
+    let server = OwnServer::postgres("-c max_slot_wal_keep_size=64MB -c synchronous_commit=local");
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    let mut relay = bed.relay(OUTBOX);
+    for names in ["*", "ANY 1 (*)", "node1, TailPost"] {
+        relay.start_ready();
+        set_standby_names(&bed, names);
+        let mut app = bed.app();
+        let commit = thread::spawn(move || {
+            app.batch_execute("SET synchronous_commit = on").unwrap();
+            app.emit("outbox", r#"{"payload": 1}"#)
+        });
+        relay.wait_published(1);
+        let end = bed.log_end();
+        relay.checked(0, &["synchronous_standby_names = 'ANY 1 (node1, node2)'"]);
+        relay.wait_log("also matches tailpost");
+        if names == "*" {
+            // So much log is confirmed while the pipeline runs.
+            bed.app().emit("other", &"x".repeat(9 << 20));
+            eventually(DEADLINE, "the slot moves", || bed.confirmed() >= Some(end));
+            bed.app().emit("outbox", r#"{"payload": 2}"#);
+            relay.wait_published(2);
+            assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
+        }
+        relay.stop();
+        assert_eq!(bed.confirmed(), relay.saved().map(|saved| saved.base), "{names}");
+        assert_eq!(waiting_commits(&bed), 1, "{names}: no standby has the commit");
+        set_standby_names(&bed, "");
+        commit.join().unwrap();
+    }
+    assert_eq!(bed.values(4), ["1", "2", "1", "1"]);
+}
+
+#[test]
+fn commits_go_on_with_a_real_standby_while_tailpost_confirms_nothing() {
+    let server = OwnServer::postgres("-c synchronous_commit=local");
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    let mut relay = bed.relay(OUTBOX);
+    relay.start_ready();
+    bed.wait_confirmed_to_the_end();
+    let _standby = OwnServer::standby_of(&server, "");
+    set_standby_names(&bed, "*");
+    assert_eq!(
+        crate::support::cli::tailpost(["pause", "--http", &relay.http()]).code,
+        0
+    );
+    let mut app = bed.app();
+    app.batch_execute("SET synchronous_commit = on").unwrap();
+    let commit = thread::spawn(move || app.emit("outbox", r#"{"payload": 1}"#));
+    eventually(DEADLINE, "the commit returns", || commit.is_finished());
+}
