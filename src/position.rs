@@ -4,6 +4,7 @@
 //! event; [`Position::after`] joins the two, so that a position can be had behind any event without one being kept
 //! for each.
 
+mod columns;
 mod mysql;
 mod postgres;
 mod reach;
@@ -12,9 +13,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use columns::{DescribedColumn, KeptTable, KeptTables, TableId};
 pub use mysql::{
-    BinlogPlace, ByFile, MysqlBase, MysqlEventPosition, MysqlPartial, MysqlPosition, MysqlTransaction, RereadFrom,
-    RowCounts, ServerIdentity, TransactionId,
+    BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
+    MysqlPosition, MysqlTransaction, RereadFrom, RowCounts, ServerIdentity, TransactionId,
 };
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
 

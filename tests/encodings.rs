@@ -1,6 +1,7 @@
 //! Text arrives as UTF-8 whatever the database's encoding. Text that has no UTF-8 costs at most its own event.
 
-use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Emit, TestBed, message};
+use crate::support::mysql_bed::MysqlBed;
+use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, Emit, TestBed, message, over_each};
 
 #[test]
 fn rows_messages_and_names_arrive_as_utf8() {
@@ -70,4 +71,18 @@ fn text_without_utf8_costs_only_an_event_that_needs_it() {
             "{letter}"
         );
     }
+}
+
+over_each!(a_text_that_its_charset_does_not_have_costs_one_event: mysql, mariadb);
+fn a_text_that_its_charset_does_not_have_costs_one_event(db: Db) {
+    let bed = MysqlBed::new(db.flavor().unwrap());
+    // Half of a surrogate pair, twice, and a byte without a character.
+    for (charset, bytes) in [("utf8mb3", "EDA080"), ("ucs2", "D800"), ("cp1250", "81")] {
+        bed.run(&format!("SET sql_mode = ''; DROP TABLE outbox; CREATE TABLE outbox (aggregate_id TEXT, payload TEXT, unused TEXT) CHARSET {charset}; \
+            INSERT INTO outbox (payload) VALUES (X'{bytes}'); INSERT INTO outbox (payload, unused) VALUES ('ö', X'{bytes}')"));
+    }
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    relay.run_once();
+    let values = bed.values(6 - relay.letters("dead.sqlite").len());
+    assert_eq!(values, ["ö"; 3]);
 }

@@ -8,7 +8,7 @@ use mysql::prelude::Queryable;
 
 use crate::support::app::{App, Door};
 use crate::support::load::{Load, Plan};
-use crate::support::mysql::{Flavor, Mysql, Script, connect};
+use crate::support::mysql::{Flavor, Mysql, Script, connect, replicate};
 use crate::support::mysql_bed::{Gtids, MysqlBed, gtids};
 use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
@@ -57,18 +57,7 @@ impl Pair {
 
     /// Lets the replica begin with all that the primary has.
     fn replicate(&self) {
-        let port = self.primary_port();
-        let statements = match self.bed.flavor() {
-            Flavor::Mysql => format!(
-                "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'admin', \
-                 SOURCE_PASSWORD = 'admin-pw', SOURCE_SSL = 1, SOURCE_AUTO_POSITION = 1; START REPLICA"
-            ),
-            Flavor::Mariadb => format!(
-                "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'admin', \
-                 MASTER_PASSWORD = 'admin-pw', MASTER_USE_GTID = slave_pos; START SLAVE"
-            ),
-        };
-        self.replica_admin().run(&statements).unwrap();
+        replicate(&self.bed.database.mysql, &mut self.replica_admin());
     }
 
     /// Waits until the replica has all that the primary has.

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use tailpost::config::{self, ProcessEnvironment};
 use tailpost::source::mysql::{AcceptedLog, MysqlSource};
 use tailpost::source::{
-    Answer, BatchSender, Claim, LogBatch, LogChannel, OperatorWord, Question, Source, SourceError, SourceOptions,
+    Answer, BatchSender, CaptureReport, Claim, LogBatch, LogChannel, OperatorWord, Question, Source, SourceError,
+    SourceOptions,
 };
 use tailpost::telemetry::status::{PipelineStatus, SourceView};
 use tokio::runtime::Runtime;
@@ -54,7 +55,13 @@ impl Bench {
             again: false,
         };
         let config = Arc::new(config.as_ref().clone());
-        let source = MysqlSource::new(config, &pipeline.name, options, AcceptedLog::default());
+        let source = MysqlSource::new(
+            config,
+            &pipeline.name,
+            options,
+            AcceptedLog::default(),
+            CaptureReport::default(),
+        );
         let (question, answer) = Question::new();
         let (sender, batches) = mpsc::channel(1);
         let (confirmed_sender, confirmed) = watch::channel(None);

@@ -2,8 +2,10 @@
 
 use std::thread;
 
+use crate::support::binlog::{Binlog, insert, over_each_binlog};
+use crate::support::mysql::Script;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, variable};
+use crate::support::{ANY_OUTBOX, DEADLINE, Emit, OUTBOX, TestBed, eventually, variable};
 
 fn set_standby_names(bed: &TestBed, names: &str) {
     let mut admin = bed.admin();
@@ -79,4 +81,39 @@ fn commits_go_on_with_a_real_standby_while_tailpost_confirms_nothing() {
     app.batch_execute("SET synchronous_commit = on").unwrap();
     let commit = thread::spawn(move || app.emit("outbox", r#"{"payload": 1}"#));
     eventually(DEADLINE, "the commit returns", || commit.is_finished());
+}
+
+over_each_binlog!(an_event_waits_as_long_as_its_commit_waits_for_a_replica);
+fn an_event_waits_as_long_as_its_commit_waits_for_a_replica(binlog: Binlog) {
+    let (plugin, prefix) = match binlog {
+        Binlog::Mariadb => ("", "GLOBAL rpl_semi_sync_master"),
+        _ => ("--plugin-load-add=semisync_source.so", "GLOBAL rpl_semi_sync_source"),
+    };
+    let (bed, _server) = binlog.own_with(plugin);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    for (payload, wait_point) in [(1, "AFTER_SYNC"), (3, "AFTER_COMMIT")] {
+        insert(&bed, payload);
+        bed.run(&format!(
+            "SET {prefix}_timeout = 100000, {prefix}_wait_point = {wait_point}, {prefix}_enabled = ON"
+        ));
+        relay.start_ready();
+        relay.wait_published(1);
+        thread::scope(|scope| {
+            let mut app = bed.app();
+            let commit = scope.spawn(move || {
+                app.run(&format!("INSERT INTO outbox (payload) VALUES ({})", payload + 1))
+                    .unwrap()
+            });
+            eventually(DEADLINE, "the event is held or published", || {
+                relay.count_log("waits for a semi-synchronous replica") > 0 || relay.published() > 1
+            });
+            let seen = (relay.published(), commit.is_finished());
+            bed.run(&format!("SET {prefix}_enabled = OFF"));
+            assert_eq!(seen, (1, false), "{wait_point}");
+        });
+        relay.wait_published(2);
+        relay.wait_ready();
+        relay.stop();
+    }
+    assert_eq!(bed.values(4), ["1", "2", "3", "4"]);
 }

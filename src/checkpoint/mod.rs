@@ -62,6 +62,12 @@ pub(crate) fn is_first_start(pipeline: &Pipeline, state_dir: &Path) -> Option<bo
     is_here.then(|| !FileStore::path_in(state_dir, &pipeline.name).exists())
 }
 
+/// The position in the checkpoint file. `None` if it is kept elsewhere, missing or unreadable.
+pub(crate) fn position_in_file(pipeline: &Pipeline, state_dir: &Path) -> Option<Position> {
+    let position = FileStore::peek(state_dir, &pipeline.name, pipeline.source.id()).ok()?;
+    position.filter(|_| pipeline.checkpoint == Checkpoint::File)
+}
+
 /// What was loaded of an operator's word, until it is told.
 #[derive(Debug, Default)]
 struct GapWord {

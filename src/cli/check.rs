@@ -7,7 +7,10 @@ use clap::Args;
 
 use super::output::say;
 use crate::config;
+use crate::event::Flaw;
 use crate::preflight::{Finding, Verdict};
+use crate::processor::Chain;
+use crate::source::mysql::FirstStart;
 use crate::telemetry::logs::{self, LogFormat};
 use crate::{audit, checkpoint, letters, schema_registry, sequences, sink, source};
 
@@ -48,11 +51,23 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
 }
 
 async fn findings(pipeline: &config::Pipeline, state_dir: &Path) -> Vec<Finding> {
+    let is_first_start = checkpoint::is_first_start(pipeline, state_dir);
     let mut findings = match &pipeline.source {
-        config::Source::Postgres(postgres) => {
-            source::postgres::preflight(postgres, checkpoint::is_first_start(pipeline, state_dir)).await
+        config::Source::Postgres(postgres) => source::postgres::preflight(postgres, is_first_start).await,
+        config::Source::Mysql(mysql) => {
+            let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
+            let judge = |flaw: &Flaw, selection| match pipeline
+                .of_each_sink()
+                .any(|pipeline| Chain::new(&pipeline).is_harmed_by(flaw, selection))
+            {
+                false => Verdict::Good,
+                true if halts => Verdict::Bad,
+                true => Verdict::Warning,
+            };
+            let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
+            let saved = checkpoint::position_in_file(pipeline, state_dir);
+            source::mysql::preflight(mysql, &pipeline.name, first_start, saved.as_ref()).await
         }
-        config::Source::Mysql(mysql) => source::mysql::preflight(mysql, &pipeline.name).await,
     };
     findings.extend(sink::preflight(pipeline).await);
     findings.extend(schema_registry::preflight(pipeline).await);

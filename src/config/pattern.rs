@@ -83,16 +83,12 @@ impl NamePattern {
 
     /// Whether a table matches, in this schema.
     pub fn matches(&self, schema: &str, table: &str) -> bool {
-        self.table.matches(table) && self.is_in(schema)
+        self.matches_in(NameCase::Sensitive, schema, table)
     }
 
     /// Whether a table matches on a server that compares names in this way.
     pub fn matches_in(&self, case: NameCase, schema: &str, table: &str) -> bool {
-        self.table.matches_in(case, table)
-            && self
-                .schema
-                .as_ref()
-                .is_none_or(|pattern| pattern.matches_in(case, schema))
+        self.table.matches_in(case, table) && self.is_in(case, schema)
     }
 
     /// The patterns of schema and table for SQL's LIKE. They may match more names than this pattern does.
@@ -105,8 +101,10 @@ impl NamePattern {
     }
 
     /// Whether it names tables of this schema.
-    pub fn is_in(&self, schema: &str) -> bool {
-        self.schema.as_ref().is_none_or(|pattern| pattern.matches(schema))
+    pub fn is_in(&self, case: NameCase, schema: &str) -> bool {
+        self.schema
+            .as_ref()
+            .is_none_or(|pattern| pattern.matches_in(case, schema))
     }
 
     /// Whether it names one table, be it in any schema.

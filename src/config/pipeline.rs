@@ -217,6 +217,8 @@ pub struct Mysql {
     pub dsn: MysqlDsn,
     /// Distinct among all servers and readers of the replication topology; never 0.
     pub server_id: u32,
+    /// `wsrep_node_name` of the one node to read, if the server is part of a Galera cluster.
+    pub galera_node: Option<String>,
     /// Larger rows are discarded while they stream in and reported as `rejected`.
     pub max_message_bytes: u64,
     /// Ordinary tables whose changes are published.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::LogPlace;
+use super::{KeptTables, LogPlace};
 use crate::gtid::{Gtid, GtidSet, MariadbGtid, MariadbGtids};
 
 /// Where a binlog is gone on with: everything in `base` is done, and of the transactions in `partial` as many rows as it says.
@@ -31,6 +31,41 @@ pub struct MysqlPosition {
     /// between is done otherwise. MySQL's GTID sets need none of it: they leave such a transaction out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reread: Option<Box<RereadFrom>>,
+    #[serde(flatten)]
+    pub mark: LogMark,
+    /// The columns of the selected tables at this position; `None` while the binlog names them itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables: Option<Arc<KeptTables>>,
+}
+
+/// Tells this log from a reset or rebuilt one, which uses the same GTIDs and file names again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogMark {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_file: Option<Arc<FileMark>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_transaction: Option<LastTransaction>,
+    /// The nodes of a Galera cluster can share one `server_id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub galera_node: Option<Arc<str>>,
+}
+
+/// The binlog file that was read last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileMark {
+    pub name: Arc<str>,
+    /// Seconds since 1970, by the server's clock.
+    pub created: u32,
+}
+
+/// The last transaction that was read to its end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastTransaction {
+    pub id: TransactionId,
+    pub commit_time_us: i64,
+    /// Its offset in [`LogMark::last_file`]; `None` if it stands in another file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<u64>,
 }
 
 /// See [`MysqlPosition::reread`].
@@ -324,6 +359,8 @@ mod tests {
                 .into_iter()
                 .collect(),
             reread: None,
+            mark: Default::default(),
+            tables: None,
         }
     }
 

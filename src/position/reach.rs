@@ -50,6 +50,9 @@ impl PostgresPosition {
 
 impl MysqlPosition {
     pub(super) fn covers(&self, event: &MysqlEventPosition) -> bool {
+        if self.was_reset_before(&event.transaction.before) {
+            return false;
+        }
         let transaction = &event.transaction.id;
         let rows = || {
             let partial = self.partial.iter().find(|partial| partial.transaction == *transaction);
@@ -59,6 +62,15 @@ impl MysqlPosition {
         let is_comparable =
             !matches!(self.base, MysqlBase::File(_)) || self.server.is_same(&event.transaction.before.server);
         (is_comparable && self.has_done(transaction)) || rows().is_some_and(|rows| event.row <= *rows)
+    }
+
+    /// Whether the server began its binlog anew between the two positions: the other file is younger, and has no higher number.
+    fn was_reset_before(&self, other: &Self) -> bool {
+        let files = self.mark.last_file.as_ref().zip(other.mark.last_file.as_ref());
+        self.server.is_same(&other.server)
+            && files.is_some_and(|(own, other)| {
+                other.created > own.created && (other.name.len(), &other.name) <= (own.name.len(), &own.name)
+            })
     }
 
     /// Whether the transaction is done as a whole.
@@ -80,6 +92,9 @@ impl MysqlPosition {
     }
 
     fn extend(&mut self, other: &Self) {
+        if self.was_reset_before(other) {
+            return self.clone_from(other);
+        }
         match (&mut self.base, &other.base) {
             (MysqlBase::Gtids(set), MysqlBase::Gtids(others)) => set.union_with(others),
             (MysqlBase::Mariadb(gtids), MysqlBase::Mariadb(others)) => {
@@ -100,6 +115,9 @@ impl MysqlPosition {
                 }
                 return self.drop_done();
             }
+        }
+        if !self.server.is_same(&other.server) || self.place.log_place() < other.place.log_place() {
+            self.mark = other.mark.clone();
         }
         self.server = other.server.clone();
         if self.place.log_place() < other.place.log_place() {
@@ -213,6 +231,8 @@ mod tests {
                 place: place(transaction * 100),
                 partial: Vec::new(),
                 reread: None,
+                mark: Default::default(),
+                tables: None,
             },
         };
         // Two rows of table `a`, then one of `b`.

@@ -71,6 +71,7 @@ pub(super) enum SourceConfig {
     Mysql {
         config: Arc<config::Mysql>,
         accepted: AcceptedLog,
+        report: CaptureReport,
     },
 }
 
@@ -84,6 +85,7 @@ impl SourceConfig {
             config::Source::Mysql(source) => Self::Mysql {
                 config: Arc::new(source.as_ref().clone()),
                 accepted: AcceptedLog::default(),
+                report: CaptureReport::default(),
             },
         }
     }
@@ -108,8 +110,12 @@ impl SourceConfig {
                     .run(log)
                     .await
             }
-            Self::Mysql { config, accepted } => {
-                MysqlSource::new(Arc::clone(config), name, options, accepted.clone())
+            Self::Mysql {
+                config,
+                accepted,
+                report,
+            } => {
+                MysqlSource::new(Arc::clone(config), name, options, accepted.clone(), report.clone())
                     .run(log)
                     .await
             }

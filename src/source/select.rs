@@ -84,6 +84,12 @@ impl Selector {
         }
     }
 
+    /// Whether a pattern can match tables of this schema.
+    pub(super) fn has_schema(&self, schema: &str) -> bool {
+        self.table_patterns()
+            .any(|pattern| pattern.is_in(self.name_case, schema))
+    }
+
     pub(super) fn has_prefixes(&self) -> bool {
         !self.prefixes.is_empty()
     }

@@ -29,7 +29,7 @@ impl Binlog {
         }
     }
 
-    fn options(self) -> &'static str {
+    pub fn options(self) -> &'static str {
         match self {
             Self::Gtids | Self::Mariadb => "",
             Self::Files => "--gtid-mode=OFF --enforce-gtid-consistency=OFF",
@@ -85,6 +85,16 @@ pub fn insert(bed: &MysqlBed, payload: u32) {
         .unwrap();
 }
 
+/// Deletes the whole binlog, and keeps the GTIDs.
+pub fn purge_all(bed: &MysqlBed) {
+    bed.run("FLUSH LOCAL BINARY LOGS; /*M!110400 SET GLOBAL slave_connections_needed_for_purge = 0 */");
+    // The server keeps a file while a reader or the storage engine needs it.
+    eventually(DEADLINE, "one binlog file is left", || {
+        bed.run(&format!("PURGE BINARY LOGS TO '{}'", log_end(bed).file));
+        bed.admin().query::<mysql::Row, _>("SHOW BINARY LOGS").unwrap().len() == 1
+    });
+}
+
 /// Where the server's binlog ends.
 pub fn log_end(bed: &MysqlBed) -> BinlogPlace {
     let files: Vec<mysql::Row> = bed.admin().query("SHOW BINARY LOGS").unwrap();
@@ -112,4 +122,17 @@ pub fn values(bed: &MysqlBed, count: usize) -> Vec<String> {
     records
         .map(|record| record.value_text().expect("a value").to_owned())
         .collect()
+}
+
+/// Waits until the server's clock shows another second.
+pub fn wait_for_the_next_second(bed: &MysqlBed) {
+    let mut admin = bed.admin();
+    let now: String = admin.query_first("SELECT UNIX_TIMESTAMP()").unwrap().unwrap();
+    // File times can lag a little behind the clock.
+    eventually(DEADLINE, "the server's next second", || {
+        admin
+            .query_first(format!("SELECT UNIX_TIMESTAMP(NOW(3)) > {now} + 1.05"))
+            .unwrap()
+            == Some(true)
+    });
 }

@@ -67,6 +67,22 @@ pub fn connect(url: &str) -> Conn {
     Conn::new(options).unwrap_or_else(|error| panic!("connect to {url}: {error}"))
 }
 
+/// Makes the server of a connection replicate all that the primary has.
+pub fn replicate(primary: &Mysql, replica: &mut Conn) {
+    let port = Opts::from_url(&primary.url).expect("a MySQL URL").get_tcp_port();
+    let statements = match primary.flavor {
+        Flavor::Mysql => format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'admin', \
+                 SOURCE_PASSWORD = 'admin-pw', SOURCE_SSL = 1, SOURCE_AUTO_POSITION = 1; START REPLICA"
+        ),
+        Flavor::Mariadb => format!(
+            "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'admin', \
+                 MASTER_PASSWORD = 'admin-pw', MASTER_USE_GTID = slave_pos; START SLAVE"
+        ),
+    };
+    replica.run(&statements).unwrap();
+}
+
 /// A test's own database, which the application may do anything in; dropped at the end.
 pub struct Database {
     pub name: String,

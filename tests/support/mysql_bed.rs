@@ -102,6 +102,19 @@ impl MysqlBed {
         options.get_pass().expect("a URL with a password").to_owned()
     }
 
+    /// Runs statements (`fill`ed) as the administrator, in a session of their own.
+    pub fn run(&self, statements: &str) {
+        let statements = self.fill(statements);
+        self.admin()
+            .run(&statements)
+            .unwrap_or_else(|error| panic!("{statements}: {error}"));
+    }
+
+    /// The bed's DSN for another server.
+    pub fn dsn_of(&self, server: &OwnServer) -> String {
+        server.mysql_addresses(self.flavor()).url
+    }
+
     /// A connection of the application.
     pub fn app(&self) -> Conn {
         self.database.app()

@@ -294,6 +294,12 @@ impl Relay {
         self.wait_ready();
     }
 
+    /// Runs it to the log's end, and checks the exit code.
+    pub fn run_once(&mut self) {
+        self.start_with(&["--once"]);
+        assert_eq!(self.wait_exit(DEADLINE), 0, "{}", self.log());
+    }
+
     /// Stops it by SIGTERM, and checks the exit code.
     pub fn stop(&mut self) {
         self.sigterm();

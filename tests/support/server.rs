@@ -98,9 +98,21 @@ impl OwnServer {
     /// MySQL or MariaDB of the kind that TAILPOST_TEST_MYSQL_KIND or TAILPOST_TEST_MARIADB_KIND names (`mysql`, `mariadb`),
     /// with options such as `--binlog-row-image=MINIMAL`.
     pub fn mysql(flavor: Flavor, options: &str) -> Self {
+        Self::mysql_with(flavor, &[("OPTS", options)])
+    }
+
+    /// A Galera node of MariaDB, in the cluster of `peer` or in a new one.
+    pub fn galera(peer: Option<&Self>, options: &str) -> Self {
+        Self::mysql_with(
+            Flavor::Mariadb,
+            &[("OPTS", options), ("GALERA", peer.map_or("new", |peer| &peer.name))],
+        )
+    }
+
+    pub fn mysql_with(flavor: Flavor, settings: &[(&str, &str)]) -> Self {
         let kind = format!("TAILPOST_TEST_{}_KIND", flavor.name().to_uppercase());
         let kind = std::env::var(kind).unwrap_or_else(|_| flavor.name().to_owned());
-        Self::start(&kind, &[("OPTS", options)])
+        Self::start(&kind, settings)
     }
 
     /// Any of the databases, with options of its own.
@@ -168,6 +180,17 @@ impl OwnServer {
     /// Starts it again, on the same ports and data.
     pub fn up(&self) {
         self.tool(&["up", &self.name]);
+    }
+
+    /// Stops it, and starts it with other options.
+    pub fn restart_with(&mut self, options: &str) {
+        self.down();
+        for (name, value) in &mut self.settings {
+            if name.ends_with("_OPTS") && !name.ends_with("_INITDB_OPTS") {
+                options.clone_into(value);
+            }
+        }
+        self.up();
     }
 
     /// Stops it in order; PostgreSQL by a fast shutdown.

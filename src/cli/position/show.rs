@@ -142,6 +142,8 @@ mod tests {
             },
             partial: Vec::new(),
             reread: None,
+            mark: Default::default(),
+            tables: None,
         };
         let gtids = "0-1-100,1-2-5".parse().unwrap();
         assert_eq!(

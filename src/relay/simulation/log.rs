@@ -458,6 +458,8 @@ impl Log {
             },
             partial: partial.into_iter().collect(),
             reread: None,
+            mark: Default::default(),
+            tables: None,
         }
     }
 }

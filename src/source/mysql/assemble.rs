@@ -10,40 +10,49 @@
 //! - A place between two transactions is a position, whoever's they were: an outbox that is quiet moves on with the log.
 
 mod change;
+mod columns;
+mod gtid_switch;
+mod large;
 #[cfg(test)]
 mod log;
 #[cfg(test)]
 mod tests;
 mod transaction;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::event::ChangeEvent;
-use crate::gtid::MariadbGtids;
-use crate::position::{BinlogPlace, MysqlBase, MysqlPosition, Position};
+use crate::gtid::{GtidSet, MariadbGtids};
+use crate::position::{BinlogPlace, FileMark, MysqlBase, MysqlPosition, Position};
 use crate::skip::SkipCounts;
 use crate::source::LogBatch;
+use crate::source::capture::RenamedOutbox;
 use crate::source::select::Selector;
 
+use self::large::LargeRows;
 use super::binlog::{
     BinlogError, Event, EventDecoder, EventKind, Header, Heartbeat, HeartbeatPosition, Inner, PayloadReader, RowsEvent,
 };
 use super::error::MysqlError;
 use super::group::Group;
 use super::held::{Held, kept_bytes};
+use super::history::Tracker;
 use super::rows::Flavor;
-use super::tables::{Answer, Tables};
+use super::tables::Tables;
 use super::xa::PreparedTransactions;
+
+pub(super) use self::columns::UnknownTable;
+pub(super) use self::gtid_switch::GtidSwitch;
 
 pub(super) const MAX_PREPARED_BYTES: usize = 256 << 20;
 pub(super) const BATCH_EVENTS: usize = 1024;
 /// What one read gives at most: several batches wait for the relay at once.
 const BATCH_BYTES: usize = 256 << 10;
-/// Events up to here can have several rows, whatever the limit for one.
+/// Events up to here are decoded whole, whatever the limit for one row.
 const MANY_ROWS_BYTES: usize = 256 << 10;
 /// `max_allowed_packet` of both servers goes no further; some room for the headers.
 const MAX_EVENT_BYTES: u64 = (1 << 30) + (1 << 20);
@@ -65,8 +74,18 @@ pub(super) struct Assembler {
     held: Held,
     payload: Option<PayloadReader>,
     prepared: PreparedTransactions,
-    /// Rows that wait until information_schema has said what their table's columns are.
-    waiting: Option<Waiting>,
+    /// A table whose columns must be found before anything more is applied.
+    unknown_table: Option<UnknownTable>,
+    /// The rows that wait for that, unless they are `large`.
+    waiting: Option<RowsEvent>,
+    large: Option<Box<LargeRows>>,
+    history: Tracker,
+    /// The former names of outboxes that were renamed out of the selection, by their new names.
+    former_outboxes: HashMap<String, String>,
+    news: TableNews,
+    /// The GTIDs that were read while the position has none.
+    seen_gtids: GtidSet,
+    gtid_switch: Option<GtidSwitch>,
     events: VecDeque<ChangeEvent>,
     skipped: SkipCounts,
     /// Bytes of the events at hand, and of everything read for them.
@@ -85,8 +104,6 @@ pub(super) struct AssemblerOptions {
     pub(super) max_message_bytes: u64,
     /// The operator accepted what cannot be read of the log up to here.
     pub(super) accepted_until: Option<BinlogPlace>,
-    /// The server keeps names in lower case and takes them in any.
-    pub(super) fold_names: bool,
     /// How much of one transaction waits for its end.
     pub(super) max_held_bytes: usize,
     /// How much prepared XA transactions may hold, all together.
@@ -95,18 +112,13 @@ pub(super) struct AssemblerOptions {
     pub(super) batch_events: usize,
 }
 
-/// A table to ask information_schema about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct UnknownTable {
-    pub(super) id: u64,
-    /// `schema.table`
-    pub(super) name: Arc<str>,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    table: UnknownTable,
-    rows: RowsEvent,
+/// Findings about the selected tables that the stream passes on.
+#[derive(Debug, Default)]
+pub(super) struct TableNews {
+    /// DDL has concerned a selected table.
+    pub(super) has_ddl: bool,
+    /// These got their first row under a name that is not selected.
+    pub(super) renamed: Vec<RenamedOutbox>,
 }
 
 /// What was told once and need not be told again.
@@ -127,7 +139,8 @@ impl Assembler {
         };
         Self {
             decoder: EventDecoder::new(event_limit(options.max_message_bytes)),
-            tables: Tables::new(selector, options.fold_names),
+            history: Tracker::new(selector.clone(), position.tables.as_deref()),
+            tables: Tables::new(selector),
             place,
             behind,
             position,
@@ -137,6 +150,12 @@ impl Assembler {
             payload: None,
             prepared: PreparedTransactions::default(),
             waiting: None,
+            unknown_table: None,
+            large: None,
+            former_outboxes: HashMap::new(),
+            news: TableNews::default(),
+            seen_gtids: GtidSet::new(),
+            gtid_switch: None,
             events: VecDeque::new(),
             skipped: SkipCounts::default(),
             kept_bytes: 0,
@@ -236,22 +255,15 @@ impl Assembler {
         (self.events.len(), bytes)
     }
 
-    /// A table that must be described before anything more is applied.
-    pub(super) fn unknown_table(&self) -> Option<&UnknownTable> {
-        self.waiting.as_ref().map(|waiting| &waiting.table)
+    pub(super) fn take_news(&mut self) -> TableNews {
+        mem::take(&mut self.news)
     }
 
-    /// Takes what information_schema says, and the rows that waited for it.
-    pub(super) fn describe(&mut self, answer: Answer) -> Result<(), MysqlError> {
-        let Some(Waiting { table: unknown, rows }) = self.waiting.take() else {
-            return Ok(());
-        };
-        self.tables.describe_from_schema(unknown.id, answer);
-        self.rows(rows)
-    }
-
-    /// Goes on with a compressed transaction that is at hand. False: none is.
+    /// Goes on with a large event or a compressed transaction that is at hand. False: more must come from the server.
     pub(super) fn advance(&mut self) -> Result<bool, MysqlError> {
+        if self.large.is_some() {
+            return self.advance_large();
+        }
         let Some(payload) = &mut self.payload else {
             return Ok(false);
         };
@@ -272,19 +284,16 @@ impl Assembler {
                 let header = oversized.header;
                 let size = u64::from(header.size);
                 self.read(header.event_len());
-                let head = self.decoder.rows_head(&header, &oversized.head);
-                match head.map_err(|source| self.undecodable(source))? {
-                    Some(head) => self.oversized(&head, size)?,
-                    // A comment, which is nobody's.
-                    None if header.kind == EventKind::ROWS_QUERY => {}
-                    None => {
-                        return Err(self.undecodable(BinlogError::Expands {
-                            kind: header.kind,
-                            size,
-                            limit: event_limit(self.options.max_message_bytes),
-                            rows: None,
-                        }));
-                    }
+                if self.begin_large(&header, &oversized.head)? {
+                    self.feed(&oversized.head);
+                // A comment is nobody's.
+                } else if header.kind != EventKind::ROWS_QUERY {
+                    return Err(self.undecodable(BinlogError::Expands {
+                        kind: header.kind,
+                        size,
+                        limit: event_limit(self.options.max_message_bytes),
+                        rows: None,
+                    }));
                 }
             }
             None => {
@@ -304,14 +313,14 @@ impl Assembler {
     pub(super) fn apply(&mut self, bytes: Bytes) -> Result<(), MysqlError> {
         self.read(bytes.len());
         let header = Header::parse(&bytes).map_err(|source| self.undecodable(source))?;
-        let (header, event) = match self.decoder.decode(bytes) {
+        let (header, event) = match self.decoder.decode_kept(&bytes) {
             Ok(decoded) => decoded,
             // Compressed rows whose plain form is over the limit.
-            Err(BinlogError::Expands {
-                rows: Some(head), size, ..
-            }) => {
+            Err(BinlogError::Expands { rows: Some(_), .. }) => {
                 self.move_place(&header);
-                return self.oversized(&head, size);
+                self.begin_large(&header, &bytes.slice(Header::LEN..))?;
+                self.feed(&bytes);
+                return Ok(());
             }
             Err(source) => return Err(self.undecodable(source)),
         };
@@ -319,11 +328,8 @@ impl Assembler {
         self.event(&header, event)
     }
 
-    /// Whether a large event is wanted, by its first bytes. One that is not is taken as far as it needs to be: rows over the
+    /// Whether a large event is wanted whole, by its first bytes. The pieces of any other go to [`Self::feed`]: rows over the
     /// limit, and comments over `max_comment` bytes.
-    ///
-    /// The server puts more than one row into an event only up to `binlog_row_event_max_size`, which is below the limit, so
-    /// rows over it are one row.
     pub(super) fn wants(&mut self, head: &Bytes, max_comment: u64) -> Result<bool, MysqlError> {
         let header = Header::parse(head).map_err(|source| self.undecodable(source))?;
         let size = u64::from(header.size);
@@ -332,14 +338,11 @@ impl Assembler {
             self.move_place(&header);
             return Ok(false);
         }
-        if size > event_limit(self.options.max_message_bytes) as u64 {
-            let data = head.slice(Header::LEN..);
-            let rows = self.decoder.rows_head(&header, &data);
-            if let Some(rows) = rows.map_err(|source| self.undecodable(source))? {
-                self.move_place(&header);
-                self.oversized(&rows, size)?;
-                return Ok(false);
-            }
+        if size > event_limit(self.options.max_message_bytes) as u64
+            && self.begin_large(&header, &head.slice(Header::LEN..))?
+        {
+            self.move_place(&header);
+            return Ok(false);
         }
         if size > MAX_EVENT_BYTES {
             return Err(self.unexpected("an event of more than 1 GiB", "no more than a server can write"));
@@ -400,7 +403,7 @@ impl Assembler {
             Event::Rows(rows) => self.rows(rows),
             Event::Gtid(gtid) => self.begin_mysql(header, &gtid),
             Event::MariadbGtid(gtid) => self.begin_mariadb(header, gtid),
-            Event::Query(query) => self.query(&query.schema, &query.text),
+            Event::Query(query) => self.query(header, &query),
             Event::Xid(_) => {
                 let group = self.open_group("XID")?;
                 self.end(group);
@@ -424,6 +427,7 @@ impl Assembler {
             Event::FormatDescription(format) => {
                 self.tables
                     .begin_file(Flavor::of(&format.server_version, format.mariadb));
+                self.mark_file(header);
                 // A server that stopped in the middle of writing a transaction begins another file: what it had written of
                 // it was never committed.
                 if !header.is_made_up() && header.next_position != 0 {
@@ -450,6 +454,21 @@ impl Assembler {
             Event::PreviousGtids(_) | Event::MariadbGtidList(_) | Event::StartEncryption | Event::Informational => {
                 self.settle();
                 Ok(())
+            }
+        }
+    }
+
+    /// Notes the file whose FORMAT_DESCRIPTION has this header.
+    fn mark_file(&mut self, header: &Header) {
+        let file = FileMark {
+            name: Arc::clone(&self.place.file),
+            created: header.timestamp,
+        };
+        let mark = &mut self.position.mark;
+        if mark.last_file.as_deref() != Some(&file) {
+            mark.last_file = Some(Arc::new(file));
+            if let Some(last) = &mut mark.last_transaction {
+                last.start = None;
             }
         }
     }
@@ -489,17 +508,12 @@ impl Assembler {
     }
 }
 
-/// Up to which size events are decoded whole, and their rows compared with the limit one by one. Above it an event with
-/// rows has one row only.
+/// Up to which size events are decoded whole, and their rows compared with the limit one by one. Larger ones are cut
+/// into rows as they come.
 pub(super) fn event_limit(max_message_bytes: u64) -> usize {
     usize::try_from(max_message_bytes)
         .unwrap_or(usize::MAX)
         .max(MANY_ROWS_BYTES)
-}
-
-/// The header's clock, in microseconds since 1970.
-fn seconds(header: &Header) -> i64 {
-    i64::from(header.timestamp) * 1_000_000
 }
 
 /// Of each domain in which reading begins before the base, the base's transaction.
@@ -514,7 +528,7 @@ fn behind(base: &MariadbGtids, begin: &MysqlBase) -> MariadbGtids {
 }
 
 /// The whole of a position of which events have the low 32 bits, in a file where positions only grow.
-fn whole_position(last: u64, low: u32) -> u64 {
+pub(super) fn whole_position(last: u64, low: u32) -> u64 {
     const HIGH: u64 = !(u32::MAX as u64);
     let position = (last & HIGH) | u64::from(low);
     // Far below the last one: another 4 GiB are full.

@@ -40,11 +40,13 @@ pub fn read(
         },
         partial: Vec::new(),
         reread: None,
+        mark: Default::default(),
+        tables: None,
     };
     let options = AssemblerOptions {
         max_message_bytes: config.max_message_bytes,
         accepted_until: None,
-        fold_names: false,
+
         max_held_bytes: MAX_HELD_BYTES,
         max_prepared_bytes: MAX_PREPARED_BYTES,
         batch_events: BATCH_EVENTS,

@@ -7,6 +7,7 @@
 //!
 //! Protocol: MySQL source documentation, "Client/Server Protocol", page "Connection Phase".
 
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,9 @@ use crate::source::transport::Transport;
 use crate::tls::is_tls_verdict;
 
 use super::error::MysqlError;
-use super::packet::{HEADER_BYTES, MAX_PAYLOAD, ServerError, TextRow, frame, length_encoded, payload_len, text_row};
+use super::packet::{
+    HEADER_BYTES, MAX_PAYLOAD, ServerError, TextRow, column_name, frame, length_encoded, payload_len, text_row,
+};
 use super::server::plain_version;
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,6 +48,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 /// The largest event that a server can send.
 const MAX_PACKET: u32 = 1 << 30;
 
+const COM_QUIT: u8 = 0x01;
 const COM_QUERY: u8 = 0x03;
 /// How a key in text begins.
 const PEM: &[u8] = b"-----BEGIN";
@@ -287,31 +291,69 @@ impl Client {
     /// # Errors
     /// What the server says of it, or a connection that failed: then it is of no more use.
     pub(crate) async fn query(&mut self, action: &'static str, statement: &str) -> Result<Vec<TextRow>, MysqlError> {
+        Ok(self.result(action, statement).await?.1)
+    }
+
+    /// Like [`Self::query`], with each row's cells by the lower-case names of their columns. NULL cells are left out.
+    pub(super) async fn query_named(
+        &mut self,
+        action: &'static str,
+        statement: &str,
+    ) -> Result<Vec<HashMap<String, String>>, MysqlError> {
+        let (names, rows) = self.result(action, statement).await?;
+        let named = |row: TextRow| {
+            names
+                .iter()
+                .zip(row)
+                .filter_map(|(name, cell)| Some((name.to_lowercase(), cell?)))
+                .collect()
+        };
+        Ok(rows.into_iter().map(named).collect())
+    }
+
+    /// Says goodbye, so that the server logs no aborted connection.
+    pub(super) async fn close(mut self) {
+        // The connection ends either way.
+        let _ = self.command(&[COM_QUIT]).await;
+    }
+
+    /// The names of the columns, and the rows.
+    async fn result(
+        &mut self,
+        action: &'static str,
+        statement: &str,
+    ) -> Result<(Vec<String>, Vec<TextRow>), MysqlError> {
         timeout(QUERY_TIMEOUT, self.query_unbounded(action, statement))
             .await
             .unwrap_or(Err(MysqlError::Silent { silence: QUERY_TIMEOUT }))
     }
 
-    async fn query_unbounded(&mut self, action: &'static str, statement: &str) -> Result<Vec<TextRow>, MysqlError> {
+    async fn query_unbounded(
+        &mut self,
+        action: &'static str,
+        statement: &str,
+    ) -> Result<(Vec<String>, Vec<TextRow>), MysqlError> {
         let mut command = vec![COM_QUERY];
         command.extend_from_slice(statement.as_bytes());
         self.command(&command).await?;
         let first = self.packet(action).await?;
         let columns = match first.first() {
             Some(0xFF) => return Err(MysqlError::server(action, server_error(&first))),
-            Some(0x00) => return Ok(Vec::new()),
+            Some(0x00) => return Ok(Default::default()),
             _ => length_encoded(&mut first.as_ref()).ok_or_else(|| malformed("a result"))?,
         };
-        // Descriptions of the columns, which the statements know already, and the packet that ends them.
-        for _ in 0..=columns {
-            self.packet(action).await?;
+        let mut names = Vec::new();
+        for _ in 0..columns {
+            names.push(column_name(&self.packet(action).await?).ok_or_else(|| malformed("a column's description"))?);
         }
+        // The packet that ends the descriptions.
+        self.packet(action).await?;
         let mut rows = Vec::new();
         loop {
             let packet = self.packet(action).await?;
             match packet.first() {
                 Some(0xFF) => return Err(MysqlError::server(action, server_error(&packet))),
-                Some(0xFE) if packet.len() < 9 => return Ok(rows),
+                Some(0xFE) if packet.len() < 9 => return Ok((names, rows)),
                 _ => rows.push(text_row(&packet, columns).ok_or_else(|| malformed("a row"))?),
             }
         }

@@ -11,6 +11,7 @@ use crate::tls;
 
 use super::client::Client;
 use super::error::MysqlError;
+use super::server::Variables;
 
 /// One server of a DSN.
 #[derive(Debug, Clone)]
@@ -18,6 +19,8 @@ pub(super) struct Endpoint {
     dsn: MysqlDsn,
     host: MysqlHost,
     tls: Arc<ClientConfig>,
+    /// A load balancer can send each connection to another node, so each one is checked.
+    galera_node: Option<String>,
 }
 
 /// What became of one of the DSN's servers.
@@ -49,24 +52,31 @@ impl Endpoint {
             dsn: dsn.clone(),
             host: host.clone(),
             tls: Arc::clone(&tls),
+            galera_node: None,
         };
         Ok(dsn.hosts.iter().map(endpoint).collect())
     }
 
     /// Connects to the DSN's server: to the first of several that takes writes, which a replica does not until it is promoted.
-    /// Before, it may lack transactions that it will have then.
+    /// Before, it may lack transactions that it will have then. In a Galera cluster only the node `galera_node` is taken.
     ///
     /// # Errors
     /// The server's, or [`MysqlError::NoServer`] with those of all of them.
-    pub(super) async fn find(dsn: &MysqlDsn) -> Result<(Self, Client), MysqlError> {
+    pub(super) async fn find(dsn: &MysqlDsn, galera_node: Option<&str>) -> Result<(Self, Client), MysqlError> {
         let mut tried = Vec::new();
         for endpoint in Self::all(dsn)? {
-            let connected = match dsn.hosts.len() {
-                1 => return Ok((endpoint.clone(), endpoint.connect().await?)),
-                _ => endpoint.connect_to_writable().await,
-            };
+            let connected = endpoint.connect_if_fit(galera_node).await;
             match connected {
-                Ok(client) => return Ok((endpoint, client)),
+                Ok(client) => {
+                    return Ok((
+                        Self {
+                            galera_node: galera_node.map(str::to_owned),
+                            ..endpoint
+                        },
+                        client,
+                    ));
+                }
+                Err(error) if dsn.hosts.len() == 1 => return Err(error),
                 Err(error) => tried.push(Tried {
                     host: endpoint.host,
                     error,
@@ -76,9 +86,11 @@ impl Endpoint {
         Err(MysqlError::NoServer { tried })
     }
 
-    async fn connect_to_writable(&self) -> Result<Client, MysqlError> {
+    async fn connect_if_fit(&self, galera_node: Option<&str>) -> Result<Client, MysqlError> {
         let mut client = self.connect().await?;
-        match takes_writes(&mut client).await? {
+        let variables = Variables::ask(&mut client).await?;
+        check_node(&variables, galera_node)?;
+        match self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.takes_writes() {
             true => Ok(client),
             false => Err(MysqlError::ReadOnly),
         }
@@ -90,6 +102,9 @@ impl Endpoint {
         client
             .query("set the connection's character set", "SET NAMES utf8mb4")
             .await?;
+        if let Some(node) = &self.galera_node {
+            check_node(&Variables::ask(&mut client).await?, Some(node))?;
+        }
         Ok(client)
     }
 
@@ -98,13 +113,15 @@ impl Endpoint {
     }
 }
 
-pub(super) async fn takes_writes(client: &mut Client) -> Result<bool, MysqlError> {
-    let rows = client
-        .query("ask whether the server takes writes", "SELECT @@GLOBAL.read_only")
-        .await?;
-    let read_only = rows.first().and_then(|row| row.first()).and_then(Option::as_deref);
-    // MariaDB 12 knows more than one way of being read-only.
-    Ok(matches!(read_only, Some("0" | "OFF")))
+fn check_node(variables: &Variables, wanted: Option<&str>) -> Result<(), MysqlError> {
+    match (variables.galera_node(), wanted) {
+        (Some(node), None) => Err(MysqlError::Galera { node: node.to_owned() }),
+        (found, Some(expected)) if found != wanted => Err(MysqlError::OtherNode {
+            found: found.map_or_else(|| "no Galera node".to_owned(), |node| format!("the node `{node}`")),
+            expected: expected.to_owned(),
+        }),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -157,7 +174,24 @@ mod tests {
         assert_eq!(
             MysqlError::NoServer { tried }.to_string(),
             "none of the DSN's servers is the one that takes writes: connect to db1:3306: connection refused; \
-             db2:3306: the server takes no writes (read_only), as a replica does that was not promoted"
+             db2:3306: the server takes no writes (read_only or innodb_read_only), as a replica does that was not promoted"
         );
+    }
+
+    /// These servers cannot be started in the tests; the values are those that their documentation describes.
+    #[test]
+    fn a_percona_cluster_node_is_refused_and_an_aurora_reader_is_no_writer() {
+        let server = |pairs: &[(&str, &str)]| {
+            let pairs = pairs.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+            Variables::from(pairs.collect::<std::collections::HashMap<_, _>>())
+        };
+        let percona = server(&[
+            ("wsrep_provider", "/usr/lib/galera4/libgalera_smm.so"),
+            ("wsrep_node_name", "pxc1"),
+        ]);
+        assert!(matches!(check_node(&percona, None), Err(MysqlError::Galera { node }) if node == "pxc1"));
+        assert!(check_node(&server(&[("wsrep_provider", "none")]), None).is_ok());
+        assert!(!server(&[("read_only", "OFF"), ("innodb_read_only", "ON")]).takes_writes());
+        assert!(server(&[("read_only", "OFF"), ("innodb_read_only", "OFF")]).takes_writes());
     }
 }

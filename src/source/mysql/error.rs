@@ -20,7 +20,7 @@ pub enum MysqlError {
     ConnectTimeout { address: String, timeout: Duration },
     #[error("connect to {address}")]
     Connect { address: String, source: io::Error },
-    #[error("the server takes no writes (read_only), as a replica does that was not promoted")]
+    #[error("the server takes no writes (read_only or innodb_read_only), as a replica does that was not promoted")]
     ReadOnly,
     #[error("none of the DSN's servers is the one that takes writes: {}", list(tried))]
     NoServer { tried: Vec<Tried> },
@@ -215,9 +215,28 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "binlog_row_event_max_size is {found}, expected at most {limit} with this max_message_bytes: events of several rows could be taken for one row that is too large"
+        "the binlog does not name the columns of `{table}`, and the DSN's user may not see them: GRANT SELECT on the table to that user"
     )]
-    RowEventSize { found: u64, limit: usize },
+    ColumnsHidden { table: String },
+    #[error(
+        "the binlog does not name columns, and has more than {limit} DDL statements to trace them through: start later in the binlog, and set binlog_row_metadata = FULL"
+    )]
+    TooMuchDdl { limit: usize },
+    #[error(
+        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. It was reset, or the server was rebuilt, restored or is another one, so events that followed the position in the old binlog are missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all that this binlog has"
+    )]
+    OtherLog {
+        saved: Box<MysqlPosition>,
+        evidence: String,
+    },
+    #[error(
+        "the server is node `{node}` of a Galera cluster, whose nodes share neither binlog positions nor locks, so tailpost cannot move between them. Remedy: set `galera_node: {node}` in spec.source.config to read this one node only"
+    )]
+    Galera { node: String },
+    #[error(
+        "the server is {found}, expected the Galera node `{expected}` (galera_node): waiting for the DSN to lead there"
+    )]
+    OtherNode { found: String, expected: String },
     #[error(
         "transaction {transaction} took back rows at {place}, of which {events} are published already, since it is too large to be held. Remedy: check what they were, then start once with --accept-gap to go on behind it; keep such transactions free of tables without transactions"
     )]
@@ -252,6 +271,7 @@ impl MysqlError {
             }
             Self::ConnectTimeout { .. }
             | Self::ReadOnly
+            | Self::OtherNode { .. }
             | Self::NoServer { .. }
             | Self::Connect { .. }
             | Self::Io { .. }

@@ -27,6 +27,8 @@ pub(super) struct Group {
     pub(super) xa: Option<Xid>,
     /// None of its rows is published, as the operator accepted.
     pub(super) passed_over: bool,
+    /// It has updated an outbox's row.
+    pub(super) has_outbox_update: bool,
     /// Rows seen of each of the pipeline's tables, whatever was made of them.
     seen: RowCounts,
     /// Rows that were done before this reading.
@@ -74,6 +76,7 @@ impl Group {
             done,
             xa,
             passed_over: false,
+            has_outbox_update: false,
             seen: RowCounts::default(),
             current: None,
             transaction: None,

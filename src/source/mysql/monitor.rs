@@ -9,10 +9,13 @@ use crate::source::{BatchSender, LogBatch};
 use crate::telemetry::error_chain;
 use crate::telemetry::status::{Kept, SourceView};
 
+use super::assemble::GtidSwitch;
+use super::client::Client;
 use super::error::MysqlError;
 use super::lock::{self, Held, SeenAt};
 use super::progress::LogEnd;
-use super::server::binlog_files;
+use super::semi_sync::{self, WaitPoint};
+use super::server::{Variables, binlog_files, cell};
 
 /// Every how many looks at the lock the log's end is asked for.
 const LOOKS_PER_LISTING: u32 = 2;
@@ -23,6 +26,8 @@ struct Observed {
     lock: LockState,
     /// None: not known yet.
     log_end: Option<LogEnd>,
+    wait_point: Option<WaitPoint>,
+    gtid_switch: Option<GtidSwitch>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +42,8 @@ pub(super) struct Monitor {
     held: Held,
     view: SourceView,
     observed: watch::Sender<Observed>,
+    /// The position has no GTIDs, and the server was not yet seen to have them.
+    awaits_gtids: bool,
 }
 
 /// The stream's side of it.
@@ -51,13 +58,28 @@ pub(super) struct Watched {
 pub(super) struct LockView(watch::Receiver<Observed>);
 
 impl Monitor {
-    pub(super) fn new(held: Held, view: SourceView) -> (Self, Watched) {
+    pub(super) fn new(
+        held: Held,
+        view: SourceView,
+        wait_point: Option<WaitPoint>,
+        awaits_gtids: bool,
+    ) -> (Self, Watched) {
         let (observed, news) = watch::channel(Observed {
             lock: LockState::Held(held.seen()),
             log_end: None,
+            wait_point,
+            gtid_switch: None,
         });
         let lock = LockView(news.clone());
-        (Self { held, view, observed }, Watched { news, lock })
+        (
+            Self {
+                held,
+                view,
+                observed,
+                awaits_gtids,
+            },
+            Watched { news, lock },
+        )
     }
 
     /// Watches until stopped, or until the lock is lost.
@@ -89,12 +111,26 @@ impl Monitor {
         let seen = self.held.look().await?;
         self.observed
             .send_modify(|observed| observed.lock = LockState::Held(seen));
+        let asking = timeout(lock::ANSWER, self.ask(looks)).await;
+        asking.unwrap_or(Err(MysqlError::Silent { silence: lock::ANSWER }))
+    }
+
+    async fn ask(&mut self, looks: u32) -> Result<(), MysqlError> {
+        let client = &mut self.held.client;
+        let wait_point = WaitPoint::of(&Variables::show(client, semi_sync::SETTINGS).await?);
+        self.observed.send_modify(|observed| observed.wait_point = wait_point);
+        if self.awaits_gtids
+            && let Some(switch) = gtid_switch(client).await?
+        {
+            self.awaits_gtids = false;
+            self.observed
+                .send_modify(|observed| observed.gtid_switch = Some(switch));
+        }
         if !looks.is_multiple_of(LOOKS_PER_LISTING) {
             return Ok(());
         }
         let asked = Instant::now();
-        let listing = timeout(lock::ANSWER, binlog_files(&mut self.held.client)).await;
-        let files = listing.unwrap_or(Err(MysqlError::Silent { silence: lock::ANSWER }))?;
+        let files = binlog_files(client).await?;
         if let Some(oldest) = files.first() {
             self.view.kept(Kept::Binlog {
                 oldest_file: oldest.file.to_string(),
@@ -110,7 +146,32 @@ impl Monitor {
     }
 }
 
+/// Returns `None` while MySQL's `gtid_mode` is not ON.
+pub(super) async fn gtid_switch(client: &mut Client) -> Result<Option<GtidSwitch>, MysqlError> {
+    let rows = client
+        .query(
+            "ask for the GTIDs",
+            "SELECT @@GLOBAL.gtid_executed FROM DUAL WHERE @@GLOBAL.gtid_mode = 'ON'",
+        )
+        .await?;
+    if rows.is_empty() {
+        return Ok(None);
+    }
+    let executed = cell(&rows, 0, "gtid_executed", "a GTID set")?;
+    // Asked second, so that all of those transactions lie before it.
+    let end = binlog_files(client).await?.last().map(BinlogPlace::log_place);
+    Ok(end.map(|end| GtidSwitch { executed, end }))
+}
+
 impl Watched {
+    pub(super) fn wait_point(&self) -> Option<WaitPoint> {
+        self.news.borrow().wait_point
+    }
+
+    pub(super) fn gtid_switch(&self) -> Option<GtidSwitch> {
+        self.news.borrow().gtid_switch.clone()
+    }
+
     /// Waits until there is something new to see, which is at once where nobody watches any more. Cancel safe.
     pub(super) async fn changed(&mut self) {
         // Whether somebody watches is seen by looking.
@@ -179,6 +240,8 @@ mod tests {
         let (sender, news) = watch::channel(Observed {
             lock: LockState::Held(SeenAt::now()),
             log_end: None,
+            wait_point: None,
+            gtid_switch: None,
         });
         let lock = LockView(news.clone());
         (sender, Watched { news, lock })
@@ -204,6 +267,8 @@ mod tests {
             place,
             partial: Vec::new(),
             reread: None,
+            mark: Default::default(),
+            tables: None,
         };
         Some(LogBatch {
             events: Vec::new(),

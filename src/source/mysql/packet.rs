@@ -137,6 +137,15 @@ pub(super) fn text_row(payload: &Bytes, columns: u64) -> Option<TextRow> {
     rest.is_empty().then_some(row)
 }
 
+/// The name in a column's description. It follows the catalog, the schema and two names of the table.
+pub(super) fn column_name(mut description: &[u8]) -> Option<String> {
+    let mut texts = std::iter::from_fn(|| {
+        let length = usize::try_from(length_encoded(&mut description)?).ok()?;
+        description.split_off(..length)
+    });
+    texts.nth(4).map(|name| String::from_utf8_lossy(name).into_owned())
+}
+
 /// Reads a length-encoded integer.
 pub(super) fn length_encoded(rest: &mut &[u8]) -> Option<u64> {
     match rest.try_get_u8().ok()? {

@@ -14,7 +14,7 @@ use super::setup::plan;
 /// # Errors
 /// The server cannot be asked, or has no such place in its log.
 pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Result<MysqlPosition, MysqlError> {
-    let (_, mut client) = Endpoint::find(&config.dsn).await?;
+    let (_, mut client) = Endpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
     let facts = ServerFacts::ask(&mut client).await?;
     let place = match &start {
         MysqlStart::File { file, position } => Some(BinlogPlace {

@@ -1,23 +1,32 @@
 //! What `tailpost check` looks at on a MySQL or MariaDB server.
 
+mod tables;
+
 use crate::config::{self, MysqlHost};
+use crate::position::Position;
 use crate::preflight::Finding;
-use crate::source::select::Selector;
 use crate::telemetry::error_chain;
 
-use super::assemble::event_limit;
 use super::client::Client;
-use super::endpoint::{Endpoint, takes_writes};
+use super::endpoint::Endpoint;
 use super::error::MysqlError;
+use super::identity;
 use super::lock::Lock;
-use super::server::{Flavor, LogGtids, ServerFacts};
+use super::semi_sync::WaitPoint;
+use super::server::{Flavor, LogGtids, ServerFacts, Variables};
 use super::session::{is_whole, register};
-use super::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 
-/// Looks at everything that matters and changes nothing.
-pub async fn preflight(config: &config::Mysql, pipeline: &str) -> Vec<Finding> {
+pub use self::tables::FirstStart;
+
+/// Looks at everything that matters and changes nothing. `first_start` is `None` if there is a checkpoint.
+pub async fn preflight(
+    config: &config::Mysql,
+    pipeline: &str,
+    first_start: Option<FirstStart<'_>>,
+    saved: Option<&Position>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(error) = look(config, pipeline, &mut findings).await {
+    if let Err(error) = Box::pin(look(config, pipeline, first_start, saved, &mut findings)).await {
         let subject = match (&error, config.dsn.hosts.as_slice()) {
             (MysqlError::TlsSetup(_), _) => "TLS".to_owned(),
             (_, [host]) => host.to_string(),
@@ -28,8 +37,14 @@ pub async fn preflight(config: &config::Mysql, pipeline: &str) -> Vec<Finding> {
     findings
 }
 
-async fn look(config: &config::Mysql, pipeline: &str, findings: &mut Vec<Finding>) -> Result<(), MysqlError> {
-    let (endpoint, mut client) = Endpoint::find(&config.dsn).await?;
+async fn look(
+    config: &config::Mysql,
+    pipeline: &str,
+    first_start: Option<FirstStart<'_>>,
+    saved: Option<&Position>,
+    findings: &mut Vec<Finding>,
+) -> Result<(), MysqlError> {
+    let (endpoint, mut client) = Endpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
     let encrypted = match (client.is_tls(), endpoint.host()) {
         (true, _) => "over TLS",
         (false, MysqlHost::Socket(_)) => "over a socket file",
@@ -47,7 +62,16 @@ async fn look(config: &config::Mysql, pipeline: &str, findings: &mut Vec<Finding
     gtids(config, &facts, findings);
     retention(&facts, findings);
     durability(&facts, findings);
-    tables(&mut client, config, findings).await
+    if let Some(Position::Mysql(saved)) = saved
+        && let Some(mismatch) = identity::compare(&endpoint, &facts, saved).await?
+    {
+        findings.push(Finding::bad("binlog", mismatch.into_error(saved).to_string()));
+    }
+    tables::selected(&mut client, config, &facts, first_start.is_some(), findings).await?;
+    if let Some(first_start) = first_start.filter(|_| !facts.variables.logs_column_names()) {
+        findings.extend(Box::pin(tables::old_rows(&endpoint, config, &facts, first_start)).await?);
+    }
+    Ok(())
 }
 
 /// The DSN's other servers, which may have to be gone on with one day.
@@ -57,12 +81,12 @@ async fn successors(
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     for other in Endpoint::all(&config.dsn)? {
-        if other.host() == endpoint.host() {
+        if other.host() == endpoint.host() || config.galera_node.is_some() {
             continue;
         }
         let asked = async {
             let mut client = other.connect().await?;
-            let writes = takes_writes(&mut client).await?;
+            let writes = Variables::ask(&mut client).await?.takes_writes();
             Ok::<_, MysqlError>((writes, ServerFacts::ask(&mut client).await?))
         };
         let subject = format!("successor {}", other.host());
@@ -76,7 +100,7 @@ async fn successors(
                 subject,
                 "without gtid_mode = ON the pipeline cannot go on with it; set gtid_mode = ON on all servers",
             ),
-            Ok((false, facts)) if !facts.logs_what_it_replicates() => Finding::warning(
+            Ok((false, facts)) if !facts.variables.logs_what_it_replicates() => Finding::warning(
                 subject,
                 "log_replica_updates (log_slave_updates) is off, so its binlog has nothing of what it replicates; set it in its option file, then restart it",
             ),
@@ -163,7 +187,7 @@ fn format(config: &config::Mysql, facts: &ServerFacts, findings: &mut Vec<Findin
         "FULL" => Finding::good("binlog_row_metadata", "FULL"),
         found => Finding::warning(
             "binlog_row_metadata",
-            format!("{found}: the binlog does not name columns, so information_schema is asked, which knows them only as they are now: rows written before an ALTER TABLE can halt the pipeline; SET GLOBAL binlog_row_metadata = 'FULL'"),
+            format!("{found}: the binlog does not name columns, so tailpost follows them through its DDL; rows around an ALTER TABLE that the binlog does not have can become invalid; SET GLOBAL binlog_row_metadata = 'FULL'"),
         ),
     });
     if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
@@ -182,15 +206,6 @@ fn format(config: &config::Mysql, facts: &ServerFacts, findings: &mut Vec<Findin
             "binlog_transaction_compression",
             "ON: transactions are decompressed here; each is held in memory as it was compressed",
         ));
-    }
-    let event_size = setting("binlog_row_event_max_size").parse::<u64>().unwrap_or(0);
-    let limit = event_limit(config.max_message_bytes);
-    if event_size > limit as u64 {
-        let error = MysqlError::RowEventSize {
-            found: event_size,
-            limit,
-        };
-        findings.push(Finding::bad("binlog_row_event_max_size", error.to_string()));
     }
 }
 
@@ -240,6 +255,11 @@ fn retention(facts: &ServerFacts, findings: &mut Vec<Finding>) {
 
 /// What the binlog still holds after the server's machine has failed.
 fn durability(facts: &ServerFacts, findings: &mut Vec<Finding>) {
+    const SEMI_SYNC: &str = "semi-synchronous replication";
+    findings.extend(WaitPoint::of(&facts.variables).map(|wait_point| match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
+        true => Finding::good(SEMI_SYNC, "events wait until their transaction is committed"),
+        false => Finding::warning(SEMI_SYNC, "the server does not show which transactions wait for a replica, so an event can be published a moment too early; use the wait point AFTER_SYNC, and on MySQL gtid_mode = ON"),
+    }));
     findings.push(match facts.variables.get("sync_binlog") {
         Some("1") => Finding::good("sync_binlog", "1"),
         found => Finding::warning(
@@ -250,59 +270,4 @@ fn durability(facts: &ServerFacts, findings: &mut Vec<Finding>) {
             ),
         ),
     });
-}
-
-/// The tables that patterns without wildcards name, and the outboxes among those that there are.
-async fn tables(client: &mut Client, config: &config::Mysql, findings: &mut Vec<Finding>) -> Result<(), MysqlError> {
-    let system = SYSTEM_SCHEMAS.map(|schema| format!("'{schema}'")).join(", ");
-    let statement = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, COALESCE(ENGINE, ''), COALESCE((SELECT GROUP_CONCAT(COLUMN_NAME) FROM \
-         information_schema.COLUMNS c WHERE c.TABLE_SCHEMA = t.TABLE_SCHEMA AND c.TABLE_NAME = t.TABLE_NAME AND \
-         EXTRA LIKE '%auto_increment%'), '') FROM information_schema.TABLES t WHERE TABLE_TYPE IN ({TABLE_TYPES}) AND \
-         TABLE_SCHEMA NOT IN ({system}) ORDER BY TABLE_SCHEMA, TABLE_NAME"
-    );
-    let rows = client.query("list the tables", &statement).await?;
-    let selector = Selector::of_mysql(config);
-    let mut seen = Vec::new();
-    for row in rows {
-        let cells: Vec<String> = row.into_iter().map(Option::unwrap_or_default).collect();
-        let [schema, name, engine, counter] = cells.as_slice() else {
-            continue;
-        };
-        let Some(selection) = selector.table(schema, name) else {
-            continue;
-        };
-        seen.push((schema.clone(), name.clone()));
-        if selection == crate::event::Selection::Outbox {
-            findings.push(outbox_table(schema, name, engine, counter));
-        }
-    }
-    for pattern in selector.table_patterns() {
-        if !seen.iter().any(|(schema, name)| pattern.matches(schema, name)) {
-            findings.push(Finding::warning(
-                "tables",
-                format!("`{pattern}` matches no table that the DSN's user can see: create it, or GRANT SELECT on it"),
-            ));
-        }
-    }
-    Ok(())
-}
-
-fn outbox_table(schema: &str, name: &str, engine: &str, counter: &str) -> Finding {
-    let subject = format!("outbox {schema}.{name}");
-    match (engine, counter) {
-        ("BLACKHOLE", "") => Finding::good(subject, "BLACKHOLE: rows go to the binlog only"),
-        ("BLACKHOLE", counter) => Finding::warning(
-            subject,
-            format!(
-                "BLACKHOLE with the AUTO_INCREMENT column `{counter}`, which is 1 in each statement: it cannot tell events apart; map no event_id to it, the derived one does"
-            ),
-        ),
-        _ => Finding::good(
-            subject,
-            format!(
-                "{engine}: rows stay in the table until the application deletes them; with BLACKHOLE nothing stays"
-            ),
-        ),
-    }
 }

@@ -7,7 +7,7 @@ use super::packet::ServerError;
 use super::stream::StreamOptions;
 
 /// ER_MASTER_FATAL_ERROR_READING_BINLOG: everything that keeps the server from streaming, told apart by its text only.
-const CANNOT_STREAM: u16 = 1236;
+pub(super) const CANNOT_STREAM: u16 = 1236;
 
 /// What a packet that is no event says.
 pub(super) fn refusal(packet: &Bytes, options: &StreamOptions) -> MysqlError {

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use crate::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use crate::position::{BinlogPlace, ServerIdentity};
 
+use crate::row::NameCase;
+
 use super::client::Client;
 use super::error::MysqlError;
 
@@ -67,6 +69,10 @@ impl ServerFacts {
     pub(super) async fn ask(client: &mut Client) -> Result<Self, MysqlError> {
         let flavor = flavor(client.version())?;
         let variables = Variables::ask(client).await?;
+        // A reader of Aurora has no binlog. The cluster's address leads to one for a moment after a fail-over.
+        if variables.is_on("innodb_read_only") {
+            return Err(MysqlError::ReadOnly);
+        }
         if !variables.is_on("log_bin") {
             return Err(MysqlError::BinlogOff);
         }
@@ -115,18 +121,6 @@ impl ServerFacts {
             gtids,
             files,
         })
-    }
-
-    /// Whether names of tables are kept in lower case and taken in any.
-    pub(super) fn folds_names(&self) -> bool {
-        self.variables
-            .get("lower_case_table_names")
-            .is_some_and(|value| value != "0")
-    }
-
-    /// Whether its binlog has what it replicates, so that a reader can go on with it.
-    pub(super) fn logs_what_it_replicates(&self) -> bool {
-        self.variables.is_on("log_replica_updates") || self.variables.is_on("log_slave_updates")
     }
 
     /// Where the oldest file begins.
@@ -203,7 +197,6 @@ pub(super) async fn check_event_at(client: &mut Client, place: BinlogPlace) -> R
 #[derive(Debug, Clone)]
 pub(super) struct Variables(HashMap<String, String>);
 
-#[cfg(test)]
 impl From<HashMap<String, String>> for Variables {
     fn from(variables: HashMap<String, String>) -> Self {
         Self(variables)
@@ -213,11 +206,19 @@ impl From<HashMap<String, String>> for Variables {
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'server_id', 'server_uuid', \
      'gtid_mode', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata', 'binlog_row_value_options', \
      'binlog_expire_logs_seconds', 'expire_logs_days', 'sync_binlog', 'log_bin_compress', \
-     'binlog_transaction_compression', 'binlog_row_event_max_size', 'lower_case_table_names', 'log_replica_updates', 'log_slave_updates')";
+     'binlog_transaction_compression', 'lower_case_table_names', 'log_replica_updates', 'log_slave_updates', \
+     'read_only', 'innodb_read_only', 'wsrep_on', 'wsrep_provider', 'wsrep_node_name', 'group_replication_group_name', \
+     'gtid_slave_pos', 'secure_timestamp', 'innodb_native_foreign_keys') OR Variable_name LIKE 'replicate%' \
+     OR Variable_name LIKE 'rpl_semi_sync%'";
 
 impl Variables {
-    async fn ask(client: &mut Client) -> Result<Self, MysqlError> {
-        let rows = client.query("read the server's settings", VARIABLES).await?;
+    pub(super) async fn ask(client: &mut Client) -> Result<Self, MysqlError> {
+        Self::show(client, VARIABLES).await
+    }
+
+    /// Runs a SHOW VARIABLES or a SHOW STATUS.
+    pub(super) async fn show(client: &mut Client, statement: &str) -> Result<Self, MysqlError> {
+        let rows = client.query("read the server's settings", statement).await?;
         let pairs = rows.into_iter().filter_map(|row| {
             let mut cells = row.into_iter();
             Some((cells.next()??.to_ascii_lowercase(), cells.next()??))
@@ -234,7 +235,41 @@ impl Variables {
             .is_some_and(|value| value.eq_ignore_ascii_case("ON") || value == "1")
     }
 
-    fn parse<T: FromStr>(&self, name: &'static str, expected: &'static str) -> Result<T, MysqlError> {
+    pub(super) fn name_case(&self) -> NameCase {
+        match self.get("lower_case_table_names") {
+            None | Some("0") => NameCase::Sensitive,
+            Some(_) => NameCase::Insensitive,
+        }
+    }
+
+    /// Whether the binlog has the changes that the server gets from other servers.
+    pub(super) fn logs_what_it_replicates(&self) -> bool {
+        self.is_on("log_replica_updates") || self.is_on("log_slave_updates")
+    }
+
+    pub(super) fn logs_column_names(&self) -> bool {
+        self.get("binlog_row_metadata") == Some("FULL")
+    }
+
+    /// MariaDB 12 knows several values of `read_only`. A reader of Aurora has only `innodb_read_only` set.
+    pub(super) fn takes_writes(&self) -> bool {
+        matches!(self.get("read_only"), Some("0" | "OFF")) && !self.is_on("innodb_read_only")
+    }
+
+    /// The node's name, if the server is part of a Galera cluster. Percona XtraDB Cluster has no global `wsrep_on`.
+    pub(super) fn galera_node(&self) -> Option<&str> {
+        let has_provider = self
+            .get("wsrep_provider")
+            .is_some_and(|provider| !matches!(provider, "" | "none"));
+        (has_provider && self.get("wsrep_on") != Some("OFF")).then(|| self.get("wsrep_node_name").unwrap_or_default())
+    }
+
+    pub(super) fn is_in_replication_group(&self) -> bool {
+        self.get("group_replication_group_name")
+            .is_some_and(|name| !name.is_empty())
+    }
+
+    pub(super) fn parse<T: FromStr>(&self, name: &'static str, expected: &'static str) -> Result<T, MysqlError> {
         let found = self.get(name).unwrap_or_default();
         found.parse().map_err(|_| MysqlError::Answer {
             what: name,
@@ -245,7 +280,7 @@ impl Variables {
 }
 
 /// The oldest versions whose binlog this source reads.
-fn flavor(version: &str) -> Result<Flavor, MysqlError> {
+pub(super) fn flavor(version: &str) -> Result<Flavor, MysqlError> {
     let mariadb = version.contains("MariaDB");
     let text = plain_version(version);
     let mut numbers = text
@@ -283,7 +318,7 @@ impl FromStr for GtidState {
     }
 }
 
-fn cell<T>(
+pub(super) fn cell<T>(
     rows: &[Vec<Option<String>>],
     column: usize,
     what: &'static str,

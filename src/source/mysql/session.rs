@@ -1,26 +1,35 @@
 //! From a DSN to a started stream: which server, from which position, with everything compared before.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::{self, MysqlStart};
-use crate::position::{BinlogPlace, MysqlPosition};
-use crate::source::select::Selector;
+use crate::event::Selection;
+use crate::position::{BinlogPlace, MysqlBase, MysqlPosition};
+use crate::row::NameCase;
+use crate::source::capture::Comparison;
 use crate::source::{OperatorWord, SourceOptions};
 use crate::telemetry::error_chain;
 
-use super::assemble::event_limit;
+use super::assemble::GtidSwitch;
 use super::client::{Client, Started};
+use super::coverage::{self, ListedTable};
+use super::ddl::folded;
 use super::dump;
 use super::endpoint::Endpoint;
 use super::error::MysqlError;
+use super::history::Seed;
 use super::lock::{Held, Lock};
-use super::schema;
+use super::schema::Catalog;
 use super::server::{Flavor, ServerFacts, check_event_at, gtids_at};
-use super::setup::plan;
+use super::setup::{plan, plan_in_other_log};
+use super::{identity, monitor};
 
 /// The server sends a heartbeat when it has had nothing to send for so long.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
+/// The most tables whose columns are asked for at the start. The others' are found at their first row.
+const MAX_SEEDS: usize = 64;
 /// ER_ACCESS_DENIED_ERROR
 const ACCESS_DENIED: u16 = 1045;
 
@@ -36,6 +45,10 @@ pub(super) struct Session {
     pub(super) gap: Option<String>,
     /// End of the log when the stream was started.
     pub(super) log_end: BinlogPlace,
+    pub(super) comparison: Comparison,
+    /// `None` if the server logs column names.
+    pub(super) seeds: Option<Vec<Seed>>,
+    pub(super) gtid_switch: Option<GtidSwitch>,
 }
 
 /// A server that lets no other instance of the pipeline read.
@@ -50,7 +63,7 @@ pub(super) struct Locked {
 /// # Errors
 /// [`MysqlError::InUse`] where another one has it.
 pub(super) async fn lock(config: &config::Mysql, pipeline: &str) -> Result<Locked, MysqlError> {
-    let (endpoint, client) = Endpoint::find(&config.dsn).await?;
+    let (endpoint, client) = Endpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
     let held = Lock::new(pipeline).take(client).await?;
     Ok(Locked { held, endpoint })
 }
@@ -71,12 +84,6 @@ pub(super) async fn open(
     let facts = ServerFacts::ask(control).await?;
     if !options.again {
         check_format(config, &facts)?;
-        for table in schema::unmatched(control, &Selector::of_mysql(config)).await? {
-            tracing::warn!(
-                table,
-                "a listed table is not there, or the user may not see it; nothing is published for it: create it, or GRANT SELECT on it"
-            );
-        }
     }
     let fresh = from.is_none() || options.word == OperatorWord::FromSlot;
     if fresh && config.start != MysqlStart::Earliest {
@@ -93,16 +100,37 @@ pub(super) async fn open(
         (Some(place), Flavor::Mariadb) => gtids_at(control, place).await?,
         _ => None,
     };
-    let plan = plan(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?;
+    let mismatch = match from.filter(|_| !fresh) {
+        Some(saved) => held.keep_during(identity::compare(&endpoint, &facts, saved)).await??,
+        None => None,
+    };
+    let mut plan = match from.zip(mismatch) {
+        Some((saved, mismatch)) => plan_in_other_log(saved, &facts, mismatch, options.word)?,
+        None => plan(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
+    };
+    plan.position.mark.galera_node = config.galera_node.as_deref().map(Into::into);
+    let control = &mut held.client;
     if let (Some(place), Flavor::Mysql) = (start_place, facts.flavor) {
         check_event_at(control, place).await?;
     }
+    let gtid_switch = match (&plan.position.base, facts.flavor) {
+        (MysqlBase::File(_), Flavor::Mysql) => monitor::gtid_switch(control).await?,
+        _ => None,
+    };
+    let (comparison, tables) = coverage::compare(control, config, &facts.variables).await?;
+    let seeds = match facts.variables.logs_column_names() {
+        true => None,
+        false => Some(
+            held.keep_during(seeds(&endpoint, tables, &plan.position, facts.variables.name_case()))
+                .await??,
+        ),
+    };
     let mut replication = endpoint.connect().await?;
-    for statement in dump::settings(facts.flavor, &plan.position, options.stall_timeout) {
+    for statement in dump::settings(facts.flavor, plan.position.begin().0, options.stall_timeout) {
         replication.query("prepare for the binlog", &statement).await?;
     }
     register(&mut replication, config.server_id).await?;
-    let command = dump::command(config.server_id, &plan.position);
+    let command = dump::command(config.server_id, plan.position.begin());
     let started = replication.start(&command).await?;
     Ok(Session {
         held,
@@ -112,7 +140,40 @@ pub(super) async fn open(
         facts,
         position: plan.position,
         gap: plan.gap,
+        comparison,
+        seeds,
+        gtid_switch,
     })
+}
+
+/// Describes the selected tables whose columns the position does not keep yet, outboxes first.
+async fn seeds(
+    endpoint: &Endpoint,
+    mut tables: Vec<ListedTable>,
+    position: &MysqlPosition,
+    case: NameCase,
+) -> Result<Vec<Seed>, MysqlError> {
+    tables.sort_by_key(|table| table.selection != Some(Selection::Outbox));
+    let names = tables
+        .iter()
+        .take(MAX_SEEDS)
+        .map(|table| folded(&table.full_name(), case));
+    let names: BTreeSet<_> = names
+        .filter(|name| position.tables.as_ref().is_none_or(|kept| !kept.contains_key(name)))
+        .collect();
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut catalog = Catalog::connect(endpoint).await?;
+    let snapshot = catalog.snapshot(&names).await?;
+    catalog.close().await;
+    let seeds = snapshot.tables.into_iter().map(|(name, present)| Seed {
+        name,
+        table: present.table,
+        from: snapshot.from,
+        to: snapshot.to,
+    });
+    Ok(seeds.collect())
 }
 
 /// Shows the server that this is a replica.
@@ -140,15 +201,6 @@ fn check_format(config: &config::Mysql, facts: &ServerFacts) -> Result<(), Mysql
     if let Some(found) = facts.variables.get("binlog_format").filter(|format| *format != "ROW") {
         return Err(MysqlError::BinlogFormat {
             found: found.to_owned(),
-        });
-    }
-    let event_size = facts.variables.get("binlog_row_event_max_size");
-    let event_size = event_size.and_then(|size| size.parse::<u64>().ok()).unwrap_or(0);
-    let limit = event_limit(config.max_message_bytes);
-    if event_size > limit as u64 {
-        return Err(MysqlError::RowEventSize {
-            found: event_size,
-            limit,
         });
     }
     match facts.variables.get("binlog_row_image") {

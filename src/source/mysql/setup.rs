@@ -3,12 +3,15 @@
 //! The server itself refuses some of what would be a gap, and only once the stream has begun; everything is compared
 //! before, and only the operator's word accepts a gap.
 
+use std::sync::Arc;
+
 use crate::config::{GtidStart, MysqlStart};
 use crate::gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use crate::position::{BinlogPlace, ByFile, MysqlBase, MysqlPosition};
+use crate::position::{BinlogPlace, ByFile, LogMark, MysqlBase, MysqlPosition};
 use crate::source::OperatorWord;
 
 use super::error::MysqlError;
+use super::identity::Mismatch;
 use super::server::{LogGtids, ServerFacts};
 
 /// The protocol asks for a place in a file with 32 bits.
@@ -57,24 +60,49 @@ pub(super) fn plan(
             error,
             otherwise: Some(otherwise),
         }) if word == OperatorWord::AcceptGap => Ok(Plan {
-            position: otherwise,
+            position: *otherwise,
             gap: Some(error.to_string()),
         }),
         Err(Refusal { error, .. }) => Err(*error),
     }
 }
 
+/// Decides where to begin in a binlog that is not the saved position's. Its numbers mean other transactions, so after an
+/// accepted gap all of it is read.
+///
+/// # Errors
+/// Unless the operator accepted the gap.
+pub(super) fn plan_in_other_log(
+    saved: &MysqlPosition,
+    server: &ServerFacts,
+    mismatch: Mismatch,
+    word: OperatorWord,
+) -> Result<Plan, MysqlError> {
+    // A crash that only lost transactions leaves the numbers of the others valid.
+    if mismatch.is_truncation && resume(saved, server).is_err() {
+        return plan(Some(saved), server, &MysqlStart::Earliest, None, word, None);
+    }
+    let error = mismatch.into_error(saved);
+    match word {
+        OperatorWord::AcceptGap => Ok(Plan {
+            position: at(server, earliest(server), server.oldest()),
+            gap: Some(error.to_string()),
+        }),
+        _ => Err(error),
+    }
+}
+
 /// Why a position cannot be gone on from, and where to go on once that is accepted; None: nowhere.
 struct Refusal {
     error: Box<MysqlError>,
-    otherwise: Option<MysqlPosition>,
+    otherwise: Option<Box<MysqlPosition>>,
 }
 
 fn resume(saved: &MysqlPosition, server: &ServerFacts) -> Result<MysqlPosition, Refusal> {
     let refuse = |error: MysqlError, base: MysqlBase, place: BinlogPlace| {
         Err(Refusal {
             error: Box::new(error),
-            otherwise: Some(at(server, base, place)),
+            otherwise: Some(Box::new(at(server, base, place))),
         })
     };
     let purged = |detail: String| MysqlError::Purged {
@@ -141,10 +169,16 @@ fn resume(saved: &MysqlPosition, server: &ServerFacts) -> Result<MysqlPosition, 
         saved = %saved.server,
         "another server than at the last save; it has the transactions that are done, and all that follow"
     );
-    // The place was one in the other server's log.
+    // The place, the mark and the tables' ids were those of the other server's log.
+    let mut tables = saved.tables.clone();
+    for table in tables.iter_mut().flat_map(|tables| Arc::make_mut(tables).values_mut()) {
+        table.read_as = None;
+    }
     Ok(MysqlPosition {
         server: server.identity.clone(),
         place: server.oldest(),
+        mark: LogMark::default(),
+        tables,
         ..saved.clone()
     })
 }
@@ -177,7 +211,7 @@ fn resume_by_file(saved: &MysqlPosition, server: &ServerFacts) -> Result<MysqlPo
                 file: next.file.clone(),
                 pos: BinlogPlace::FILE_START,
             };
-            at(server, MysqlBase::File(ByFile), place)
+            Box::new(at(server, MysqlBase::File(ByFile), place))
         });
         return Err(Refusal {
             error: Box::new(MysqlError::BeyondProtocol { place: begin.clone() }),
@@ -188,7 +222,7 @@ fn resume_by_file(saved: &MysqlPosition, server: &ServerFacts) -> Result<MysqlPo
     };
     Err(Refusal {
         error: Box::new(error),
-        otherwise: Some(at(server, earliest(server), server.oldest())),
+        otherwise: Some(Box::new(at(server, earliest(server), server.oldest()))),
     })
 }
 
@@ -350,6 +384,8 @@ fn at(server: &ServerFacts, base: MysqlBase, place: BinlogPlace) -> MysqlPositio
         place,
         partial: Vec::new(),
         reread: None,
+        mark: Default::default(),
+        tables: None,
     }
 }
 

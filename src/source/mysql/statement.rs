@@ -5,7 +5,7 @@
 //! parser: where a change's table can't be told for certain it is not told, and what is not known counts as a change,
 //! because rows that come as statements are rows that nobody relays.
 
-mod scanner;
+pub(super) mod scanner;
 #[cfg(test)]
 mod tests;
 

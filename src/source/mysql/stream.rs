@@ -4,29 +4,35 @@
 //! by age and size, whatever its readers have done. It sends a heartbeat when it has nothing else to send, which is both
 //! its sign of life and how the position moves on in a quiet log.
 
+mod packets;
+
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::sync::Notify;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 use crate::config;
 use crate::position::{BinlogPlace, MysqlPosition};
+use crate::source::select::Selector;
 use crate::source::transport::Transport;
-use crate::source::{LogBatch, LogChannel};
+use crate::source::{CaptureReport, LogBatch, LogChannel};
 
-use super::assemble::Assembler;
-use super::binlog::Header;
+use super::assemble::{Assembler, UnknownTable};
 use super::client::Started;
 use super::endpoint::Endpoint;
 use super::error::MysqlError;
+use super::history::Resolver;
 use super::monitor::Watched;
 use super::pace::Pace;
-use super::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
+use super::packet::{HEADER_BYTES, payload_len};
 use super::progress::{Progress, Reached};
-use super::refusal::refusal;
 use super::schema;
+use super::semi_sync::CommitGate;
+use super::server::Flavor;
 
 /// How often it is looked whether the server is silent, or a batch waits for too long.
 const TICK: Duration = Duration::from_secs(1);
@@ -34,6 +40,10 @@ const TICK: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(30);
 /// Before the first event the server looks for where to begin, and says nothing.
 const SEARCH: Duration = Duration::from_secs(600);
+/// The pauses between two questions whether a transaction is committed.
+const COMMIT_POLL: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(200);
+/// A longer wait for a semi-synchronous replica makes the pipeline not ready.
+const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
 const IDLE_CHUNK: usize = 16 << 10;
 const BUSY_CHUNK: usize = 256 << 10;
 /// Packets up to here are read whole; larger ones are taken in pieces as they come, so that memory grows with what came.
@@ -69,12 +79,14 @@ pub(super) struct Stream {
     /// What an earlier connection said of its progress may still stand.
     troubled: bool,
     progress: Progress,
+    resolver: Resolver,
+    gate: CommitGate,
 }
 
 /// An event that comes in pieces: more than one packet, or one that is large.
 #[derive(Debug)]
 struct Large {
-    /// None: it is thrown away.
+    /// `None` if the assembler takes it piece by piece.
     kept: Option<BytesMut>,
     /// Still to come of the packet at hand.
     rest: usize,
@@ -89,6 +101,11 @@ struct Large {
 pub(super) struct StreamOptions {
     pub(super) config: Arc<config::Mysql>,
     pub(super) endpoint: Endpoint,
+    pub(super) flavor: Flavor,
+    pub(super) selector: Selector,
+    pub(super) report: CaptureReport,
+    /// Wakes the comparison of the selected tables.
+    pub(super) ddl_seen: Arc<Notify>,
     pub(super) stall_timeout: Duration,
     pub(super) progress_timeout: Duration,
     /// End when everything before this was handed over.
@@ -136,6 +153,8 @@ impl Stream {
             timer,
             begun: false,
             troubled: true,
+            resolver: Resolver::new(options.endpoint.clone(), options.selector.clone()),
+            gate: CommitGate::new(options.endpoint.clone(), options.flavor),
             progress: Progress::new(options.progress_timeout, Instant::now()),
         }
     }
@@ -154,8 +173,9 @@ impl Stream {
                 self.begun = true;
                 options.announce(log);
             }
+            self.pass_news_on(log, options);
             while let Some(batch) = self.assembler.take_batch(self.pace.is_high()) {
-                match self.hand_over(batch, log, &mut watched, options).await? {
+                match self.hand_over_committed(batch, log, &mut watched, options).await? {
                     HandOver::Done => {}
                     HandOver::Stopped => break 'stream End::Stopped,
                     HandOver::GivenUp { batch, error } => {
@@ -175,14 +195,12 @@ impl Stream {
                 }
                 parsed => parsed?,
             };
-            if let Some(table) = self.assembler.unknown_table() {
-                let describing = schema::describe(&options.endpoint, &table.name);
-                let described = tokio::select! {
+            if let Some(table) = self.assembler.unknown_table().cloned() {
+                tokio::select! {
                     biased; // a stop ends the question, whose rows will be read again
                     () = log.stop.cancelled() => break End::Stopped,
-                    described = describing => described?,
-                };
-                self.assembler.describe(described)?;
+                    described = Box::pin(self.describe(table, options)) => described?,
+                }
                 self.heard = Instant::now();
                 self.progress.excuse(self.heard);
                 continue;
@@ -204,6 +222,7 @@ impl Stream {
                 () = log.stop.cancelled() => break End::Stopped,
                 () = watched.changed() => {
                     watched.lock().is_sure()?;
+                    self.assembler.plan_gtid_switch(watched.gtid_switch());
                 }
                 _ = self.timer.tick() => {
                     let silence = self.heard.elapsed();
@@ -224,6 +243,68 @@ impl Stream {
         // Until the last save, so that no other instance begins before it.
         while log.confirmed.changed().await.is_ok() {}
         Ok(end)
+    }
+
+    fn pass_news_on(&mut self, log: &LogChannel, options: &StreamOptions) {
+        let news = self.assembler.take_news();
+        if news.has_ddl {
+            options.ddl_seen.notify_one();
+        }
+        for renamed in news.renamed {
+            options.report.written_after_rename(&log.view, renamed);
+        }
+    }
+
+    async fn describe(&mut self, table: UnknownTable, options: &StreamOptions) -> Result<(), MysqlError> {
+        match table {
+            UnknownTable::Types { id, name } => self
+                .assembler
+                .describe(id, schema::describe(&options.endpoint, &name).await?),
+            UnknownTable::Names { asked, kept } => self
+                .assembler
+                .name_columns(&asked, self.resolver.resolve(&asked, kept).await?),
+        }
+    }
+
+    /// Hands a batch over as its transactions commit. Without semi-synchronous replication that is at once.
+    async fn hand_over_committed(
+        &mut self,
+        mut batch: LogBatch,
+        log: &mut LogChannel,
+        watched: &mut Watched,
+        options: &StreamOptions,
+    ) -> Result<HandOver, MysqlError> {
+        let (since, mut pause) = (Instant::now(), None);
+        while let Some(wait_point) = watched.wait_point().filter(|_| !self.gate.passes(&batch)) {
+            if let Some(committed) = self.gate.split(&mut batch) {
+                match self.hand_over(committed, log, watched, options).await? {
+                    HandOver::Done => {}
+                    ended => return Ok(ended),
+                }
+            }
+            if since.elapsed() >= COMMIT_PATIENCE {
+                let reason = "a transaction waits for a semi-synchronous replica, and its events wait with it: bring that replica back";
+                self.troubled = true;
+                if log.view.trouble(Some(reason.to_owned())) {
+                    tracing::warn!("{reason}");
+                }
+            }
+            let (has_gtids, read) = (!self.assembler.is_by_file(), self.assembler.place().log_place());
+            let asking = Box::pin(async {
+                if let Some(pause) = pause {
+                    sleep(pause).await;
+                }
+                self.gate.refresh(wait_point, has_gtids, read).await
+            });
+            match log.stop.run_until_cancelled(asking).await {
+                Some(asked) => asked?,
+                None => return Ok(HandOver::Stopped),
+            }
+            pause = Some(pause.map_or(*COMMIT_POLL.start(), |pause| (pause * 2).min(*COMMIT_POLL.end())));
+            watched.lock().is_sure()?;
+            self.progress.excuse(Instant::now());
+        }
+        self.hand_over(batch, log, watched, options).await
     }
 
     /// Compares what came with how far the server's log reaches.
@@ -315,112 +396,6 @@ impl Stream {
             }
         }
         Err(error)
-    }
-
-    /// Applies all whole events, as far as a batch goes. True: more may be waiting.
-    fn parse(&mut self, options: &StreamOptions) -> Result<bool, MysqlError> {
-        let before = self.assembler.bytes_read();
-        loop {
-            let full = self.assembler.is_full();
-            let read = self.assembler.bytes_read().wrapping_sub(before);
-            if full || read >= TURN_BYTES || self.assembler.unknown_table().is_some() {
-                return Ok(true);
-            }
-            if self.assembler.advance()? {
-                continue;
-            }
-            let goes_on = match self.large.is_some() {
-                true => self.take_large()?,
-                false => self.take_packet(options)?,
-            };
-            if !goes_on {
-                return Ok(false);
-            }
-        }
-    }
-
-    /// Takes the packet at the buffer's head. False: it is not here yet.
-    fn take_packet(&mut self, options: &StreamOptions) -> Result<bool, MysqlError> {
-        let Some(length) = payload_len(&self.buffer) else {
-            return Ok(false);
-        };
-        let here = self.buffer.len() - HEADER_BYTES;
-        if length > WHOLE_PACKET && here < length {
-            return self.begin_large(length, options);
-        }
-        if here < length {
-            return Ok(false);
-        }
-        if length == MAX_PAYLOAD || length as u64 > self.message_limit {
-            return self.begin_large(length, options);
-        }
-        self.buffer.advance(HEADER_BYTES);
-        let packet = self.buffer.split_to(length).freeze();
-        match packet.first() {
-            Some(0x00) => self.assembler.apply(packet.slice(1..))?,
-            _ => return Err(refusal(&packet, options)),
-        }
-        Ok(true)
-    }
-
-    /// Decides what becomes of a large event, by its first bytes.
-    fn begin_large(&mut self, length: usize, options: &StreamOptions) -> Result<bool, MysqlError> {
-        let Some(start) = self.buffer.get(HEADER_BYTES..) else {
-            return Ok(false);
-        };
-        let start = start.get(..length.min(start.len())).unwrap_or_default();
-        if start.len() < HEAD_BYTES.min(length) {
-            return Ok(false);
-        }
-        let head = Bytes::copy_from_slice(start.get(..HEAD_BYTES.min(start.len())).unwrap_or_default());
-        if head.first() != Some(&0x00) {
-            // An error is small; nothing of this size is one.
-            return Err(refusal(&head, options));
-        }
-        let event = head.slice(1..);
-        let kept = self.assembler.wants(&event, MAX_COMMENT)?;
-        self.buffer.advance(HEADER_BYTES + 1);
-        self.large = Some(Large {
-            kept: kept.then(BytesMut::new),
-            rest: length - 1,
-            goes_on: length == MAX_PAYLOAD,
-            size: Header::parse(&event).map_or(0, |header| header.event_len()),
-        });
-        Ok(true)
-    }
-
-    /// Takes what came of a large event. False: more of it must come.
-    fn take_large(&mut self) -> Result<bool, MysqlError> {
-        let Some(large) = &mut self.large else {
-            return Ok(true);
-        };
-        let piece = self.buffer.split_to(large.rest.min(self.buffer.len()));
-        large.rest -= piece.len();
-        if let Some(kept) = &mut large.kept {
-            kept.extend_from_slice(&piece);
-            if kept.len() > large.size {
-                return Err(MysqlError::Malformed {
-                    expected: "no more of an event than its header says",
-                });
-            }
-        }
-        if large.rest > 0 {
-            return Ok(false);
-        }
-        if large.goes_on {
-            let Some(length) = payload_len(&self.buffer) else {
-                return Ok(false);
-            };
-            self.buffer.advance(HEADER_BYTES);
-            large.rest = length;
-            large.goes_on = length == MAX_PAYLOAD;
-            return Ok(true);
-        }
-        let kept = self.large.take().and_then(|large| large.kept);
-        if let Some(event) = kept {
-            self.assembler.apply(event.freeze())?;
-        }
-        Ok(true)
     }
 }
 

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::event::{Operation, Selection};
+use crate::row::NameCase;
 use crate::skip::SkipReason;
 use crate::source::select::Selector;
 
+use super::history::Resolved;
 use super::rows::{DescribedTable, Flavor, GuessedTable, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan};
 use super::statement::TableName;
 
@@ -27,8 +29,6 @@ pub(super) const TABLE_TYPES: &str = "'BASE TABLE', 'SYSTEM VERSIONED'";
 pub(super) struct Tables {
     selector: Selector,
     flavor: Flavor,
-    /// The server does not tell upper case from lower in names (`lower_case_table_names`), and keeps them in lower case.
-    fold_names: bool,
     by_id: HashMap<u64, Described>,
     /// What information_schema said last of a table by whose description rows were read, by name.
     known: HashMap<Arc<str>, DescribedTable>,
@@ -66,6 +66,8 @@ pub(super) struct Described {
 /// Why there is no plan yet.
 #[derive(Debug)]
 pub(super) enum Missing {
+    /// The log does not name the table's columns.
+    Names(TableMap),
     /// The log does not say what is needed: information_schema must be asked.
     Description,
     /// The table is another one by now, and what some of its columns were can only be guessed.
@@ -84,12 +86,12 @@ pub(super) enum PlanFailure {
 }
 
 impl Tables {
-    pub(super) fn new(selector: Selector, fold_names: bool) -> Self {
+    pub(super) fn new(selector: Selector) -> Self {
         Self {
             selector,
             // The first event of a stream says which it is.
             flavor: Flavor::MySql,
-            fold_names,
+
             by_id: HashMap::new(),
             known: HashMap::new(),
         }
@@ -113,9 +115,6 @@ impl Tables {
 
     /// The same of a table that a statement names.
     pub(super) fn selection_of_name(&self, table: &TableName) -> Option<Selection> {
-        if self.fold_names {
-            return self.selection(&table.schema.to_lowercase(), &table.name.to_lowercase());
-        }
         self.selection(&table.schema, &table.name)
     }
 
@@ -167,6 +166,9 @@ impl Tables {
         }
         let map = TableMap::parse(&described.body, self.flavor)
             .map_err(|error| Missing::Failed(PlanFailure::TableMap(error)))?;
+        if !map.has_names() {
+            return Err(Missing::Names(map));
+        }
         if described.from_schema.is_none() && map.needs_description() {
             return Err(Missing::Description);
         }
@@ -192,7 +194,11 @@ impl Tables {
             }
             (planned, _) => planned,
         };
-        let plan = Arc::new(planned.map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?);
+        let plan = Arc::new(
+            planned
+                .map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?
+                .with_name_case(self.selector.name_case()),
+        );
         if let (None, Some(now)) = (&described.guessed, now) {
             let retyped = known.map(|known| map.retyped(plan.table(), known, now));
             if let Some(retyped) = retyped.filter(|retyped| !retyped.is_empty()) {
@@ -202,6 +208,25 @@ impl Tables {
         }
         described.plan = Some(Arc::clone(&plan));
         Ok(plan)
+    }
+
+    /// Takes the columns that were found for a map without names.
+    pub(super) fn name_columns(&mut self, id: u64, map: &TableMap, resolved: &Resolved) -> Result<(), PlanFailure> {
+        let mut plan = TablePlan::with_columns(map, &resolved.table.columns)
+            .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
+        plan.flaw.clone_from(&resolved.flaw);
+        if let Some(described) = self.by_id.get_mut(&id) {
+            described.plan = Some(Arc::new(plan.with_name_case(self.selector.name_case())));
+        }
+        Ok(())
+    }
+
+    pub(super) fn name_case(&self) -> NameCase {
+        self.selector.name_case()
+    }
+
+    pub(super) fn is_mariadb(&self) -> bool {
+        self.flavor == Flavor::MariaDb
     }
 
     /// Takes what information_schema says of a table.

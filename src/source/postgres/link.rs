@@ -120,7 +120,7 @@ impl Link {
     }
 
     /// Ends the connection. The server frees the slot when it sees it; that it may be gone already is no matter.
-    pub(super) async fn close(&mut self) {
+    pub(super) async fn close(mut self) {
         self.out.clear();
         frontend::copy_done(&mut self.out);
         frontend::terminate(&mut self.out);

@@ -301,7 +301,7 @@ impl Opening<'_> {
                 let mut client = match replication {
                     Replication::Asking(client) => client,
                     // It was lost while it was held.
-                    Replication::Holding(mut link) => {
+                    Replication::Holding(link) => {
                         link.close().await;
                         ReplicationClient::connect(&config.dsn, &starter.endpoint, &self.tls).await?
                     }

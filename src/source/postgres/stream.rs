@@ -162,7 +162,7 @@ impl Stream {
                 }
             }
             if self.must_restart() {
-                self.restart(log, options).await?;
+                self = self.restart(log, options).await?;
                 continue;
             }
             if more {
@@ -275,7 +275,7 @@ impl Stream {
     /// Closes the connection, then waits for room: a reader that leaves its socket unread hangs the server's checkpointer
     /// when the slot must go.
     async fn give_way(
-        mut self,
+        self,
         mut batch: Option<LogBatch>,
         error: PostgresError,
         log: &mut LogChannel,

@@ -19,6 +19,7 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &Field<'_>, pipeline: &str) -
     let mut mapping = reader.mapping(field)?;
     let common = read_common(reader, &mut mapping, DSN, MysqlDsn::parse);
     let server_id = optional(mapping.take("server_id"), |field| read_server_id(reader, field));
+    let galera_node = optional(mapping.take("galera_node"), |field| reader.filled(field));
     let tables = read_tables(reader, &mut mapping);
     let outbox = optional(mapping.take("outbox"), |field| read_outbox(reader, field));
     let start = read_start(reader, &mut mapping, read_start_value);
@@ -35,6 +36,7 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &Field<'_>, pipeline: &str) -
         id: common.id,
         dsn: common.dsn,
         server_id: server_id?.unwrap_or_else(|| derived_server_id(pipeline)),
+        galera_node: galera_node?,
         max_message_bytes: common.max_message_bytes,
         tables,
         outbox,

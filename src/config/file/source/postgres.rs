@@ -27,6 +27,7 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &Field<'_>) -> Read<Postgres>
     let outbox = optional(mapping.take("outbox"), |field| read_selection(reader, field));
     let start = read_start(reader, &mut mapping, read_start_value);
     let server_id = belongs_to_mysql(reader, mapping.take("server_id"), "`server_id`");
+    let galera_node = belongs_to_mysql(reader, mapping.take("galera_node"), "`galera_node`");
     let whole = mapping.whole();
     reader.finish(mapping);
     let (tables, outbox) = (tables?, outbox?.unwrap_or_default());
@@ -55,6 +56,7 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &Field<'_>) -> Read<Postgres>
         start: start?.unwrap_or(Start::Earliest),
     };
     server_id?;
+    galera_node?;
     Ok(postgres)
 }
 

@@ -161,5 +161,10 @@ fn mysql() -> Vec<Key> {
             "tells this reader apart: distinct among all servers and readers of the replication topology",
         )
         .default_in_words("one of `1073741824` to `2147483647` that follows from `metadata.name`"),
+        Key::new(
+            "galera_node",
+            filled(),
+            "the `wsrep_node_name` of the one node to read in a [Galera cluster](sources.md#clusters); without it a Galera node is refused",
+        ),
     ]
 }

@@ -3,26 +3,28 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::super::binlog::{EventKind, RowsEvent, RowsHead, RowsKind};
+use super::super::binlog::{EventKind, Header, Query, RowsEvent, RowsHead, RowsKind};
 use super::super::error::MysqlError;
 use super::super::group::Group;
-use super::super::rows::{GuessedColumn, RetypedColumn, RowError, RowPair, Rows, count_rows};
+use super::super::rows::{RowError, RowPair, Rows, count_rows};
 use super::super::statement::{Statement, TableName, Verb};
-use super::super::tables::{Missing, PlanFailure};
-use super::{Assembler, UnknownTable, Waiting};
+use super::Assembler;
+use super::columns::PlannedTable;
 use crate::event::{Change, ChangeEvent, Operation, Origin, Oversized, RowChange, Selection};
 use crate::row::{NameCase, Row, Table, Value};
 use crate::skip::SkipReason;
 
 impl Assembler {
-    pub(super) fn query(&mut self, schema: &str, text: &[u8]) -> Result<(), MysqlError> {
+    pub(super) fn query(&mut self, header: &Header, query: &Query) -> Result<(), MysqlError> {
         let place = self.place.clone();
-        let statement = Statement::parse(text, schema).map_err(|source| MysqlError::Xid { place, source })?;
+        let statement =
+            Statement::parse(&query.text, &query.schema).map_err(|source| MysqlError::Xid { place, source })?;
         let mut group = self.open_group("a statement")?;
         match statement {
             Statement::XaCommit { xid, .. } => return self.decide(group, &xid, true),
             Statement::XaRollback(xid) => return self.decide(group, &xid, false),
             Statement::Rollback => return self.end_undone(group),
+            Statement::Other if !group.done => self.ddl(header, query),
             _ => {}
         }
         let ends = self.statement(&mut group, statement);
@@ -75,88 +77,73 @@ impl Assembler {
 
     pub(super) fn rows(&mut self, rows: RowsEvent) -> Result<(), MysqlError> {
         let mut group = self.open_group("rows")?;
-        let result = self.rows_of(&mut group, rows);
+        let result = match self.planned_table(&group, &rows.head) {
+            Ok(Some(table)) => self.rows_of(&mut group, &table, rows, 0),
+            Ok(None) => {
+                self.waiting = self.unknown_table.is_some().then_some(rows);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
         self.group = Some(group);
         result
     }
 
-    fn rows_of(&mut self, group: &mut Group, rows: RowsEvent) -> Result<(), MysqlError> {
-        // Of what was done before only prepared transactions are still of interest; and a statement that touched nothing
-        // ends with rows of no table.
-        if (group.done && group.xa.is_none()) || rows.head.is_dummy() {
-            return Ok(());
-        }
-        let Some(described) = self.tables.get(rows.head.table_id) else {
-            return Err(self.unexpected("rows", "the description of their table before them"));
-        };
-        let Some(selection) = described.selection else {
-            self.held.skip(SkipReason::UnlistedTable, 1);
-            return Ok(());
-        };
-        let name = Arc::clone(&described.name);
-        let plan = match self.tables.plan(rows.head.table_id) {
-            Ok(plan) => plan,
-            Err(Missing::Description) => {
-                let table = UnknownTable {
-                    id: rows.head.table_id,
-                    name,
-                };
-                self.waiting = Some(Waiting { table, rows });
-                return Ok(());
-            }
-            Err(Missing::Guess(guessed)) => {
-                self.guess(selection, &name, &guessed.columns)?;
-                self.tables.guess(rows.head.table_id, guessed.table);
-                return self.rows_of(group, rows);
-            }
-            Err(Missing::GuessOfGone(guessed)) => {
-                self.guess_of_gone(&name, &guessed.columns);
-                self.tables.guess(rows.head.table_id, guessed.table);
-                return self.rows_of(group, rows);
-            }
-            Err(Missing::Retyped(columns)) => {
-                self.retype(selection, &name, &columns)?;
-                self.tables.forget_known(&name);
-                return self.rows_of(group, rows);
-            }
-            Err(Missing::Failed(failure)) => return Err(self.unplanned(&name, failure)),
-        };
+    /// `first_index` is the number of the first of these rows in the event that the server wrote.
+    pub(super) fn rows_of(
+        &mut self,
+        group: &mut Group,
+        table: &PlannedTable,
+        rows: RowsEvent,
+        first_index: u32,
+    ) -> Result<(), MysqlError> {
+        let (name, plan, selection) = (&table.name, &table.plan, table.selection);
         let operation = operation(rows.head.kind);
         if selection == Selection::Outbox && operation != Operation::Insert {
-            let count = count_rows(&plan, rows.head.kind, &rows.body);
-            let count = count.map_err(|source| self.unreadable(group, &name, source))?;
+            group.has_outbox_update |= operation == Operation::Update;
+            let count = count_rows(plan, rows.head.kind, &rows.body);
+            let count = count.map_err(|source| self.unreadable(group, name, source))?;
             return match self.tables.passes_over(operation) {
                 Some(reason) => {
-                    self.skip_rows(group, &name, count, reason);
+                    self.skip_rows(group, name, count, reason);
                     Ok(())
                 }
-                None => self.tell_of_rows(group, &name, count, operation, plan.table()),
+                None => self.tell_of_rows(group, name, count, operation, plan.table()),
             };
         }
-        let walk = Rows::new(&plan, rows.head.kind, rows.body);
-        let mut walk = walk.map_err(|source| self.unreadable(group, &name, source))?;
-        let ahead = walk.skip_rows(group.rows_done_ahead(&name));
-        let ahead = ahead.map_err(|source| self.unreadable(group, &name, source))?;
-        group.count(&name, ahead);
+        let walk = Rows::new(plan, rows.head.kind, rows.body);
+        let mut walk = walk.map_err(|source| self.unreadable(group, name, source))?;
+        let ahead = walk.skip_rows(group.rows_done_ahead(name));
+        let ahead = ahead.map_err(|source| self.unreadable(group, name, source))?;
+        group.count(name, ahead);
         self.held.pass_over(ahead);
-        let mut index = u32::try_from(ahead).unwrap_or(u32::MAX);
+        let mut index = u32::try_from(ahead).unwrap_or(u32::MAX).saturating_add(first_index);
         let mut differences = 0_u64;
-        for row in walk {
-            if self.is_difference(group, &name, &row)? {
+        walk.salvage_cells();
+        while let Some(row) = walk.next() {
+            let flaws = walk.has_flaws().then(|| walk.take_flaws());
+            if self.is_difference(group, name, &row)? {
                 differences += 1;
-                group.count(&name, 1);
+                group.count(name, 1);
                 self.held.skip(SkipReason::Invalid, 1);
                 continue;
             }
-            let row = row.map_err(|source| self.unreadable(group, &name, source))?;
+            let row = row.map_err(|source| self.unreadable(group, name, source))?;
             if selection == Selection::Outbox && self.is_incomplete(plan.table(), row.after.as_ref())? {
-                group.count(&name, 1);
+                group.count(name, 1);
                 self.held.skip(SkipReason::Invalid, 1);
+                continue;
+            }
+            if group.has_outbox_update
+                && selection == Selection::Outbox
+                && row.after.as_ref().is_some_and(|row| plan.is_history(row))
+            {
+                self.skip_rows(group, name, 1, SkipReason::OutboxUpdate);
                 continue;
             }
             let bytes = row.before.iter().chain(&row.after).map(Row::byte_len).sum::<usize>() as u64;
-            let change = if bytes > self.options.max_message_bytes {
-                self.oversized_change(&name, bytes)
+            let mut change = if bytes > self.options.max_message_bytes {
+                self.oversized_change(name, bytes)
             } else {
                 Change::Row(RowChange {
                     operation,
@@ -165,7 +152,15 @@ impl Assembler {
                     after: row.after,
                 })
             };
-            self.push(group, &name, selection, index, change)?;
+            if plan.flaw.is_some() || flaws.is_some() {
+                change = plan
+                    .flaw
+                    .iter()
+                    .cloned()
+                    .chain(flaws.into_iter().flatten())
+                    .fold(change, Change::with_flaw);
+            }
+            self.push(group, name, selection, index, change)?;
             index = index.saturating_add(1);
         }
         if differences > 0 {
@@ -214,74 +209,6 @@ impl Assembler {
             return Ok(true);
         }
         Err(self.unreadable(group, name, source.clone()))
-    }
-
-    /// Says which columns are read as bytes, since nobody knows any more what they were. Once for each description in
-    /// the log.
-    ///
-    /// # Errors
-    /// One is part of a record's key, which must not change its form in silence.
-    fn guess(&self, selection: Selection, table: &Arc<str>, columns: &[GuessedColumn]) -> Result<(), MysqlError> {
-        for column in columns {
-            // 16 bytes of an outbox are the same text as a UUID, wherever they are an id or a key.
-            let is_key = column.key && selection == Selection::Table;
-            if is_key && !self.is_accepted() {
-                return Err(MysqlError::KeyForm {
-                    table: table.to_string(),
-                    column: column.name.clone(),
-                    bytes: column.bytes,
-                    place: self.place.clone(),
-                });
-            }
-            tracing::warn!(
-                table = %table,
-                column = column.name,
-                place = %self.place,
-                "the database does not have the column any more as it was when rows were written, or hides it from the DSN's user: its values are published as bytes, be they those of a UUID, INET4 or INET6"
-            );
-        }
-        Ok(())
-    }
-
-    /// Says which columns of a table that is gone are read as bytes. No later row of it can have them in another form.
-    fn guess_of_gone(&self, table: &Arc<str>, columns: &[GuessedColumn]) {
-        for column in columns {
-            tracing::warn!(
-                table = %table,
-                column = column.name,
-                key = column.key,
-                place = %self.place,
-                "the table is not in the database any more: the column's values are published as bytes, in a record's key too (`\\x…`), be they those of a UUID, INET4 or INET6"
-            );
-        }
-    }
-
-    /// Says which columns are read in another form from here on.
-    ///
-    /// # Errors
-    /// As [`Self::guess`].
-    fn retype(&self, selection: Selection, table: &Arc<str>, columns: &[RetypedColumn]) -> Result<(), MysqlError> {
-        for column in columns {
-            let is_key = column.key && selection == Selection::Table;
-            if is_key && !self.is_accepted() {
-                return Err(MysqlError::KeyRetyped {
-                    table: table.to_string(),
-                    column: column.name.clone(),
-                    before: column.before.clone(),
-                    now: column.now.clone(),
-                    place: self.place.clone(),
-                });
-            }
-            tracing::warn!(
-                table = %table,
-                column = column.name,
-                before = column.before,
-                now = column.now,
-                place = %self.place,
-                "the column has another type in the database than it had before: its values are published as the new one's, be they from before its change"
-            );
-        }
-        Ok(())
     }
 
     /// Counts rows of which no events are made.
@@ -361,37 +288,23 @@ impl Assembler {
     }
 
     /// A row that is over the limit, of which only this much is known.
-    pub(super) fn oversized(&mut self, head: &RowsHead, bytes: u64) -> Result<(), MysqlError> {
-        let mut group = self.open_group("rows")?;
-        let result = self.oversized_of(&mut group, head, bytes);
-        self.group = Some(group);
-        result
-    }
-
-    fn oversized_of(&mut self, group: &mut Group, head: &RowsHead, bytes: u64) -> Result<(), MysqlError> {
-        if group.done && group.xa.is_none() {
-            return Ok(());
-        }
-        let Some(described) = self.tables.get(head.table_id) else {
-            return Err(self.unexpected("rows", "the description of their table before them"));
-        };
-        let name = Arc::clone(&described.name);
-        let Some(selection) = described.selection else {
-            self.held.skip(SkipReason::UnlistedTable, 1);
-            return Ok(());
-        };
+    pub(super) fn oversized(
+        &mut self,
+        group: &mut Group,
+        table: &PlannedTable,
+        head: &RowsHead,
+        bytes: u64,
+    ) -> Result<(), MysqlError> {
+        let PlannedTable { name, plan, selection } = table;
         let operation = operation(head.kind);
-        if self.passes_one(group, &name, selection, operation) {
+        if self.passes_one(group, name, *selection, operation) {
             return Ok(());
         }
         let change = match (selection, operation) {
-            (Selection::Outbox, Operation::Update) => {
-                let (schema, table) = name.split_once('.').unwrap_or(("", &name));
-                bare(operation, table_without_columns(schema, table))
-            }
-            _ => self.oversized_change(&name, bytes),
+            (Selection::Outbox, Operation::Update) => bare(operation, Arc::clone(plan.table())),
+            _ => self.oversized_change(name, bytes),
         };
-        self.push(group, &name, selection, 0, change)
+        self.push(group, name, *selection, 0, change)
     }
 
     /// Counts a row that is no event, or was done before. False: it is the next event.
@@ -481,7 +394,10 @@ impl Assembler {
         if self.passes_one(group, &name, selection, operation) {
             return Ok(());
         }
-        let change = bare(operation, table_without_columns(&table.schema, &table.name));
+        let change = bare(
+            operation,
+            table_without_columns(&table.schema, &table.name, self.tables.name_case()),
+        );
         self.push(group, &name, selection, 0, change)
     }
 
@@ -506,7 +422,7 @@ impl Assembler {
         Ok(())
     }
 
-    fn unreadable(&self, group: &Group, table: &str, source: RowError) -> MysqlError {
+    pub(super) fn unreadable(&self, group: &Group, table: &str, source: RowError) -> MysqlError {
         if let RowError::Difference { column, .. } = source {
             return MysqlError::PartialUpdate {
                 table: table.to_owned(),
@@ -522,18 +438,6 @@ impl Assembler {
             source: Box::new(source),
         }
     }
-
-    fn unplanned(&self, table: &str, failure: PlanFailure) -> MysqlError {
-        let place = self.place.clone();
-        match failure {
-            PlanFailure::TableMap(source) => MysqlError::TableMap { place, source },
-            PlanFailure::Plan(source) => MysqlError::Plan {
-                table: table.to_owned(),
-                place,
-                source,
-            },
-        }
-    }
 }
 
 /// A change without its rows.
@@ -546,13 +450,13 @@ fn bare(operation: Operation, table: Arc<Table>) -> Change {
     })
 }
 
-fn table_without_columns(schema: &str, name: &str) -> Arc<Table> {
+fn table_without_columns(schema: &str, name: &str, name_case: NameCase) -> Arc<Table> {
     Arc::new(Table {
         database: schema.to_owned(),
         schema: schema.to_owned(),
         name: name.to_owned(),
         columns: Vec::new(),
-        name_case: NameCase::Sensitive,
+        name_case,
         keyed: false,
     })
 }

@@ -281,6 +281,8 @@ impl Log {
             },
             partial: Vec::new(),
             reread: None,
+            mark: Default::default(),
+            tables: None,
         }
     }
 

@@ -6,6 +6,7 @@ use super::log::{COMMIT_US, Item, Log, NAMINGS, Naming, Plain, Rows as LogRows, 
 use super::*;
 use crate::config::{NamePattern, OnUpdate};
 use crate::event::{Change, Operation, Selection};
+use crate::row::NameCase;
 use crate::row::Value;
 use crate::skip::SkipReason;
 
@@ -14,7 +15,6 @@ fn options(held: usize) -> AssemblerOptions {
     AssemblerOptions {
         max_message_bytes: 1 << 20,
         accepted_until: None,
-        fold_names: false,
         max_held_bytes: held,
         max_prepared_bytes: usize::MAX,
         batch_events: 2,
@@ -23,10 +23,13 @@ fn options(held: usize) -> AssemblerOptions {
 
 const ALL: usize = usize::MAX;
 
-fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> Assembler {
+fn selector() -> Selector {
     let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-    let selector = Selector::of(Vec::new(), pattern("s.outbox"), pattern("s.orders"));
-    Assembler::new(selector, from.clone(), options)
+    Selector::of(Vec::new(), pattern("s.outbox"), pattern("s.orders"))
+}
+
+fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> Assembler {
+    Assembler::new(selector(), from.clone(), options)
 }
 
 /// One event as the stream applies it.
@@ -545,17 +548,13 @@ fn names_in_statements_are_folded_where_the_server_folds_them() {
     let text = "INSERT INTO S.OutBox VALUES (1)".to_owned();
     let log = Log::new(Naming::Gtids, &[Item::Statement(text)]);
     let from = log.beginning();
-    for fold_names in [false, true] {
-        let options = AssemblerOptions {
-            fold_names,
-            ..options(ALL)
-        };
-        let mut assembler = assembler(&from, options);
+    for name_case in [NameCase::Sensitive, NameCase::Insensitive] {
+        let mut assembler = Assembler::new(selector().with_name_case(name_case), from.clone(), options(ALL));
         let failed = log
             .send(&from)
             .into_iter()
             .find_map(|event| apply(&mut assembler, event).err());
-        assert_eq!(failed.is_some(), fold_names, "{failed:?}");
+        assert_eq!(failed.is_some(), name_case == NameCase::Insensitive, "{failed:?}");
     }
 }
 

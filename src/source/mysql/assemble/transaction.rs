@@ -9,8 +9,10 @@ use super::super::group::{Beginning, Group};
 use super::super::held::{TooLate, kept_bytes};
 use super::super::xa::Prepared;
 use super::super::xid::{XaPrepareEvent, Xid};
-use super::{Assembler, seconds};
-use crate::position::{BinlogPlace, EventPosition, MysqlBase, MysqlTransaction, RereadFrom, TransactionId};
+use super::Assembler;
+use crate::position::{
+    BinlogPlace, EventPosition, LastTransaction, MysqlBase, MysqlTransaction, RereadFrom, TransactionId,
+};
 
 impl Assembler {
     pub(super) fn begin_mysql(&mut self, header: &Header, event: &GtidEvent) -> Result<(), MysqlError> {
@@ -30,9 +32,7 @@ impl Assembler {
             (MysqlBase::File(_), _) => self.is_before(&start),
             (MysqlBase::Mariadb(_), _) => return Err(self.unexpected("a GTID of MySQL", "one of MariaDB")),
         };
-        // The first server's clock, which stays the same after a fail-over; one from before MySQL 8.0 told none.
-        let original = event.original_commit_time_us.filter(|time| *time > 0);
-        let commit_time_us = original.or(event.commit_time_us).unwrap_or_else(|| seconds(header));
+        let commit_time_us = event.committed_us(header);
         self.begin(Beginning {
             id,
             server_id: header.server_id,
@@ -56,7 +56,7 @@ impl Assembler {
         self.begin(Beginning {
             id: TransactionId::Mariadb(gtid),
             server_id: header.server_id,
-            commit_time_us: seconds(header),
+            commit_time_us: header.time_us(),
             start,
             standalone: event.flags.is_standalone(),
             began: !event.flags.is_standalone(),
@@ -70,6 +70,10 @@ impl Assembler {
             let found = format!("the beginning of transaction {}", beginning.id);
             tracing::debug!(open = %open.id, "a transaction has no end");
             return Err(self.unexpected(&found, "the end of the one before it"));
+        }
+        // The server skips done transactions without a word, so the place can have jumped.
+        if self.history.reach(&beginning.start) {
+            self.save_columns();
         }
         self.tables.make_room();
         self.group = Some(Group::new(beginning, &self.position));
@@ -104,7 +108,7 @@ impl Assembler {
     pub(super) fn end(&mut self, group: Group) {
         self.release();
         self.held.commit(&mut self.events, &mut self.skipped);
-        self.finish(&group.id, group.done);
+        self.finish(&group);
     }
 
     /// The transaction ends by ROLLBACK. It is in the log for what cannot be undone, and its rows are not that.
@@ -140,17 +144,25 @@ impl Assembler {
     }
 
     /// The transaction is done as a whole.
-    fn finish(&mut self, id: &TransactionId, done_before: bool) {
-        self.position.partial.retain(|partial| partial.transaction != *id);
-        self.pass(id, done_before);
+    fn finish(&mut self, group: &Group) {
+        self.position.partial.retain(|partial| partial.transaction != group.id);
+        self.pass(group);
     }
 
     /// Reading is past the transaction, whether it is done or waits for its outcome.
-    fn pass(&mut self, id: &TransactionId, done_before: bool) {
-        match (&mut self.position.base, id) {
+    fn pass(&mut self, group: &Group) {
+        if !group.done {
+            self.position.mark.last_transaction = Some(LastTransaction {
+                id: group.id.clone(),
+                commit_time_us: group.commit_time_us,
+                start: Some(group.start.pos),
+            });
+        }
+        match (&mut self.position.base, &group.id) {
+            (MysqlBase::File(_), TransactionId::Gtid(gtid)) => self.seen_gtids.insert(*gtid),
             (MysqlBase::Gtids(set), TransactionId::Gtid(gtid)) => set.insert(*gtid),
             (MysqlBase::Mariadb(base), TransactionId::Mariadb(gtid)) => {
-                if !done_before {
+                if !group.done {
                     base.insert(*gtid);
                 } else if self.behind.get(gtid.domain) == Some(*gtid) {
                     self.behind.remove(gtid.domain);
@@ -168,6 +180,12 @@ impl Assembler {
         }
         if self.position.place != self.place {
             self.position.place = self.place.clone();
+        }
+        if self.history.reach(&self.place) {
+            self.save_columns();
+        }
+        if self.gtid_switch.is_some() {
+            self.switch_to_gtids();
         }
         self.moved = true;
     }
@@ -192,7 +210,7 @@ impl Assembler {
             self.skipped.merge(skipped);
         }
         if !group.has_rows() {
-            self.finish(&group.id, group.done);
+            self.finish(&group);
             return Ok(());
         }
         if !mem::replace(&mut self.warned.xa, true) {
@@ -202,7 +220,7 @@ impl Assembler {
         if matches!(self.position.base, MysqlBase::Gtids(_)) {
             self.settle();
         } else {
-            self.pass(&group.id, group.done);
+            self.pass(&group);
         }
         self.prepared.hold(Prepared {
             xid: prepare.xid,
@@ -253,7 +271,7 @@ impl Assembler {
                 set.insert(*gtid);
             }
         }
-        self.finish(&group.id, group.done);
+        self.finish(&group);
         Ok(())
     }
 

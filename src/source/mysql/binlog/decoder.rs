@@ -11,11 +11,12 @@ use super::format::{Checksum, FormatDescription};
 use super::gtid::GtidEvent;
 use super::header::Header;
 use super::kind::EventKind;
+use super::large::LargeBody;
 use super::mariadb::{self, MariadbGtidEvent};
 use super::payload::{self, Payload};
 use super::place::{Heartbeat, Rotate};
 use super::reader::Reader;
-use super::rows::{RowsEvent, RowsHead, TableMap};
+use super::rows::{RowsEvent, RowsHead, TableMap, skip_extra_data};
 use super::statement::Query;
 
 /// Decodes the events of one connection, in their order: a new connection needs a new one.
@@ -40,14 +41,19 @@ impl EventDecoder {
     /// # Errors
     /// The event is damaged or not of its kind's layout. One of an unknown kind is none: see [`Event::Unknown`].
     pub(crate) fn decode(&mut self, event: Bytes) -> Result<(Header, Event), BinlogError> {
-        let header = Header::parse(&event)?;
-        check_size(&header, &event)?;
+        self.decode_kept(&event)
+    }
+
+    /// Like [`decode`](Self::decode), for a caller that needs the bytes again.
+    pub(crate) fn decode_kept(&mut self, event: &Bytes) -> Result<(Header, Event), BinlogError> {
+        let header = Header::parse(event)?;
+        check_size(&header, event)?;
         if header.kind == EventKind::FORMAT_DESCRIPTION {
-            let format = format_description(&header, &event)?;
+            let format = format_description(&header, event)?;
             self.format = Some(format.clone());
             return Ok((header, Event::FormatDescription(format)));
         }
-        let data = self.data(&header, &event)?;
+        let data = self.data(&header, event)?;
         let event = self.event(&header, &data)?;
         Ok((header, event))
     }
@@ -70,12 +76,26 @@ impl EventDecoder {
         self.format.is_some()
     }
 
-    /// What rows an event is of that is too large to be kept, from the first bytes behind its header. None: not of rows.
+    /// Prepares to read a rows event in pieces, from the first bytes behind its header. `None` if it is of another kind.
+    /// An event inside a TRANSACTION_PAYLOAD is given without its header, and has no checksum.
     ///
     /// # Errors
     /// Too few bytes, or no FORMAT_DESCRIPTION yet.
-    pub(crate) fn rows_head(&self, header: &Header, data: &Bytes) -> Result<Option<RowsHead>, BinlogError> {
-        RowsHead::parse(self.format(header)?, &mut Reader::new(header.kind, data))
+    pub(crate) fn large_rows(
+        &self,
+        header: &Header,
+        data: &Bytes,
+        is_inner: bool,
+    ) -> Result<Option<LargeBody>, BinlogError> {
+        let (format, mut reader) = (self.format(header)?, Reader::new(header.kind, data));
+        let Some(head) = RowsHead::parse(format, &mut reader)? else {
+            return Ok(None);
+        };
+        skip_extra_data(format, &mut reader)?;
+        let body_start = Header::LEN + data.len() - reader.remaining();
+        let has_checksum = !is_inner && format.checksum == Checksum::Crc32;
+        let given = if is_inner { Header::LEN } else { 0 };
+        LargeBody::new(*header, head, given..body_start, has_checksum, &mut reader).map(Some)
     }
 
     fn format(&self, header: &Header) -> Result<&FormatDescription, BinlogError> {

@@ -49,6 +49,12 @@ pub(crate) struct GtidEvent {
 }
 
 impl GtidEvent {
+    /// The first server's clock, which stays the same after a fail-over. A server from before MySQL 8.0 told none.
+    pub(crate) fn committed_us(&self, header: &super::Header) -> i64 {
+        let original = self.original_commit_time_us.filter(|time| *time > 0);
+        original.or(self.commit_time_us).unwrap_or_else(|| header.time_us())
+    }
+
     /// GTID and ANONYMOUS_GTID. What was added behind is of no use here and not looked at.
     pub(super) fn parse(reader: &mut Reader<'_>) -> Result<Self, BinlogError> {
         let flags = reader.u8("flags")?;

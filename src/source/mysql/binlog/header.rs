@@ -28,6 +28,8 @@ impl Header {
     const ARTIFICIAL: u16 = 0x20;
     /// A reader that does not know the kind may pass over it (LOG_EVENT_IGNORABLE_F).
     const IGNORABLE: u16 = 0x80;
+    /// The statement depends on its session, as one on a temporary table does (LOG_EVENT_THREAD_SPECIFIC_F).
+    const THREAD_SPECIFIC: u16 = 0x4;
 
     /// Reads the header of a whole event, or of as much of one as there is.
     ///
@@ -62,6 +64,15 @@ impl Header {
     /// [`size`](Self::size) as memory counts; where it does not fit, no event can be that long either.
     pub(crate) fn event_len(&self) -> usize {
         usize::try_from(self.size).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn is_thread_specific(&self) -> bool {
+        self.flags & Self::THREAD_SPECIFIC != 0
+    }
+
+    /// [`timestamp`](Self::timestamp) in microseconds.
+    pub(crate) fn time_us(&self) -> i64 {
+        i64::from(self.timestamp) * 1_000_000
     }
 
     pub(crate) fn is_ignorable(&self) -> bool {

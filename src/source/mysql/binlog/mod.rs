@@ -12,6 +12,7 @@
 //! | `format`, `place` | how the file is to be read, and where the stream is in it |
 //! | `gtid`, `varlen`, `mariadb` | how a transaction begins |
 //! | `statement`, `rows` | what it does |
+//! | `large` | rows events that are read in pieces |
 //! | `payload`, `inflate` | what either server compresses |
 //! | `reader`, `error` | walking bytes, and what is wrong with them |
 
@@ -25,6 +26,7 @@ mod gtid;
 mod header;
 mod inflate;
 mod kind;
+mod large;
 mod mariadb;
 mod payload;
 mod place;
@@ -39,10 +41,12 @@ pub(crate) use decoder::EventDecoder;
 pub(crate) use event::Event;
 pub(crate) use gtid::GtidEvent;
 pub(crate) use header::Header;
+pub(crate) use large::LargeBody;
 pub(crate) use mariadb::MariadbGtidEvent;
 pub(crate) use payload::{Inner, PayloadReader};
 pub(crate) use place::{Heartbeat, HeartbeatPosition};
 pub(crate) use rows::RowsEvent;
+pub(crate) use statement::Query;
 
 pub use error::BinlogError;
 pub use kind::EventKind;

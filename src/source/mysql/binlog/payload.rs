@@ -95,13 +95,13 @@ pub(crate) enum Inner {
     Oversized(Oversized),
 }
 
-/// An event inside a payload that is longer than may be kept. The rest of it is passed over.
+/// An event inside a payload that is longer than may be kept. Its rest is passed over, unless it is read in pieces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Oversized {
     /// [`size`](Header::size) is its length.
     pub header: Header,
     /// The first bytes behind the header, [`HEAD_LEN`](Self::HEAD_LEN) of them: enough for what
-    /// [`rows_head`](super::EventDecoder::rows_head) reads.
+    /// [`large_rows`](super::EventDecoder::large_rows) reads.
     pub head: Bytes,
 }
 
@@ -173,7 +173,7 @@ impl PayloadReader {
     }
 
     fn read_event(&mut self) -> Result<Option<Inner>, BinlogError> {
-        self.finish_passing_over()?;
+        while self.piece()?.is_some() {}
         let mut head = [0; Header::LEN];
         match self.fill(&mut head)? {
             0 => return self.finish().map(|()| None),
@@ -208,20 +208,17 @@ impl PayloadReader {
         Ok(Some(Inner::Event(event.into())))
     }
 
-    fn finish_passing_over(&mut self) -> Result<(), BinlogError> {
+    /// The next piece of an [`Oversized`] event; `None` at its end.
+    pub(crate) fn piece(&mut self) -> Result<Option<Vec<u8>>, BinlogError> {
         if self.pass_over == 0 {
-            return Ok(());
+            return Ok(None);
         }
-        let mut scrap = vec![0; self.pass_over.min(CHUNK_LEN)];
-        while self.pass_over > 0 {
-            let step = self.pass_over.min(scrap.len());
-            let scrap = scrap.get_mut(..step).unwrap_or_default();
-            if self.fill(scrap)? < step {
-                return Err(undecompressed(io::ErrorKind::UnexpectedEof.into()));
-            }
-            self.pass_over -= step;
+        let mut piece = vec![0; self.pass_over.min(CHUNK_LEN)];
+        if self.fill(&mut piece)? < piece.len() {
+            return Err(undecompressed(io::ErrorKind::UnexpectedEof.into()));
         }
-        Ok(())
+        self.pass_over -= piece.len();
+        Ok(Some(piece))
     }
 
     /// The rest of an event whose header was there must be there too.

@@ -63,7 +63,7 @@ pub(crate) struct TableMap {
 
 impl RowsKind {
     /// None: not an event of rows.
-    fn of(kind: EventKind) -> Option<Self> {
+    pub(crate) fn of(kind: EventKind) -> Option<Self> {
         match kind {
             EventKind::WRITE_ROWS_V1
             | EventKind::WRITE_ROWS
@@ -83,7 +83,7 @@ impl RowsKind {
     }
 
     /// Bitmaps of columns before the rows: one for each image.
-    fn bitmap_count(self) -> u64 {
+    pub(super) fn bitmap_count(self) -> u64 {
         match self {
             Self::Write | Self::Delete => 1,
             Self::Update | Self::PartialUpdate => 2,
@@ -131,14 +131,7 @@ impl RowsEvent {
             return Ok(None);
         };
         let kind = reader.kind();
-        if format.post_header_len(kind)? == POST_HEADER_LEN_V2 {
-            // Two bytes of length, which count themselves, and what storage engines add.
-            let extra_len = reader.u16("extra data's length")?;
-            let Some(extra_len) = extra_len.checked_sub(2) else {
-                return Err(reader.unexpected("extra data's length", extra_len, "2 or more"));
-            };
-            reader.skip("extra data", u64::from(extra_len))?;
-        }
+        skip_extra_data(format, reader)?;
         let body = if is_compressed(kind) {
             expand(head, max_event_bytes, reader)?
         } else {
@@ -163,6 +156,18 @@ impl TableMap {
     }
 }
 
+pub(super) fn skip_extra_data(format: &FormatDescription, reader: &mut Reader<'_>) -> Result<(), BinlogError> {
+    if format.post_header_len(reader.kind())? == POST_HEADER_LEN_V2 {
+        // Two bytes of length, which count themselves, and what storage engines add.
+        let extra_len = reader.u16("extra data's length")?;
+        let Some(extra_len) = extra_len.checked_sub(2) else {
+            return Err(reader.unexpected("extra data's length", extra_len, "2 or more"));
+        };
+        reader.skip("extra data", u64::from(extra_len))?;
+    }
+    Ok(())
+}
+
 /// An id of 4 bytes, as before MySQL 5.1.4, or of 6.
 fn table_id(post_header_len: u8, reader: &mut Reader<'_>) -> Result<u64, BinlogError> {
     match post_header_len {
@@ -171,7 +176,7 @@ fn table_id(post_header_len: u8, reader: &mut Reader<'_>) -> Result<u64, BinlogE
     }
 }
 
-fn is_compressed(kind: EventKind) -> bool {
+pub(super) fn is_compressed(kind: EventKind) -> bool {
     (EventKind::WRITE_ROWS_COMPRESSED_V1.0..=EventKind::DELETE_ROWS_COMPRESSED.0).contains(&kind.0)
 }
 

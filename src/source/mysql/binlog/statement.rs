@@ -3,7 +3,7 @@
 //! Layout: `Query_event` in MySQL's `libs/mysql/binlog/event/statement_events`. EXECUTE_LOAD_QUERY is the same with a
 //! longer post-header, MariaDB's QUERY_COMPRESSED with the text compressed.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::error::BinlogError;
 use super::format::FormatDescription;
@@ -25,9 +25,86 @@ pub(crate) struct Query {
     pub schema: String,
     /// In the client's character set.
     pub text: Bytes,
+    /// The session's settings, encoded: see [`Self::session`].
+    pub variables: Bytes,
+}
+
+/// The settings of a client's session that decide what its DDL means.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ClientSession {
+    pub sql_mode: u64,
+    /// A collation of `character_set_client`.
+    pub collation: Option<u16>,
+    /// MySQL committed a change of its data dictionary with the statement.
+    pub has_ddl_xid: bool,
+    /// MariaDB logged the start or the rollback of a two-phase ALTER: the table is unchanged.
+    pub is_unfinished_alter: bool,
+}
+
+impl ClientSession {
+    /// Reads one status variable. Each code has its own length, so nothing can be read behind an unknown one.
+    fn read_variable(&mut self, rest: &mut &[u8]) -> Option<()> {
+        const ALTER_START: u8 = 2;
+        const ALTER_COMMIT: u8 = 4;
+        const ALTER_ROLLBACK: u8 = 8;
+        const TOO_MANY_SCHEMAS: u8 = 254;
+        let skipped = match rest.try_get_u8().ok()? {
+            1 => {
+                self.sql_mode = rest.try_get_u64_le().ok()?;
+                0
+            }
+            4 => {
+                self.collation = rest.try_get_u16_le().ok();
+                4
+            }
+            17 => {
+                self.has_ddl_xid = true;
+                8
+            }
+            130 => {
+                let flags = rest.try_get_u8().ok()?;
+                self.is_unfinished_alter = flags & (ALTER_START | ALTER_ROLLBACK) != 0;
+                if flags & (ALTER_COMMIT | ALTER_ROLLBACK) == 0 {
+                    0
+                } else {
+                    8
+                }
+            }
+            16 | 19 | 20 => 1,
+            7 | 8 | 18 => 2,
+            13 | 128 => 3,
+            0 | 3 | 10 => 4,
+            9 | 129 => 8,
+            // Time zone, catalog.
+            5 | 6 => usize::from(rest.try_get_u8().ok()?),
+            // User and host.
+            11 => {
+                let user = usize::from(rest.try_get_u8().ok()?);
+                user + 1 + usize::from(*rest.get(user)?)
+            }
+            12 => match rest.try_get_u8().ok()? {
+                TOO_MANY_SCHEMAS => 0,
+                count => rest
+                    .split_inclusive(|byte| *byte == 0)
+                    .take(count.into())
+                    .map(<[u8]>::len)
+                    .sum(),
+            },
+            // MariaDB's default collations, as pairs of ids.
+            131 => 4 * usize::from(rest.try_get_u8().ok()?),
+            _ => return None,
+        };
+        rest.split_off(..skipped).map(drop)
+    }
 }
 
 impl Query {
+    pub(crate) fn session(&self) -> ClientSession {
+        let (mut session, mut rest) = (ClientSession::default(), &self.variables[..]);
+        while session.read_variable(&mut rest).is_some() {}
+        session
+    }
+
     /// # Errors
     /// [`BinlogError::Expands`] when compressed text is longer than `max_event_bytes`.
     pub(super) fn parse(
@@ -46,7 +123,7 @@ impl Query {
         let error_code = reader.u16("error code")?;
         let variables_len = reader.u16("length of variables")?;
         reader.skip("post-header", u64::from(more))?;
-        reader.skip("variables", u64::from(variables_len))?;
+        let variables = reader.bytes("variables", u64::from(variables_len))?;
         let schema = reader.text("schema", u64::from(schema_len))?;
         let end = reader.u8("schema's end")?;
         if end != 0 {
@@ -72,6 +149,7 @@ impl Query {
             error_code,
             schema,
             text,
+            variables,
         })
     }
 }
@@ -100,6 +178,7 @@ mod tests {
         let expected = Query {
             thread_id: 7,
             error_code: 1_062,
+            variables: Bytes::from_static(b"abc"),
             schema: "shop".into(),
             text: Bytes::from_static(text),
         };

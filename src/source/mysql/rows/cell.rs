@@ -52,6 +52,8 @@ pub(super) enum Reading {
         choices: u16,
     },
     Printed(TextFormat),
+    /// Only the cell's width is known.
+    Unknown,
 }
 
 /// What a string's bytes are.
@@ -67,6 +69,10 @@ pub(super) enum Content {
 pub enum CellError {
     #[error("text is not UTF-8")]
     NotUtf8,
+    #[error(
+        "the column was altered since, and the binlog does not hold its former type; binlog_row_metadata=FULL prevents this"
+    )]
+    UnknownType,
     #[error(transparent)]
     Charset(#[from] CharsetError),
     #[error(transparent)]
@@ -127,6 +133,8 @@ pub(super) struct Printer<'p> {
     chunk: BytesMut,
     chunk_bytes: usize,
     inflater: Inflater,
+    /// If set, a cell that is no value keeps its bytes, and its index and error are collected here.
+    pub(super) bad_cells: Option<Vec<(usize, CellError)>>,
 }
 
 /// A value keeps the whole chunk that it lies in, so chunks are small.
@@ -143,6 +151,7 @@ impl<'p> Printer<'p> {
             chunk: BytesMut::new(),
             chunk_bytes: FIRST_CHUNK_BYTES,
             inflater: Inflater::new(),
+            bad_cells: None,
         }
     }
 
@@ -154,8 +163,18 @@ impl<'p> Printer<'p> {
             Reading::Compressed { limit, content } => self.compressed(raw, limit, content),
             Reading::Enum { choices } => self.choice(raw, choices),
             Reading::Set { choices } => self.printed(TextFormat::Set, raw, self.plan.choices(choices)),
+            Reading::Unknown => Err(CellError::UnknownType),
             Reading::Printed(format) => self.printed(format, raw, &[]),
         }
+    }
+
+    #[cold]
+    pub(super) fn salvage(&mut self, index: usize, raw: &[u8], error: CellError) -> Result<Value, CellError> {
+        let Some(bad_cells) = &mut self.bad_cells else {
+            return Err(error);
+        };
+        bad_cells.push((index, error));
+        Ok(Value::Bytes(self.body.slice_ref(raw)))
     }
 
     fn printed(&mut self, format: TextFormat, raw: &[u8], strings: &[Bytes]) -> Result<Value, CellError> {

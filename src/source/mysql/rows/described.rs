@@ -1,32 +1,20 @@
 //! A table as `information_schema.COLUMNS` describes it: what the log does not hold, and whether it is still the same
 //! table.
 //!
-//! A description is of now, a table map of when the row was written. A column whose type is another one in each says that
-//! the table was altered in between; one of the same type may have been altered too, which only
-//! `binlog_row_metadata=FULL` rules out.
+//! A column that has another type in a description than in a table map says that the table was altered in between. Equal types
+//! do not prove the opposite: `history` finds the description that belongs to a row.
 
 use std::borrow::Cow;
 
 use super::charset::Charset;
 use super::column_type::ColumnType;
 use super::table_map::{BINARY, MapColumn};
+pub(crate) use crate::position::DescribedColumn;
 
 /// The columns of a table, in their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DescribedTable {
     pub(crate) columns: Vec<DescribedColumn>,
-}
-
-/// A row of `information_schema.COLUMNS`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DescribedColumn {
-    pub(crate) name: String,
-    /// `COLUMN_TYPE`, such as `int(10) unsigned` or `enum('a','b')`. It begins with what `DATA_TYPE` says.
-    pub(crate) column_type: String,
-    /// `CHARACTER_SET_NAME`. Not a collation's id, which MariaDB does not tell of its newer ones.
-    pub(crate) charset: Option<String>,
-    /// `COLUMN_KEY` is `PRI`.
-    pub(crate) key: bool,
 }
 
 /// What a description adds to what the log says of a column.
@@ -59,6 +47,45 @@ impl DescribedColumn {
         let strings = column.strings.as_ref().map(Vec::len);
         let strings_fit = strings.is_none_or(|count| text.strings().is_some_and(|it| it.len() == count));
         sign_fits && strings_fit && self.charset_fits(column) && text.fits(column.kind, self.charset.as_deref())
+    }
+
+    /// Like [`Self::fits`], for a description that was derived from DDL. It may lack the type or the charset, and the server
+    /// chooses the size of a TEXT by rules of its own.
+    pub(super) fn may_be(&self, column: &MapColumn) -> bool {
+        let text = self.type_text();
+        let is_blob = blob_length_bytes(text.name).is_some() && matches!(column.kind, ColumnType::Blob { .. });
+        // One charset for each length of a character.
+        let fits_any_charset = || {
+            ["ascii", "ucs2", "utf8mb3", "utf8mb4"]
+                .into_iter()
+                .any(|charset| text.fits(column.kind, Some(charset)))
+        };
+        self.lacks_type()
+            || self.fits(column)
+            || (is_blob && self.charset_fits(column))
+            || (self.lacks_charset() && fits_any_charset())
+    }
+
+    /// The part of this description that still holds for a cell from before the column was redefined.
+    pub(super) fn before_redefinition(&self, column: &MapColumn) -> Self {
+        let name = self.type_text().name;
+        // Cells look the same after a change of the sign, or of an ENUM's strings.
+        let type_holds = self.may_be(column) && !column.is_choice() && integer_bytes(name).is_none();
+        let is_string = self.charset.is_some() || name.ends_with("blob") || name.ends_with("binary");
+        let unknown = || Self::UNKNOWN.to_owned();
+        Self {
+            column_type: if type_holds {
+                self.column_type.clone()
+            } else {
+                unknown()
+            },
+            charset: if type_holds || is_string {
+                self.charset.clone()
+            } else {
+                Some(unknown())
+            },
+            ..self.clone()
+        }
     }
 
     fn charset_fits(&self, column: &MapColumn) -> bool {

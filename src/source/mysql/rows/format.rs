@@ -11,6 +11,8 @@ use super::{decimal, float, jsonb, network, old_temporal, temporal};
 pub(super) enum TextFormat {
     Signed,
     Unsigned,
+    /// An integer whose sign is not known. Most values are the same either way.
+    EitherSign,
     Float,
     Double,
     Decimal {
@@ -50,7 +52,8 @@ impl TextFormat {
     pub(super) fn write(self, raw: &[u8], strings: &[Bytes], out: &mut Vec<u8>) -> Result<(), CellError> {
         match self {
             Self::Signed => write_integer(signed(raw), out),
-            Self::Unsigned => write_integer(uint_le(raw), out),
+            Self::EitherSign if signed(raw) < 0 => return Err(CellError::UnknownType),
+            Self::Unsigned | Self::EitherSign => write_integer(uint_le(raw), out),
             Self::Float => float::write_float(f32::from_le_bytes(fixed(raw)), out),
             Self::Double => float::write_double(f64::from_le_bytes(fixed(raw)), out),
             Self::Decimal { precision, scale } => decimal::write_decimal(raw, precision, scale, out)?,

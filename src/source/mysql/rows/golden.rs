@@ -551,18 +551,16 @@ fn primary_key_is_known_from_the_log_or_the_database() {
 }
 
 #[test]
-fn hidden_columns_of_mariadb_are_named_in_the_log_only() {
-    let plan = &golden("rows-hidden-full.mariadb").planned()[0].1;
-    let names: Vec<_> = plan.table().columns.iter().map(|column| column.name.as_str()).collect();
-    assert_eq!(names, ["a", "b", "j", "DB_ROW_HASH_1"]);
-
-    let unnamed = golden("rows-hidden-no-log.mariadb");
-    let Captured::Map { body, .. } = &unnamed.events[0] else {
-        panic!()
+fn hidden_columns_of_mariadb_are_left_out() {
+    let named = golden("rows-hidden-full.mariadb").planned().remove(0).1;
+    let captured = golden("rows-hidden-no-log.mariadb");
+    let Captured::Map { body, .. } = &captured.events[0] else {
+        panic!("the sample begins with no table map")
     };
     let map = TableMap::parse(body, Flavor::MariaDb).unwrap();
-    let error = unnamed.plan(&map).unwrap_err().to_string();
-    let expected = "`golden.hi` has 3 columns in the database, expected 4 as in the log: it was altered since, or has \
-                    columns that only the log shows; set binlog_row_metadata=FULL in the server";
-    assert_eq!(error, expected);
+    let unnamed = TablePlan::with_columns(&map, &captured.described["hi"].columns).unwrap();
+    for plan in [named, unnamed] {
+        let names: Vec<_> = plan.table().columns.iter().map(|column| column.name.as_str()).collect();
+        assert_eq!(names, ["a", "b", "j"]);
+    }
 }

@@ -48,12 +48,13 @@ pub use table_map::TableMapError;
 pub use temporal::TemporalError;
 pub use walk::RowError;
 
+pub(crate) use charset::Charset;
 pub(crate) use described::{DescribedColumn, DescribedTable};
 #[cfg(feature = "bench")]
 pub(super) use jsonb::render as render_json;
 pub(crate) use plan::TablePlan;
 pub(crate) use table_map::{Flavor, GuessedColumn, GuessedTable, RetypedColumn, TableMap};
-pub(crate) use walk::{RowPair, Rows, count_rows};
+pub(crate) use walk::{CutRow, RowCutter, RowPair, Rows, count_rows};
 
 #[cfg(test)]
 mod golden;

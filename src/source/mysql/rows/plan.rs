@@ -17,7 +17,8 @@ use super::format::TextFormat;
 use super::old_temporal;
 use super::table_map::{MapColumn, TableMap};
 use super::temporal;
-use crate::row::{Column, ColumnKind, NameCase, Table};
+use crate::event::Flaw;
+use crate::row::{Column, ColumnKind, NameCase, Row, Table, Value};
 
 /// How the rows of a table are read, from one table map on.
 #[derive(Debug, Clone)]
@@ -26,6 +27,10 @@ pub(crate) struct TablePlan {
     cells: Vec<CellPlan>,
     /// The strings of each ENUM and SET, in UTF-8.
     choices: Vec<Vec<Bytes>>,
+    /// Set if the names of some columns are not known.
+    pub(crate) flaw: Option<Flaw>,
+    /// The index of `row_end` in a table with system versioning.
+    row_end: Option<usize>,
 }
 
 /// Why a table's rows can't be read. They stay so until the server's settings, or the table, or tailpost change.
@@ -94,7 +99,7 @@ impl TablePlan {
     /// # Errors
     /// Names or facts are in neither, or the two contradict each other.
     pub(crate) fn new(map: &TableMap, described: Option<&DescribedTable>) -> Result<Self, PlanError> {
-        let names_in_log = map.columns.iter().all(|column| column.name.is_some());
+        let names_in_log = map.has_names();
         match described {
             None if !names_in_log => return Err(PlanError::NoNames { table: map.full_name() }),
             Some(described) if !names_in_log && described.columns.len() != map.columns.len() => {
@@ -134,20 +139,78 @@ impl TablePlan {
                 },
             });
         }
-        let table = Table {
-            database: map.schema.clone(),
-            schema: map.schema.clone(),
-            name: map.table.clone(),
-            name_case: NameCase::Sensitive,
-            keyed: columns.iter().any(|column| column.key),
-            columns,
+        let is_hash = |column: &Column| {
+            column
+                .name
+                .strip_prefix("DB_ROW_HASH_")
+                .is_some_and(|number| number.parse::<u32>().is_ok())
         };
-        Ok(Self {
-            table: Arc::new(table),
-            cells,
-            choices: planner.choices,
-            // Of its own: a slice would keep the whole packet.
-        })
+        while columns.last().is_some_and(is_hash) && map.may_hide_from(columns.len() - 1) {
+            columns.pop();
+        }
+        Ok(planner.finish(columns, cells))
+    }
+
+    /// Makes the plan for a map without names, from the columns that `history` found for it. Columns of the map beyond those
+    /// are the server's hidden ones.
+    ///
+    /// # Errors
+    /// A charset is not supported, or not even the width of a cell is known.
+    pub(crate) fn with_columns(map: &TableMap, described: &[DescribedColumn]) -> Result<Self, PlanError> {
+        let mut described = described.to_vec();
+        if map.has_period_at(described.len()) {
+            // As a binlog with names has them.
+            let key = described.iter().any(|column| column.key);
+            described.push(DescribedColumn::untyped("row_start".to_owned()));
+            described.push(DescribedColumn {
+                key,
+                ..DescribedColumn::untyped("row_end".to_owned())
+            });
+        }
+        let mut planner = Planner {
+            map,
+            choices: Vec::new(),
+        };
+        let (mut columns, mut cells) = (Vec::new(), Vec::new());
+        for (mapped, column) in map.columns.iter().zip(&described) {
+            let (cell, kind) = match mapped.kind {
+                ColumnType::Enum { bytes } | ColumnType::Set { bytes } if column.lacks_type() => {
+                    read_as(Width::Fixed(bytes), Reading::Unknown, ColumnKind::Text)
+                }
+                ColumnType::Integer { bytes } if column.lacks_type() && mapped.unsigned.is_none() => {
+                    printed(bytes, TextFormat::EitherSign, ColumnKind::Integer)
+                }
+                _ => planner.cell(&Facts {
+                    name: &column.name,
+                    mapped,
+                    described: Some(column),
+                })?,
+            };
+            cells.push(cell);
+            columns.push(Column {
+                name: column.name.clone(),
+                kind,
+                key: column.key,
+            });
+        }
+        cells.resize(
+            map.columns.len(),
+            printed(8, TextFormat::Unsigned, ColumnKind::Integer).0,
+        );
+        Ok(planner.finish(columns, cells))
+    }
+
+    pub(crate) fn with_name_case(mut self, name_case: NameCase) -> Self {
+        Arc::make_mut(&mut self.table).name_case = name_case;
+        self
+    }
+
+    /// Whether the server inserted this row itself, to keep the old version of a row that was updated.
+    pub(crate) fn is_history(&self, row: &Row) -> bool {
+        /// The `row_end` of a current row: the largest TIMESTAMP, before and since MariaDB 11.5.
+        const CURRENT: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:15.999999"];
+        let end = self.row_end.and_then(|index| row.values.get(index));
+        matches!(end, Some(Value::Text(end)) if !CURRENT.contains(&&end[..]))
     }
 
     pub(crate) fn table(&self) -> &Arc<Table> {
@@ -180,6 +243,27 @@ struct Facts<'f> {
 }
 
 impl Planner<'_> {
+    fn finish(self, columns: Vec<Column>, cells: Vec<CellPlan>) -> TablePlan {
+        let is_versioned = matches!(&columns[..], [.., start, end] if start.name == "row_start" && end.name == "row_end")
+            && self.map.has_period_at(columns.len() - 2);
+        let row_end = is_versioned.then(|| columns.len() - 1);
+        let table = Table {
+            database: self.map.schema.clone(),
+            schema: self.map.schema.clone(),
+            name: self.map.table.clone(),
+            name_case: NameCase::Sensitive,
+            keyed: columns.iter().any(|column| column.key),
+            columns,
+        };
+        TablePlan {
+            table: Arc::new(table),
+            cells,
+            choices: self.choices,
+            flaw: None,
+            row_end,
+        }
+    }
+
     /// The description of a column that the log names: only if it matters.
     fn described_by_name<'d>(
         &self,
@@ -386,6 +470,8 @@ impl Planner<'_> {
                     }
                 })?
             }
+            // Text in another charset is hardly ever valid UTF-8 beyond ASCII, so it is found rather than misread.
+            (None, Some(described)) if described.lacks_charset() => return Ok(Content::Utf8),
             (None, Some(described)) => {
                 let Some(name) = described.charset.as_deref() else {
                     return Ok(Content::Bytes);

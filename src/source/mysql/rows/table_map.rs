@@ -172,6 +172,56 @@ impl TableMap {
         names(&mut Reader::new(body))
     }
 
+    pub(crate) fn has_names(&self) -> bool {
+        self.columns.iter().all(|column| column.name.is_some())
+    }
+
+    pub(crate) fn column_count(&self) -> usize {
+        self.columns.len()
+    }
+
+    /// Whether the column at this index can be the described one.
+    pub(crate) fn may_have(&self, index: usize, column: &DescribedColumn) -> bool {
+        self.columns.get(index).is_some_and(|mapped| column.may_be(mapped))
+    }
+
+    /// Whether these can be all columns that information_schema showed when the map was written.
+    pub(crate) fn may_have_all(&self, columns: &[DescribedColumn]) -> bool {
+        self.may_hide_from(columns.len())
+            && columns
+                .iter()
+                .enumerate()
+                .all(|(index, column)| self.may_have(index, column))
+    }
+
+    /// Describes the column at this index, given its description after a later MODIFY or CHANGE.
+    pub(crate) fn before_redefinition(&self, index: usize, column: &DescribedColumn) -> DescribedColumn {
+        self.columns
+            .get(index)
+            .map_or_else(|| column.clone(), |mapped| column.before_redefinition(mapped))
+    }
+
+    /// Whether the columns from this index on can be those that MariaDB hides: the two of system versioning, then a hash for
+    /// each long unique key.
+    pub(crate) fn may_hide_from(&self, index: usize) -> bool {
+        let first_hash = index + if self.has_period_at(index) { 2 } else { 0 };
+        let is_hash =
+            |column: &MapColumn| self.flavor == Flavor::MariaDb && column.kind == ColumnType::Integer { bytes: 8 };
+        self.columns
+            .get(first_hash..)
+            .is_some_and(|rest| rest.iter().all(is_hash))
+    }
+
+    /// Whether `row_start` and `row_end` of system versioning can stand at this index.
+    pub(super) fn has_period_at(&self, index: usize) -> bool {
+        let is_time = |column: &MapColumn| column.kind == ColumnType::Timestamp { digits: 6 };
+        self.flavor == Flavor::MariaDb
+            && self
+                .columns
+                .get(index..index + 2)
+                .is_some_and(|period| period.iter().all(is_time))
+    }
+
     /// Whether some column lacks its name, or something that its cells can't be read without, unless the database
     /// describes the table.
     pub(crate) fn needs_description(&self) -> bool {

@@ -6,6 +6,8 @@
 //!
 //! Format: `Rows_event` in MySQL's source.
 
+mod cut;
+
 use std::mem;
 
 use bytes::Bytes;
@@ -13,8 +15,12 @@ use bytes::Bytes;
 use super::cell::{CellError, Printer};
 use super::plan::TablePlan;
 use super::reader::{ReadError, Reader, bit};
+use crate::event::Flaw;
 use crate::row::{Row, Value};
 use crate::source::mysql::RowsKind;
+use crate::telemetry::error_chain;
+
+pub(crate) use cut::{CutRow, RowCutter};
 
 /// A changed row: only an UPDATE has both sides.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,6 +130,28 @@ impl<'p> Rows<'p> {
             at,
             printer,
         })
+    }
+
+    /// Lets a cell that is no value keep its bytes. [`Self::take_flaws`] then tells of it.
+    pub(crate) fn salvage_cells(&mut self) {
+        self.printer.bad_cells = Some(Vec::new());
+    }
+
+    pub(crate) fn has_flaws(&self) -> bool {
+        self.printer.bad_cells.as_ref().is_some_and(|cells| !cells.is_empty())
+    }
+
+    /// The flaws of the cells that were read since the last call.
+    pub(crate) fn take_flaws(&mut self) -> Vec<Flaw> {
+        let bad_cells = self.printer.bad_cells.as_mut().map(mem::take).unwrap_or_default();
+        let flaws = bad_cells.into_iter().map(|(index, error)| {
+            let column = self.walk.column_name(index);
+            Flaw {
+                reason: format!("column `{column}` cannot be read: {}", error_chain(&error)),
+                columns: Some(vec![column]),
+            }
+        });
+        flaws.collect()
     }
 
     /// Passes over up to `count` rows, and returns over how many: fewer than asked for at the event's end.
@@ -287,13 +315,19 @@ impl<'p> Walk<'p> {
                 unchanged.ok_or_else(|| self.difference(index))
             } else {
                 let value = printer.value(*cell, raw);
-                value.map_err(|source| self.cell_error(index, source))
+                value.or_else(|error| {
+                    printer
+                        .salvage(index, raw, error)
+                        .map_err(|source| self.cell_error(index, source))
+                })
             };
             match value {
                 Ok(value) => values.push(value),
                 Err(error) => fault = Some(error),
             }
         }
+        // The hashes of MariaDB's long unique keys are no columns of the table.
+        values.truncate(self.plan.table().columns.len());
         Ok(match fault {
             None => Ok(Row { values }),
             Some(error) => Err(error),

@@ -5,15 +5,17 @@
 
 /// Reads one statement from its start.
 #[derive(Debug, Clone)]
-pub(super) struct Scanner<'a> {
+pub(crate) struct Scanner<'a> {
     rest: &'a [u8],
     /// Inside `/*! ... */`, whose content the server ran as if it stood outside.
     in_executable_comment: bool,
+    /// MySQL takes `/*M! ... */` for an ordinary comment.
+    pub(crate) runs_mariadb_comments: bool,
 }
 
 /// A piece of a statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Token<'a> {
+pub(crate) enum Token<'a> {
     /// A keyword, a name without quotes or a number.
     Word(&'a [u8]),
     /// A literal or a name in quotes.
@@ -22,31 +24,32 @@ pub(super) enum Token<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    pub(super) fn new(text: &'a [u8]) -> Self {
+    pub(crate) fn new(text: &'a [u8]) -> Self {
         Self {
             rest: text,
             in_executable_comment: false,
+            runs_mariadb_comments: true,
         }
     }
 
     /// What was not read yet.
-    pub(super) fn rest(&self) -> &'a [u8] {
+    pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
     /// Goes on at `rest`, a later part of the same text.
-    pub(super) fn go_on_at(&mut self, rest: &'a [u8]) {
+    pub(crate) fn go_on_at(&mut self, rest: &'a [u8]) {
         self.rest = rest;
     }
 
     /// Nothing follows but white space, comments and a semicolon.
-    pub(super) fn at_end(&mut self) -> bool {
+    pub(crate) fn at_end(&mut self) -> bool {
         self.skip_blanks();
         matches!(self.rest, [] | [b';', ..])
     }
 
     /// Reads a word, if one follows.
-    pub(super) fn word(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn word(&mut self) -> Option<&'a [u8]> {
         self.skip_blanks();
         let length = self.rest.iter().take_while(|byte| is_word_byte(**byte)).count();
         let (word, behind) = self.rest.split_at(length);
@@ -55,12 +58,12 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads `keyword`, which is in upper case, if it follows.
-    pub(super) fn accept(&mut self, keyword: &str) -> bool {
+    pub(crate) fn accept(&mut self, keyword: &str) -> bool {
         self.accept_any(&[keyword])
     }
 
     /// Reads one of `keywords`, if one follows.
-    pub(super) fn accept_any(&mut self, keywords: &[&str]) -> bool {
+    pub(crate) fn accept_any(&mut self, keywords: &[&str]) -> bool {
         let mut ahead = self.clone();
         let found = ahead.word().is_some_and(|word| {
             keywords
@@ -74,7 +77,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads `symbol`, if it follows.
-    pub(super) fn accept_symbol(&mut self, symbol: u8) -> bool {
+    pub(crate) fn accept_symbol(&mut self, symbol: u8) -> bool {
         self.skip_blanks();
         let behind = self.rest.strip_prefix(&[symbol]);
         self.rest = behind.unwrap_or(self.rest);
@@ -83,7 +86,7 @@ impl<'a> Scanner<'a> {
 
     /// Reads a name: bare, in backquotes, or in double quotes, which are a name's under sql_mode ANSI_QUOTES. None as
     /// well if it is not UTF-8: what it names can't be told.
-    pub(super) fn name(&mut self) -> Option<String> {
+    pub(crate) fn name(&mut self) -> Option<String> {
         self.skip_blanks();
         let name = match self.rest {
             [quote @ (b'`' | b'"'), content @ ..] => self.quoted_name(content, *quote)?,
@@ -110,7 +113,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads one token whatever it is. None at the end, and where it can't be told where a literal ends.
-    pub(super) fn token(&mut self) -> Option<Token<'a>> {
+    pub(crate) fn token(&mut self) -> Option<Token<'a>> {
         if let Some(word) = self.word() {
             return Some(Token::Word(word));
         }
@@ -129,7 +132,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a list in parentheses, if one follows, to its end. None if it has no end.
-    pub(super) fn skip_parentheses(&mut self) -> Option<()> {
+    pub(crate) fn skip_parentheses(&mut self) -> Option<()> {
         if !self.accept_symbol(b'(') {
             return Some(());
         }
@@ -151,6 +154,7 @@ impl<'a> Scanner<'a> {
                 [b' ' | b'\t'..=b'\r', behind @ ..] => behind,
                 [b'#', behind @ ..] => behind_line(behind),
                 [b'-', b'-', behind @ ..] if behind.first().is_none_or(|byte| *byte <= b' ') => behind_line(behind),
+                [b'/', b'*', b'M', b'!', behind @ ..] if !self.runs_mariadb_comments => behind_comment(behind),
                 [b'/', b'*', b'!', behind @ ..] | [b'/', b'*', b'M', b'!', behind @ ..] => {
                     self.in_executable_comment = true;
                     behind_version(behind)

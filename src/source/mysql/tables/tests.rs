@@ -6,7 +6,7 @@ use crate::row::ColumnKind;
 const BODY: &[u8] = b"\x01s\0\x01t\0\x01\xfe\x02\xfe\x10\0\x02\x01\x3f\x04\x03\x02id\x08\x01\0";
 
 fn tables() -> Tables {
-    let mut tables = Tables::new(Selector::of(Vec::new(), Vec::new(), Vec::new()), false);
+    let mut tables = Tables::new(Selector::of(Vec::new(), Vec::new(), Vec::new()));
     tables.begin_file(Flavor::MariaDb);
     tables
 }

@@ -34,8 +34,8 @@ pub(super) struct Adoptions {
     /// The held changes of each table between its two markers; `None` once they were too many to hold.
     pending: HashMap<u32, Option<Vec<HeldChange>>>,
     /// The commit that added each pending table.
-added_at: HashMap<u32, Lsn>,
-held_bytes: usize,
+    added_at: HashMap<u32, Lsn>,
+    held_bytes: usize,
     /// Stretches of the log with a pending table, oldest first. The last one has no end while a table is pending.
     stretches: VecDeque<(Lsn, Option<Lsn>)>,
     /// Whether the journal lists the open transaction; `None` before that is looked up.
@@ -184,7 +184,7 @@ impl Assembler {
                     .entry(relation)
                     .or_insert_with(|| Some(Vec::new()));
                 self.adoptions.added_at.entry(relation).or_insert(commit);
-if is_child {
+                if is_child {
                     self.tables.known.parents.insert(relation, selected_as);
                 } else if selection == Selection::Outbox {
                     self.tables.known.outboxes.insert(relation, selected_as);
@@ -279,10 +279,15 @@ if is_child {
             return Err(unexpected("a row", "a BEGIN before it"));
         };
         // Whether the server sends an earlier row depends on its cache, so a second reading could differ. The copy has the row.
-        if self.adoptions.added_at.get(&relation).is_some_and(|added_at| lsn < *added_at) {
+        if self
+            .adoptions
+            .added_at
+            .get(&relation)
+            .is_some_and(|added_at| lsn < *added_at)
+        {
             return Ok(());
         }
-change.detach();
+        change.detach();
         self.adoptions.held_bytes += change.byte_len() + CHANGE_BYTES;
         held.get_or_insert_default().push(HeldChange {
             xid: unit.xid,
@@ -314,7 +319,7 @@ change.detach();
             return Ok(());
         };
         self.adoptions.added_at.remove(&relation);
-let held = self.adoptions.pending.remove(&relation).flatten().unwrap_or_default();
+        let held = self.adoptions.pending.remove(&relation).flatten().unwrap_or_default();
         if self.adoptions.pending.is_empty()
             && let Some(stretch) = self.adoptions.stretches.back_mut()
         {

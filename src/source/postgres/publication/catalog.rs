@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::config::NamePattern;
+use crate::row::NameCase;
 use crate::source::select::Selector;
 
 use super::super::control::{Control, column, first};
@@ -83,7 +84,11 @@ impl PublicationFacts {
 
     /// Whether it has tables of the pattern's schema before they are made.
     pub(super) fn awaits(&self, pattern: &NamePattern) -> bool {
-        self.all_tables || self.schemas.iter().any(|schema| pattern.is_in(schema))
+        self.all_tables
+            || self
+                .schemas
+                .iter()
+                .any(|schema| pattern.is_in(NameCase::Sensitive, schema))
     }
 }
 

@@ -105,11 +105,11 @@ impl Stream {
 
     /// Replaces the stream by one that confirms the offered position as it starts. The new connection is made first, so that
     /// the slot is free only for a moment.
-    pub(super) async fn restart(&mut self, log: &LogChannel, options: &StreamOptions) -> Result<(), PostgresError> {
+    pub(super) async fn restart(mut self, log: &LogChannel, options: &StreamOptions) -> Result<Self, PostgresError> {
         self.confirmations.is_restart_due = false;
         self.confirmations.since = Instant::now();
         let (Some(starter), Some(offered)) = (&options.starter, self.confirmations.waiting()) else {
-            return Ok(());
+            return Ok(self);
         };
         let connected = timeout(CONNECT, starter.connect()).await;
         let client = match connected.unwrap_or(Err(PostgresError::Silent { silence: CONNECT })) {
@@ -118,7 +118,7 @@ impl Stream {
             Ok(None) => return Err(PostgresError::Closed),
             Err(error) => {
                 tracing::warn!(error = %error_chain(&error), "the slot was not confirmed: that needs a second replication connection for a moment");
-                return Ok(());
+                return Ok(self);
             }
         };
         self.link.close().await;
@@ -128,7 +128,7 @@ impl Stream {
             .state
             .send_modify(|state| state.pid = self.link.pid());
         self.confirmations.done(offered, log);
-        Ok(())
+        Ok(self)
     }
 
     /// Keeps the connection until the last position was saved and confirmed.
@@ -154,7 +154,7 @@ impl Stream {
             // Without the monitor's word, a new stream confirms.
             let _ = timeout(LAST_WORD, observed.wait_for(|observed| observed.examined >= offered)).await;
             self.confirm(log, observed).await?;
-            self.restart(log, options).await?;
+            self = self.restart(log, options).await?;
         }
         self.link.close().await;
         Ok(())

@@ -12,5 +12,6 @@ spec:
       start: latest
       max_message_bytes: 1048576
       server_id: 5
+      galera_node: node1
   processors: [{type: outbox, raw_payload: false}]
   sinks: [{type: kafka, config: {id: k, brokers: "h:9092", exactly_once: false}}]

@@ -299,16 +299,24 @@ fn kinds_of_the_stream_may_not_stand_in_a_transaction() {
 fn the_head_of_rows_is_read_without_the_rest() {
     let header = |kind| Header::parse(&Sample::new(kind, [0; 1_000]).without_checksum()).unwrap();
     let head = Bytes::from_static(b"\x21\x43\x65\x00\x00\x01\x01\x00\x02\x00");
-    let rows = mysql().rows_head(&header(EventKind::UPDATE_ROWS), &head).unwrap();
+    let rows = mysql()
+        .large_rows(&header(EventKind::UPDATE_ROWS), &head, false)
+        .unwrap()
+        .map(|body| body.head);
     let expected = RowsHead {
         kind: RowsKind::Update,
         table_id: 0x0100_0065_4321,
         statement_end: true,
     };
     assert_eq!(rows, Some(expected));
-    assert_eq!(mysql().rows_head(&header(EventKind::QUERY), &head).unwrap(), None);
+    assert!(
+        mysql()
+            .large_rows(&header(EventKind::QUERY), &head, false)
+            .unwrap()
+            .is_none()
+    );
     mysql()
-        .rows_head(&header(EventKind::UPDATE_ROWS), &head.slice(..7))
+        .large_rows(&header(EventKind::UPDATE_ROWS), &head.slice(..7), false)
         .unwrap_err();
 }
 
@@ -348,7 +356,11 @@ proptest! {
         let sample = Sample { kind, flags, next_position, data };
         let event = sample.without_checksum();
         let _ = decoder.decode_inner(event.clone());
-        let _ = decoder.rows_head(&Header::parse(&event).unwrap(), &sample.data.clone().into());
+        if let Ok(Some(mut body)) = decoder.large_rows(&Header::parse(&event).unwrap(), &sample.data.clone().into(), false) {
+            body.push(&event);
+            while let Ok(Some(_)) = body.piece() {}
+            let _ = body.finish();
+        }
         if let Ok((_, Event::TransactionPayload(payload))) = decoder.decode(event) {
             let mut reader = PayloadReader::new(payload, MAX_EVENT_BYTES).unwrap();
             while let Ok(Some(Inner::Event(_) | Inner::Oversized(_))) = reader.next() {}

@@ -1,0 +1,150 @@
+//! The body of a rows event that is too large to keep, piece by piece: without header and checksum, and decompressed.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::{Buf, BytesMut};
+use flate2::{Decompress, FlushDecompress, Status};
+
+use super::error::BinlogError;
+use super::format::Checksum;
+use super::header::Header;
+use super::reader::Reader;
+use super::rows::{RowsHead, is_compressed};
+
+const PIECE_LEN: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(crate) struct LargeBody {
+    pub(crate) head: RowsHead,
+    header: Header,
+    /// The offset in the event up to which bytes were pushed.
+    given: usize,
+    /// The body's offsets in the event.
+    body: Range<usize>,
+    hasher: crc32fast::Hasher,
+    checksum: Vec<u8>,
+    input: BytesMut,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Plain,
+    /// MariaDB compresses only the rows; the column count and the bitmaps before them have this length.
+    BeforeZlib(usize),
+    Zlib(Box<Decompress>),
+}
+
+impl LargeBody {
+    /// The pushed bytes begin with `lead`, which is no part of the body. `reader` stands at the body's start.
+    pub(super) fn new(
+        header: Header,
+        head: RowsHead,
+        lead: Range<usize>,
+        has_checksum: bool,
+        reader: &mut Reader<'_>,
+    ) -> Result<Self, BinlogError> {
+        let mut stage = Stage::Plain;
+        if is_compressed(header.kind) {
+            let before = reader.remaining();
+            let count = reader.length_encoded("column count")?;
+            let bitmaps = u16::try_from(count.div_ceil(8) * head.kind.bitmap_count());
+            let bitmaps = bitmaps.map_err(|_| reader.unexpected("column count", count, "at most 4096"))?;
+            stage = Stage::BeforeZlib(before - reader.remaining() + usize::from(bitmaps));
+        }
+        let end = header.event_len() - if has_checksum { Checksum::CRC32_LEN } else { 0 };
+        Ok(Self {
+            head,
+            header,
+            given: lead.start,
+            body: lead.end..end,
+            hasher: crc32fast::Hasher::new(),
+            checksum: Vec::new(),
+            input: BytesMut::new(),
+            stage,
+        })
+    }
+
+    /// Takes the event's next bytes.
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        let (covered, trailer) = bytes.split_at(self.body.end.saturating_sub(self.given).min(bytes.len()));
+        self.hasher.update(covered);
+        self.checksum
+            .extend(trailer.iter().take(Checksum::CRC32_LEN - self.checksum.len()));
+        self.input.extend_from_slice(
+            covered
+                .get(self.body.start.saturating_sub(self.given)..)
+                .unwrap_or_default(),
+        );
+        self.given += bytes.len();
+    }
+
+    /// The next piece of the body, which may be empty; `None` if the pushed bytes are used up.
+    pub(crate) fn piece(&mut self) -> Result<Option<BytesMut>, BinlogError> {
+        match &mut self.stage {
+            Stage::Plain => Ok((!self.input.is_empty()).then(|| self.input.split())),
+            Stage::BeforeZlib(plain) => {
+                // One byte says how many bytes the expanded length has.
+                let framing = self.input.get(*plain).map(|first| 1 + usize::from(first & 0x0F));
+                let Some(framing) = framing.filter(|framing| self.input.len() >= *plain + framing) else {
+                    return Ok(None);
+                };
+                let piece = self.input.split_to(*plain);
+                self.input.advance(framing);
+                self.stage = Stage::Zlib(Box::new(Decompress::new(true)));
+                Ok(Some(piece))
+            }
+            Stage::Zlib(zlib) => {
+                let (before, mut out) = (zlib.total_in(), Vec::with_capacity(PIECE_LEN));
+                let status = zlib.decompress_vec(&self.input, &mut out, FlushDecompress::None);
+                let consumed = usize::try_from(zlib.total_in() - before).unwrap_or(self.input.len());
+                self.input.advance(consumed);
+                if status.map_err(|error| self.broken(io::Error::other(error)))? == Status::StreamEnd {
+                    self.stage = Stage::Plain;
+                }
+                Ok((consumed > 0 || !out.is_empty()).then(|| BytesMut::from(&out[..])))
+            }
+        }
+    }
+
+    /// Whether the whole event was pushed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.given >= self.header.event_len()
+    }
+
+    /// Checks the event after its last piece.
+    pub(crate) fn finish(self) -> Result<(), BinlogError> {
+        let Header {
+            kind, next_position, ..
+        } = self.header;
+        if self.given != self.header.event_len() {
+            return Err(BinlogError::Size {
+                kind,
+                found: self.given,
+                expected: self.header.event_len(),
+            });
+        }
+        if !matches!(self.stage, Stage::Plain) {
+            return Err(self.broken(io::ErrorKind::UnexpectedEof.into()));
+        }
+        let expected = self.hasher.finalize();
+        match self.checksum.first_chunk().copied().map(u32::from_le_bytes) {
+            Some(found) if found != expected => Err(BinlogError::Checksum {
+                kind,
+                size: self.given,
+                next_position,
+                found,
+                expected,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn broken(&self, source: io::Error) -> BinlogError {
+        BinlogError::Decompress {
+            kind: self.header.kind,
+            source,
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! A statement as a tree of tokens, and a cursor over them.
+
+use super::super::statement::scanner::Scanner;
+use super::Dialect;
+
+/// Bits of `sql_mode`.
+const ANSI_QUOTES: u64 = 0x4;
+const NO_BACKSLASH_ESCAPES: u64 = 0x10_0000;
+const MAX_DEPTH: usize = 200;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Token {
+    /// A keyword, a name without quotes or a number.
+    Word(String),
+    QuotedName(String),
+    Literal(String),
+    Symbol(u8),
+    /// The tokens between two parentheses.
+    Group(Vec<Token>),
+    /// Ends a statement whose rest could not be read.
+    Broken,
+}
+
+pub(super) fn tokenize(text: &str, dialect: Dialect) -> Vec<Token> {
+    let mut scanner = Scanner::new(text.as_bytes());
+    scanner.runs_mariadb_comments = dialect.is_mariadb;
+    let mut tokens = Vec::new();
+    while !scanner.at_end() && tokens.last() != Some(&Token::Broken) {
+        tokens.push(token(&mut scanner, dialect.sql_mode, 0).unwrap_or(Token::Broken));
+    }
+    tokens
+}
+
+fn token(scanner: &mut Scanner<'_>, sql_mode: u64, depth: usize) -> Option<Token> {
+    if let Some(word) = scanner.word() {
+        return Some(Token::Word(String::from_utf8_lossy(word).into_owned()));
+    }
+    let (&first, behind) = scanner.rest().split_first()?;
+    if first == b'`' || (first == b'"' && sql_mode & ANSI_QUOTES != 0) {
+        return scanner.name().map(Token::QuotedName);
+    }
+    scanner.go_on_at(behind);
+    match first {
+        b'\'' | b'"' => literal(scanner, first, sql_mode & NO_BACKSLASH_ESCAPES == 0).map(Token::Literal),
+        b'(' if depth == MAX_DEPTH => None,
+        b'(' => {
+            let mut inside = Vec::new();
+            while !scanner.accept_symbol(b')') {
+                inside.push(token(scanner, sql_mode, depth + 1)?);
+            }
+            Some(Token::Group(inside))
+        }
+        symbol => Some(Token::Symbol(symbol)),
+    }
+}
+
+/// Reads the rest of a string literal.
+fn literal(scanner: &mut Scanner<'_>, quote: u8, has_escapes: bool) -> Option<String> {
+    let mut text = Vec::new();
+    loop {
+        let (byte, behind) = match scanner.rest() {
+            [first, second, behind @ ..] if *first == quote && *second == quote => (quote, behind),
+            [first, behind @ ..] if *first == quote => {
+                scanner.go_on_at(behind);
+                return String::from_utf8(text).ok();
+            }
+            // Before a wildcard the backslash stays.
+            [b'\\', escaped, behind @ ..] if has_escapes && !matches!(escaped, b'%' | b'_') => {
+                (unescaped(*escaped), behind)
+            }
+            [byte, behind @ ..] => (*byte, behind),
+            [] => return None,
+        };
+        text.push(byte);
+        scanner.go_on_at(behind);
+    }
+}
+
+fn unescaped(letter: u8) -> u8 {
+    match letter {
+        b'0' => 0,
+        b'b' => 0x08,
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'Z' => 0x1A,
+        other => other,
+    }
+}
+
+/// The tokens that were not read yet. A step that finds nothing consumes nothing.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cursor<'a>(pub(super) &'a [Token]);
+
+impl<'a> Cursor<'a> {
+    /// Reads keywords that are given with spaces between them.
+    pub(super) fn accept(&mut self, phrase: &str) -> bool {
+        let mut rest = self.0;
+        let is_there = phrase.split(' ').all(
+            |keyword| matches!(rest.split_off_first(), Some(Token::Word(word)) if word.eq_ignore_ascii_case(keyword)),
+        );
+        if is_there {
+            self.0 = rest;
+        }
+        is_there
+    }
+
+    pub(super) fn accept_any(&mut self, phrases: &[&str]) -> bool {
+        phrases.iter().any(|phrase| self.accept(phrase))
+    }
+
+    pub(super) fn accept_symbol(&mut self, symbol: u8) -> bool {
+        self.0.first() == Some(&Token::Symbol(symbol)) && self.skip().is_some()
+    }
+
+    pub(super) fn skip(&mut self) -> Option<()> {
+        self.0.split_off_first().map(drop)
+    }
+
+    /// Reads up to and including the phrase, or to the end.
+    pub(super) fn skip_past(&mut self, phrase: &str) -> Option<()> {
+        while !self.accept(phrase) {
+            self.skip()?;
+        }
+        Some(())
+    }
+
+    /// The name of a charset may be a literal.
+    pub(super) fn name(&mut self) -> Option<String> {
+        let (Token::Word(name) | Token::QuotedName(name) | Token::Literal(name)) = self.0.first()? else {
+            return None;
+        };
+        self.skip().map(|()| name.clone())
+    }
+
+    pub(super) fn group(&mut self) -> Option<Self> {
+        let Token::Group(inside) = self.0.first()? else {
+            return None;
+        };
+        self.skip().map(|()| Self(inside))
+    }
+
+    /// The parts between commas.
+    pub(super) fn list(self) -> impl Iterator<Item = Cursor<'a>> {
+        self.0.split(|token| *token == Token::Symbol(b',')).map(Cursor)
+    }
+}

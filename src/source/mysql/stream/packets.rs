@@ -1,0 +1,124 @@
+//! Cuts the received bytes into packets and gives their events to the assembler.
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::super::binlog::Header;
+use super::super::error::MysqlError;
+use super::super::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
+use super::super::refusal::refusal;
+use super::{HEAD_BYTES, Large, MAX_COMMENT, Stream, StreamOptions, TURN_BYTES, WHOLE_PACKET};
+
+impl Stream {
+    /// Applies all whole events, as far as a batch goes. True: more may be waiting.
+    pub(super) fn parse(&mut self, options: &StreamOptions) -> Result<bool, MysqlError> {
+        let before = self.assembler.bytes_read();
+        loop {
+            let full = self.assembler.is_full();
+            let read = self.assembler.bytes_read().wrapping_sub(before);
+            if full || read >= TURN_BYTES || self.assembler.unknown_table().is_some() {
+                return Ok(true);
+            }
+            if self.assembler.advance()? {
+                continue;
+            }
+            let goes_on = match self.large.is_some() {
+                true => self.take_large()?,
+                false => self.take_packet(options)?,
+            };
+            if !goes_on {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Takes the packet at the buffer's head. False: it is not here yet.
+    fn take_packet(&mut self, options: &StreamOptions) -> Result<bool, MysqlError> {
+        let Some(length) = payload_len(&self.buffer) else {
+            return Ok(false);
+        };
+        let here = self.buffer.len() - HEADER_BYTES;
+        if length > WHOLE_PACKET && here < length {
+            return self.begin_large(length, options);
+        }
+        if here < length {
+            return Ok(false);
+        }
+        if length == MAX_PAYLOAD || length as u64 > self.message_limit {
+            return self.begin_large(length, options);
+        }
+        self.buffer.advance(HEADER_BYTES);
+        let packet = self.buffer.split_to(length).freeze();
+        match packet.first() {
+            Some(0x00) => self.assembler.apply(packet.slice(1..))?,
+            _ => return Err(refusal(&packet, options)),
+        }
+        Ok(true)
+    }
+
+    /// Decides what becomes of a large event, by its first bytes.
+    fn begin_large(&mut self, length: usize, options: &StreamOptions) -> Result<bool, MysqlError> {
+        let Some(start) = self.buffer.get(HEADER_BYTES..) else {
+            return Ok(false);
+        };
+        let start = start.get(..length.min(start.len())).unwrap_or_default();
+        if start.len() < HEAD_BYTES.min(length) {
+            return Ok(false);
+        }
+        let head = Bytes::copy_from_slice(start.get(..HEAD_BYTES.min(start.len())).unwrap_or_default());
+        if head.first() != Some(&0x00) {
+            // An error is small; nothing of this size is one.
+            return Err(refusal(&head, options));
+        }
+        let event = head.slice(1..);
+        let kept = self.assembler.wants(&event, MAX_COMMENT)?;
+        self.buffer.advance(HEADER_BYTES + 1);
+        self.large = Some(Large {
+            kept: kept.then(BytesMut::new),
+            rest: length - 1,
+            goes_on: length == MAX_PAYLOAD,
+            size: Header::parse(&event).map_or(0, |header| header.event_len()),
+        });
+        Ok(true)
+    }
+
+    /// Takes what came of a large event. False: more of it must come.
+    fn take_large(&mut self) -> Result<bool, MysqlError> {
+        let Some(large) = &mut self.large else {
+            return Ok(true);
+        };
+        let piece = self.buffer.split_to(large.rest.min(self.buffer.len()));
+        large.rest -= piece.len();
+        if let Some(kept) = &mut large.kept {
+            kept.extend_from_slice(&piece);
+            if kept.len() > large.size {
+                return Err(MysqlError::Malformed {
+                    expected: "no more of an event than its header says",
+                });
+            }
+        } else {
+            self.assembler.feed(&piece);
+        }
+        if large.rest > 0 {
+            // The assembler works through each piece before more is read.
+            return Ok(!piece.is_empty());
+        }
+        if large.goes_on {
+            let Some(length) = payload_len(&self.buffer) else {
+                return Ok(false);
+            };
+            self.buffer.advance(HEADER_BYTES);
+            large.rest = length;
+            large.goes_on = length == MAX_PAYLOAD;
+            return Ok(true);
+        }
+        let kept = self.large.take().and_then(|large| large.kept);
+        if let Some(event) = kept {
+            self.assembler.apply(event.freeze())?;
+        } else if self.assembler.is_inside_event() {
+            return Err(MysqlError::Malformed {
+                expected: "as much of an event as its header says",
+            });
+        }
+        Ok(true)
+    }
+}

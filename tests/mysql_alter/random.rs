@@ -1,0 +1,101 @@
+//! Seeded random ALTER statements. The server says which columns each one leaves.
+
+use mysql::prelude::Queryable;
+use rand::{Rng, SeedableRng};
+use rand::rngs::StdRng;
+use serde_json::Value;
+
+use super::{Outbox, ordinary, rows};
+use crate::support::binlog::purge_all;
+use crate::support::mysql::Script;
+use crate::support::mysql_bed::MysqlBed;
+use crate::support::{DEAD_LETTERS, Db, ordinary_tables, over_each};
+
+const NAMES: [&str; 7] = ["a", "b", "c", "d", "first", "after", "é"];
+const TYPES: [&str; 5] = [
+    "VARCHAR(9)",
+    "VARCHAR(9)",
+    "TEXT",
+    "CHAR(9) CHARACTER SET latin1",
+    "ENUM('a', 'b', 'c', 'd', 'first', 'after', 'é')",
+];
+
+fn pick<T: Clone>(random: &mut StdRng, among: &[T]) -> T {
+    among[random.random_range(0..among.len())].clone()
+}
+
+fn clause(random: &mut StdRng, columns: &[String]) -> String {
+    let (old, new, kind) = (pick(random, columns), pick(random, &NAMES), pick(random, &TYPES));
+    let after = format!("AFTER `{}`", pick(random, &NAMES));
+    let place = pick(random, &["", "FIRST", &after]);
+    match random.random_range(0..7) {
+        0..3 => format!("ADD `{new}` {kind} {place}"),
+        3 => format!("DROP `{old}`"),
+        4 => format!("MODIFY `{old}` {kind} {place}"),
+        5 => format!("CHANGE COLUMN `{old}` `{new}` {kind} {place}"),
+        _ => format!("RENAME COLUMN `{old}` TO `{new}`"),
+    }
+}
+
+/// Writes a row whose values are its columns' names and alters the table, `count` times. Returns the rows.
+fn write_and_alter(bed: &MysqlBed, random: &mut StdRng, table: &str, count: usize) -> Vec<Value> {
+    let mut admin = bed.admin();
+    let rounds = (0..count).map(|_| {
+        let columns: Vec<String> = admin
+            .query_map(format!("SHOW COLUMNS FROM {table}"), |row: mysql::Row| {
+                row.get(0).unwrap()
+            })
+            .unwrap();
+        admin
+            .run(&format!("INSERT INTO {table} VALUES ('{}')", columns.join("', '")))
+            .unwrap();
+        let accepted = (0..1000).find_map(|_| {
+            let clauses: Vec<_> = (0..random.random_range(1..5))
+                .map(|_| clause(random, &columns))
+                .collect();
+            let statement = format!("ALTER TABLE {table} {}", clauses.join(", "));
+            admin.run(&statement).ok().map(|()| statement)
+        });
+        println!("{columns:?} {}", accepted.expect("a statement that the server accepts"));
+        columns.iter().map(|name| (name.clone(), name.clone())).collect()
+    });
+    rounds.collect()
+}
+
+fn create(bed: &MysqlBed, table: &str) {
+    bed.run(&format!(
+        "CREATE TABLE {table} (a VARCHAR(9), b VARCHAR(9), c TEXT, d VARCHAR(9)) ENGINE = MyISAM"
+    ));
+}
+
+over_each!(every_row_has_the_columns_of_its_time: mysql, mariadb);
+fn every_row_has_the_columns_of_its_time(db: Db) {
+    let Outbox { bed, .. } = &Outbox::new(db);
+    create(bed, "t");
+    let written = write_and_alter(bed, &mut StdRng::seed_from_u64(1), "t", 1500);
+    ordinary(bed).run_once();
+    for (number, (found, written)) in rows(bed, written.len()).iter().zip(&written).enumerate() {
+        assert_eq!(found, written, "row {number}");
+    }
+}
+
+over_each!(without_the_create_statement_a_row_is_right_or_invalid: mysql, mariadb);
+fn without_the_create_statement_a_row_is_right_or_invalid(db: Db) {
+    let Outbox { bed, .. } = &Outbox::new(db);
+    let tables: Vec<_> = (0..400).map(|number| format!("t{number}")).collect();
+    tables.iter().for_each(|table| create(bed, table));
+    purge_all(bed);
+    let mut random = StdRng::seed_from_u64(1);
+    let written: Vec<_> = tables
+        .iter()
+        .flat_map(|table| write_and_alter(bed, &mut random, table, 3))
+        .collect();
+    let mut relay = bed.relay(&(ordinary_tables("'<name>.t*'") + DEAD_LETTERS));
+    relay.run_once();
+    let published = rows(bed, written.len() - relay.letters("dead.sqlite").len());
+    assert!(published.len() > written.len() / 5, "only {} rows", published.len());
+    let mut rest = written.iter();
+    for row in &published {
+        assert!(rest.any(|written| written == row), "{row} was not written");
+    }
+}

@@ -1,0 +1,140 @@
+//! A binlog that was reset or rebuilt gives out the same GTIDs and file names again. It is never taken for the saved one.
+
+use std::fs;
+
+use mysql::prelude::Queryable;
+use tailpost::position::MysqlBase;
+
+use crate::support::binlog::{Binlog, insert, over_each_binlog, wait_for_the_next_second, wait_saved_to_the_end};
+use crate::support::mysql::Script;
+use crate::support::mysql_bed::MysqlBed;
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
+
+const OTHER_LOG: &str = "is not the one that the position";
+
+fn reset(bed: &MysqlBed) {
+    let mut admin = bed.admin();
+    // MariaDB refuses while it has not noticed that a reader has left.
+    eventually(DEADLINE, "the binlog is reset", || {
+        admin.run("RESET BINARY LOGS AND GTIDS").is_ok() || admin.run("RESET MASTER").is_ok()
+    });
+}
+
+/// A pipeline that has read a binlog with the events 1 and 2, and nothing else.
+fn two_read(binlog: Binlog) -> (OwnServer, MysqlBed, Relay) {
+    let (mut bed, server) = binlog.own();
+    bed.start = "earliest".to_owned();
+    reset(&bed);
+    (1..=2).for_each(|payload| insert(&bed, payload));
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.run_once();
+    // MariaDB's times are whole seconds.
+    wait_for_the_next_second(&bed);
+    (server, bed, relay)
+}
+
+over_each_binlog!(a_reset_halts_until_the_gap_is_accepted);
+fn a_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
+    let (_server, bed, mut relay) = two_read(binlog);
+    reset(&bed);
+    // Fewer transactions than before, as many at the same places, and more.
+    for payload in 3..=5 {
+        insert(&bed, payload);
+        relay.start();
+        relay.wait_halted(&[OTHER_LOG, "--accept-gap"]);
+    }
+    relay.checked(1, &[OTHER_LOG]);
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_published(3);
+    relay.stop();
+    relay.run_once();
+    assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
+}
+
+over_each_binlog!(a_reset_under_a_running_pipeline_halts_it);
+fn a_reset_under_a_running_pipeline_halts_it(binlog: Binlog) {
+    let (_server, bed, mut relay) = two_read(binlog);
+    relay.start_ready();
+    relay.signal(rustix::process::Signal::STOP);
+    if binlog == Binlog::Mariadb {
+        bed.run(&format!("KILL {}", bed.dump_of(&relay).unwrap()));
+    }
+    reset(&bed);
+    (3..=6).for_each(|payload| insert(&bed, payload));
+    relay.signal(rustix::process::Signal::CONT);
+    relay.wait_halted(&[OTHER_LOG]);
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
+
+over_each_binlog!(a_server_that_was_rebuilt_with_the_same_id_halts);
+fn a_server_that_was_rebuilt_with_the_same_id_halts(binlog: Binlog) {
+    let (server, bed, mut relay) = two_read(binlog);
+    let (rebuilt_bed, rebuilt) = binlog.own();
+    if binlog != Binlog::Mariadb {
+        rebuilt.down();
+        fs::copy(
+            binlog.folder(&server).join("auto.cnf"),
+            binlog.folder(&rebuilt).join("auto.cnf"),
+        )
+        .unwrap();
+        rebuilt.up();
+    }
+    (3..=6).for_each(|payload| insert(&rebuilt_bed, payload));
+    relay.rewrite(
+        &bed.fill(ANY_OUTBOX)
+            .replace(&bed.database.mysql.url, &bed.dsn_of(&rebuilt)),
+    );
+    assert!(relay.fails().contains(OTHER_LOG), "{}", relay.log());
+}
+
+over_each_binlog!(a_checkpoint_without_a_mark_is_compared_by_its_place);
+fn a_checkpoint_without_a_mark_is_compared_by_its_place(binlog: Binlog) {
+    let (_server, bed, mut relay) = two_read(binlog);
+    let remove_mark = |relay: &Relay| {
+        let mut checkpoint = relay.checkpoint().unwrap();
+        checkpoint["position"].as_object_mut().unwrap().remove("mark");
+        assert!(!checkpoint.to_string().contains("last_file"), "{checkpoint}");
+        fs::write(relay.checkpoint_file(), checkpoint.to_string()).unwrap();
+    };
+    remove_mark(&relay);
+    insert(&bed, 3);
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+    remove_mark(&relay);
+    reset(&bed);
+    bed.run(&"INSERT INTO outbox (aggregate_id, payload) VALUES ('longer', 4);".repeat(6));
+    assert!(relay.fails().contains(OTHER_LOG), "{}", relay.log());
+}
+
+#[test]
+fn a_position_by_file_takes_up_gtids_once_the_server_has_them() {
+    let (bed, server) = Binlog::Files.own();
+    let mut running = bed.relay(ANY_OUTBOX);
+    let other_bed = MysqlBed::on(bed.flavor(), &server);
+    let mut stopped = other_bed.relay(&ANY_OUTBOX.replace("<outbox>", &bed.fill("<outbox>")));
+    running.start_ready();
+    stopped.run_once();
+    bed.run("SET GLOBAL enforce_gtid_consistency = ON");
+    for (payload, mode) in (1..).zip(["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"]) {
+        bed.run(&format!("SET GLOBAL gtid_mode = {mode}"));
+        insert(&bed, payload);
+        wait_saved_to_the_end(&bed, &running);
+        if mode != "ON" {
+            stopped.run_once();
+        }
+    }
+    stopped.run_once();
+    let executed: String = bed.admin().query_first("SELECT @@gtid_executed").unwrap().unwrap();
+    let by_gtids = MysqlBase::Gtids(executed.parse().unwrap());
+    assert_eq!(stopped.saved_mysql().unwrap().base, by_gtids);
+    eventually(DEADLINE, "a checkpoint by GTIDs", || {
+        running.saved_mysql().unwrap().base == by_gtids
+    });
+    insert(&bed, 5);
+    stopped.run_once();
+    for bed in [&bed, &other_bed] {
+        assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
+    }
+}
