@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build check bench bench-micro test servers-test test-versions versions-test test-debezium test-targets simulate chaos demo up down
+.PHONY: help setup build check bench bench-micro test servers-test test-all test-versions versions-test test-debezium test-targets simulate chaos demo up down
 
 # CI takes the committed Cargo.lock or fails; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -15,6 +15,9 @@ endif
 # The whole workspace, whichever tests are wanted of it: for a part of it features can be others, and librdkafka would be compiled
 # once more.
 TEST := cargo test --workspace $(LOCKED)
+
+# Property tests draw the same cases in each run, so that a good change never fails by chance. Set another seed to search further.
+export PROPTEST_RNG_SEED ?= 1
 
 help: ## what there is
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
@@ -35,11 +38,11 @@ check: ## format, lints, unit tests, licences: no servers
 	else echo 'cargo-deny is not installed: licences and sources are not checked'; fi
 
 # `with` stops what it started, whatever happens, and starts nothing that is given from outside: see tools/servers.sh.
-test: check ## check, then tests over real servers, then the demo
+test: check ## check, then each behaviour once over real servers, then the demo
 	tools/servers.sh with pg mysql mariadb kafka -- $(MAKE) --no-print-directory servers-test
 
 # Tests wait for servers for most of their time: more of them run at once than there are cores.
-TEST_THREADS ?= 4
+TEST_THREADS ?= 6
 
 # The demo runs what the tests ran. A build by itself would be another one: what tests depend on turns on features, of the
 # crate itself (failpoints) and of others.
@@ -48,6 +51,12 @@ servers-test:
 	$(TEST) --test main -- --test-threads $(TEST_THREADS)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
+
+# The three skipped modules fetch other products; they have targets of their own.
+test-all: test ## test, then each behaviour over the other databases, and the long tests
+	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
+	tools/servers.sh with pg mysql mariadb kafka -- \
+	  $(TEST) --test main -- --test-threads 4 --ignored --skip migration:: --skip solr:: --skip rdf4j::
 
 SEEDS ?= 1000000
 FROM ?= 0
@@ -72,11 +81,11 @@ versions-test:
 	set -e; for version in $(VERSIONS); do echo "--- $$version"; tools/servers.sh bin $$version; \
 	case $$version in \
 	pg*) TAILPOST_TEST_PG_KIND=$$version env -u TAILPOST_TEST_PG_URL tools/servers.sh with $$version -- \
-	  $(TEST) --test main -- $(OF_EACH_PG);; \
+	  $(TEST) --test main -- --include-ignored $(OF_EACH_PG);; \
 	mysql*) TAILPOST_TEST_MYSQL_KIND=$$version env -u TAILPOST_TEST_MYSQL_URL tools/servers.sh with $$version -- \
-	  $(TEST) --test main -- $(OF_EACH_MYSQL) --skip ::mariadb;; \
+	  $(TEST) --test main -- --include-ignored $(OF_EACH_MYSQL) --skip ::mariadb;; \
 	mariadb*) TAILPOST_TEST_MARIADB_KIND=$$version env -u TAILPOST_TEST_MARIADB_URL tools/servers.sh with $$version -- \
-	  $(TEST) --test main -- $(OF_EACH_MYSQL) --skip ::mysql;; \
+	  $(TEST) --test main -- --include-ignored $(OF_EACH_MYSQL) --skip ::mysql;; \
 	esac; done
 
 test-debezium: ## changing over from a Debezium connector under load; fetches Kafka Connect and Debezium, about 100 MB

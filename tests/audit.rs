@@ -323,7 +323,7 @@ fn exactly_once_each_event_has_one_line_through_any_kill(db: Db) {
     assert!(!prepared.exists(), "a clean end leaves nothing to look through");
 }
 
-over_each!(after_a_rewind_what_was_settled_before_is_told: mysql, mariadb);
+over_each!(after_a_rewind_what_was_settled_before_is_told: mariadb, mysql);
 fn after_a_rewind_what_was_settled_before_is_told(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());

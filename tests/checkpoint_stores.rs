@@ -378,9 +378,10 @@ fn a_checkpoint_topic_is_made_compacted_and_another_one_is_refused() {
                 .contains("has cleanup.policy=delete, expected compact"),
         "{error}"
     );
-    positions
-        .kafka
-        .alter_topic(&positions.topic, &[("cleanup.policy", "compact,delete")]);
+    positions.kafka.alter_topic(
+        &positions.topic,
+        &[("cleanup.policy", "compact,delete"), ("retention.ms", "-1")],
+    );
     load(&runtime, &mut other.open("p").unwrap());
 }
 

@@ -73,16 +73,16 @@ fn text_without_utf8_costs_only_an_event_that_needs_it() {
     }
 }
 
-over_each!(a_text_that_its_charset_does_not_have_costs_one_event: mysql, mariadb);
+over_each!(a_text_that_its_charset_does_not_have_costs_one_event: mariadb, mysql);
 fn a_text_that_its_charset_does_not_have_costs_one_event(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
-    // Half of a surrogate pair, twice, and a byte without a character.
-    for (charset, bytes) in [("utf8mb3", "EDA080"), ("ucs2", "D800"), ("cp1250", "81")] {
+    // Half of a surrogate pair, and bytes without a character.
+    for (charset, bytes) in [("ucs2", "D800"), ("greek", "D2"), ("cp1250", "81")] {
         bed.run(&format!("SET sql_mode = ''; DROP TABLE outbox; CREATE TABLE outbox (aggregate_id TEXT, payload TEXT, unused TEXT) CHARSET {charset}; \
-            INSERT INTO outbox (payload) VALUES (X'{bytes}'); INSERT INTO outbox (payload, unused) VALUES ('ö', X'{bytes}')"));
+            INSERT INTO outbox (payload) VALUES (X'{bytes}'); INSERT INTO outbox (payload, unused) VALUES ('°', X'{bytes}')"));
     }
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
     relay.run_once();
-    let values = bed.values(6 - relay.letters("dead.sqlite").len());
-    assert_eq!(values, ["ö"; 3]);
+    assert_eq!(relay.letters("dead.sqlite").len(), 3);
+    assert_eq!(bed.values(3), ["°"; 3]);
 }

@@ -161,7 +161,7 @@ fn assert_debezium(bed: &Bed, payload: &Value, record: &Record) {
     }
 }
 
-over_each!(debezium_s_envelope_is_wrapped_or_bare);
+over_each!(debezium_s_envelope_is_wrapped_or_bare: postgres + mysql, mariadb);
 fn debezium_s_envelope_is_wrapped_or_bare(db: Db) {
     for (envelope, is_wrapped) in [("debezium", true), ("{type: debezium, schema: omit}", false)] {
         let bed = new_bed(db);

@@ -444,7 +444,10 @@ fn a_checkpoint_topic_that_is_not_compacted_is_refused() {
         .create_topic(&bed.topic("positions"), 1, &[("cleanup.policy", "delete")]);
     let mut relay = bed.relay(&pipeline("", ""));
     relay.start();
-    relay.wait_halted(&["has cleanup.policy=delete, expected compact", "set it on the topic"]);
+    relay.wait_halted(&[
+        "has cleanup.policy=delete, expected compact",
+        "set cleanup.policy=compact on the topic",
+    ]);
 }
 
 #[test]

@@ -196,7 +196,7 @@ fn a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_come
     relay.metrics().expect("/metrics answers").assert_accounted();
 }
 
-over_each!(a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica: mysql, mariadb);
+over_each!(a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica: mariadb, mysql);
 fn a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica(db: Db) {
     const ROWS: usize = 24;
     let pair = Pair::new(db);
@@ -254,7 +254,7 @@ fn a_replica_that_lacks_what_was_relayed_halts_and_names_it(db: Db) {
     pair.goes_on_at_the_operators_word(&mut relay, &["1", "2", "3", "9"]);
 }
 
-over_each!(a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it: mysql, mariadb);
+over_each!(a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it: mariadb, mysql);
 fn a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it(db: Db) {
     let pair = Pair::new(db);
     let mut relay = pair.relay();
@@ -318,4 +318,38 @@ fn last_of(gtids: &Gtids) -> String {
         None => text,
         Some((uuid, numbers)) => format!("{uuid}:{}", numbers.rsplit('-').next().unwrap()),
     }
+}
+
+// The last transaction's time is compared on the replica, and this one has several times.
+over_each!(a_semi_synchronous_replica_is_followed_after_a_long_transaction: mariadb, mysql);
+fn a_semi_synchronous_replica_is_followed_after_a_long_transaction(db: Db) {
+    let pair = Pair::new(db);
+    let (replica, primary) = match db {
+        Db::Mysql => (
+            "INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'; SET GLOBAL rpl_semi_sync_replica_enabled = ON; START REPLICA",
+            "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'; SET GLOBAL rpl_semi_sync_source_enabled = ON",
+        ),
+        _ => (
+            "SET GLOBAL rpl_semi_sync_slave_enabled = ON; START SLAVE",
+            "SET GLOBAL rpl_semi_sync_master_enabled = ON",
+        ),
+    };
+    pair.part();
+    pair.bed.run(primary);
+    pair.replica_admin().run(replica).unwrap();
+    let mut relay = pair.relay();
+    relay.start_ready();
+    let insert = "INSERT INTO outbox (payload) VALUES ('1');";
+    let later = "SET timestamp = @@timestamp + 10;";
+    pair.bed.run(&format!(
+        "{} SET timestamp = @@timestamp - 60; BEGIN; {insert} {later} {insert} {later} COMMIT",
+        insert.repeat(100)
+    ));
+    relay.wait_published(102);
+    pair.wait_replicated();
+    pair.primary_server.kill();
+    pair.promote();
+    pair.app_of_replica().emit(&Event::of("2"));
+    relay.wait_published(103);
+    assert_eq!(pair.values(103)[102], "2");
 }

@@ -67,6 +67,7 @@ fn draining_a_large_backlog_takes_little_memory(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_gigabyte_that_waits_for_a_broker_takes_little_memory() {
     let _alone = heavy();
     let (server, broker) = (OwnServer::postgres(""), OwnServer::kafka(""));

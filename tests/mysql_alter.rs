@@ -95,19 +95,24 @@ fn migrations(db: Db) -> Vec<&'static str> {
         "CREATE TEMPORARY TABLE outbox (a INT); ALTER TABLE outbox ADD b INT; DROP TABLE outbox",
         "CREATE TABLE _outbox_gho LIKE outbox; ALTER TABLE _outbox_gho MODIFY event_type VARCHAR(64) FIRST; \
          RENAME TABLE outbox TO _outbox_del, _outbox_gho TO outbox; DROP TABLE _outbox_del",
+        // Only the table's name is that of pt-online-schema-change.
+        "CREATE TABLE _outbox_new (aggregate_id VARCHAR(64), number BIGINT AUTO_INCREMENT PRIMARY KEY, event_type VARCHAR(64), \
+         aggregate_type VARCHAR(64), payload TEXT CHARACTER SET utf8mb4, x INT) CHARSET latin1; ALTER TABLE _outbox_new ADD INDEX (x); \
+         DROP TABLE outbox; RENAME TABLE _outbox_new TO outbox",
         "TRUNCATE outbox",
         "USE mysql; /*!50100 ALTER TABLE <name>.outbox DROP x, MODIFY event_type VARCHAR(64) AFTER aggregate_id */",
     ];
     if db == Db::Mariadb {
         statements.extend([
-            "/*M!100801 SET binlog_alter_two_phase = ON */; ALTER TABLE outbox ADD z INT FIRST",
+            "ALTER TABLE outbox ADD w INT FIRST, MODIFY w TEXT", "ALTER TABLE outbox DROP w",
+"/*M!100801 SET binlog_alter_two_phase = ON */; ALTER TABLE outbox ADD z INT FIRST",
             "SET STATEMENT lock_wait_timeout = 5 FOR ALTER TABLE outbox NOWAIT ADD IF NOT EXISTS payload INT FIRST, DROP IF EXISTS z, DROP IF EXISTS never",
         ]);
     }
     statements
 }
 
-over_each!(alters_before_the_first_start_while_stopped_and_while_behind: mysql, mariadb);
+over_each!(alters_before_the_first_start_while_stopped_and_while_behind: mysql + mariadb);
 fn alters_before_the_first_start_while_stopped_and_while_behind(db: Db) {
     let mut outbox = Outbox::new(db);
     let mut relay = outbox.bed.relay(ANY_OUTBOX);
@@ -134,7 +139,7 @@ fn alters_before_the_first_start_while_stopped_and_while_behind(db: Db) {
     );
 }
 
-over_each!(alters_while_the_target_is_away_survive_a_crash: mysql, mariadb);
+over_each!(alters_while_the_target_is_away_survive_a_crash: mariadb, mysql);
 fn alters_while_the_target_is_away_survive_a_crash(db: Db) {
     let mut outbox = Outbox::new(db);
     purge_all(&outbox.bed);
@@ -157,12 +162,10 @@ fn alters_while_the_target_is_away_survive_a_crash(db: Db) {
     outbox.assert_all_published();
 }
 
-over_each!(without_the_create_statement_later_alters_are_undone: mysql, mariadb);
+over_each!(without_the_create_statement_later_alters_are_undone: mariadb, mysql);
 fn without_the_create_statement_later_alters_are_undone(db: Db) {
     let mut outbox = Outbox::new(db);
-    outbox
-        .bed
-        .run("ALTER TABLE outbox ADD sent DATETIME AFTER aggregate_id");
+    outbox.bed.run("ALTER TABLE outbox ADD sent DATETIME AFTER number");
     purge_all(&outbox.bed);
     outbox.write_around(&[
         "ALTER TABLE outbox ADD trace VARCHAR(64) AFTER aggregate_type",
@@ -180,7 +183,8 @@ fn without_the_create_statement_later_alters_are_undone(db: Db) {
     outbox.write_around(&[
         &create.replace("`outbox`", "`_outbox_new`"),
         "ALTER TABLE _outbox_new MODIFY event_type VARCHAR(64) FIRST",
-        "RENAME TABLE outbox TO _outbox_old, _outbox_new TO outbox; DROP TABLE _outbox_old",
+        "CREATE TRIGGER `pt_osc_<name>_outbox_del` AFTER DELETE ON `<name>`.`outbox` FOR EACH ROW DELETE FROM _outbox_new",
+"RENAME TABLE outbox TO _outbox_old, _outbox_new TO outbox; DROP TABLE _outbox_old",
     ]);
     outbox.bed.relay(ANY_OUTBOX).run_once();
     outbox.assert_all_published();
@@ -212,7 +216,7 @@ fn names_that_cannot_be_rebuilt_are_invalid_and_check_names_the_start(db: Db) {
     outbox.assert_published([2, 2]);
 }
 
-over_each!(an_alter_that_is_not_in_the_binlog_mixes_nothing_up: mysql, mariadb);
+over_each!(an_alter_that_is_not_in_the_binlog_mixes_nothing_up: mariadb, mysql);
 fn an_alter_that_is_not_in_the_binlog_mixes_nothing_up(db: Db) {
     let mut outbox = Outbox::new(db);
     let unlogged = |statement: &str| format!("SET sql_log_bin = 0; {statement}");

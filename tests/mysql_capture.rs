@@ -21,7 +21,7 @@ pub fn assert_not_captured(relay: &mut Relay, texts: &[&str]) {
     relay.stop();
 }
 
-over_each!(a_replica_that_does_not_log_or_leaves_the_table_out_is_not_ready: mysql, mariadb);
+over_each!(a_replica_that_does_not_log_or_leaves_the_table_out_is_not_ready: mariadb, mysql);
 fn a_replica_that_does_not_log_or_leaves_the_table_out_is_not_ready(db: Db) {
     let flavor = db.flavor().unwrap();
     let primary = OwnServer::mysql(flavor, "");
@@ -50,7 +50,7 @@ fn a_replica_that_does_not_log_or_leaves_the_table_out_is_not_ready(db: Db) {
     assert_eq!(bed.values(1), ["1"]);
 }
 
-over_each!(a_database_that_is_kept_out_of_the_binlog_is_not_ready: mysql, mariadb);
+over_each!(a_database_that_is_kept_out_of_the_binlog_is_not_ready: mariadb, mysql);
 fn a_database_that_is_kept_out_of_the_binlog_is_not_ready(db: Db) {
     let flavor = db.flavor().unwrap();
     let mut server = OwnServer::mysql(flavor, "--binlog-do-db=a --binlog-do-db=b");
@@ -67,7 +67,7 @@ fn a_database_that_is_kept_out_of_the_binlog_is_not_ready(db: Db) {
     outboxes(&bed, "a.o").checked(0, &[]);
 }
 
-over_each!(letter_case_counts_as_it_does_on_the_server: mysql, mariadb);
+over_each!(letter_case_counts_as_it_does_on_the_server: mariadb, mysql);
 fn letter_case_counts_as_it_does_on_the_server(db: Db) {
     let flavor = db.flavor().unwrap();
     let exact = MysqlBed::new(flavor);
@@ -98,7 +98,7 @@ fn letter_case_counts_as_it_does_on_the_server(db: Db) {
     assert_eq!(relay.count_log("matches no table"), 0);
 }
 
-over_each!(a_table_that_begins_or_ceases_to_match_is_named: mysql, mariadb);
+over_each!(a_table_that_begins_or_ceases_to_match_is_named: mariadb, mysql);
 fn a_table_that_begins_or_ceases_to_match_is_named(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     let mut relay = outboxes(&bed, "<name>.outbox, '<name>.more_*'");
@@ -117,7 +117,7 @@ fn a_table_that_begins_or_ceases_to_match_is_named(db: Db) {
     relay.wait_not_captured(&[".renamed`"]);
 }
 
-over_each!(check_warns_of_cascades_if_the_binlog_lacks_them: mysql, mariadb);
+over_each!(check_warns_of_cascades_if_the_binlog_lacks_them: mysql + mariadb);
 fn check_warns_of_cascades_if_the_binlog_lacks_them(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     bed.run("CREATE TABLE parent (id INT PRIMARY KEY); INSERT INTO parent VALUES (1), (2), (3), (4)");

@@ -59,7 +59,7 @@ fn each_setting_that_loses_events_is_named_with_its_remedy(db: Db) {
         (
             "binlog_row_metadata = MINIMAL",
             "warn  binlog_row_metadata: MINIMAL",
-            vec!["information_schema", "'FULL'"],
+            vec!["does not name columns", "'FULL'"],
         ),
         ("binlog_row_metadata = FULL", "ok    binlog_row_metadata: FULL", vec![]),
         (
@@ -182,7 +182,7 @@ fn a_server_without_a_binlog_is_refused(db: Db) {
     let refused = relay.fails();
     assert!(refused.contains("log_bin is off"), "{refused}");
 }
-over_each!(a_server_without_a_binlog_is_refused: mysql, mariadb);
+over_each!(a_server_without_a_binlog_is_refused: mariadb, mysql);
 
 /// Applications keep what they connected with, and what the server is told later is for the next.
 fn a_setting_that_is_changed_while_it_runs_does_not_end_it(db: Db) {
@@ -201,4 +201,4 @@ fn a_setting_that_is_changed_while_it_runs_does_not_end_it(db: Db) {
     insert(&bed, 1);
     relay.wait_published(1);
 }
-over_each!(a_setting_that_is_changed_while_it_runs_does_not_end_it: mysql, mariadb);
+over_each!(a_setting_that_is_changed_while_it_runs_does_not_end_it: mariadb, mysql);

@@ -34,10 +34,12 @@ fn one_named_node(options: &str) {
     assert!(relay.fails().contains("galera_node: one"));
 
     relay.rewrite(&pinned("one", &first));
-    for engine in ["BLACKHOLE", "MyISAM"] {
-        bed.run(&format!("ALTER TABLE outbox ENGINE = {engine}"));
-        assert_not_captured(&mut relay, &["Galera does not replicate", engine]);
-    }
+    assert_not_captured(
+        &mut relay,
+        &["Galera does not replicate", "BLACKHOLE", "drop it and create it again"],
+    );
+    bed.run("DROP TABLE outbox; CREATE TABLE outbox (aggregate_id SERIAL PRIMARY KEY, payload INT) ENGINE = MyISAM");
+    assert_not_captured(&mut relay, &["Galera does not replicate", "MyISAM", "ALTER TABLE"]);
     bed.run("ALTER TABLE outbox ENGINE = InnoDB");
     relay.start_ready();
     insert(&bed, 1);

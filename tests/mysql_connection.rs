@@ -173,7 +173,7 @@ fn a_server_without_tls_is_reached_where_the_mode_allows_it(db: Db) {
         door.refuses(&dsn, &["offers no TLS", &name, "ssl-mode=preferred"]);
     }
 }
-over_each!(a_server_without_tls_is_reached_where_the_mode_allows_it: mysql, mariadb);
+over_each!(a_server_without_tls_is_reached_where_the_mode_allows_it: mariadb, mysql);
 
 fn each_log_in_that_a_server_asks_for_is_taken(db: Db) {
     let door = Door::open(db, "");
@@ -240,7 +240,7 @@ fn each_log_in_that_a_server_asks_for_is_taken(db: Db) {
         door.refuses(&way, &because);
     }
 }
-over_each!(each_log_in_that_a_server_asks_for_is_taken: mysql, mariadb);
+over_each!(each_log_in_that_a_server_asks_for_is_taken: mysql + mariadb);
 
 #[test]
 fn a_password_that_the_server_does_not_remember_is_told_under_tls_or_under_its_key() {
@@ -296,7 +296,7 @@ fn a_user_without_a_right_is_refused_with_the_right_named(db: Db) {
         door.lets_in(&dsn, true);
     }
 }
-over_each!(a_user_without_a_right_is_refused_with_the_right_named: mysql, mariadb);
+over_each!(a_user_without_a_right_is_refused_with_the_right_named: mariadb, mysql);
 
 fn each_version_of_tls_carries_a_log_that_is_large(db: Db) {
     for version in ["TLSv1.2", "TLSv1.3"] {
@@ -317,4 +317,4 @@ fn each_version_of_tls_carries_a_log_that_is_large(db: Db) {
         assert!(!relay.log().contains("is started again"), "{}", relay.log());
     }
 }
-over_each!(each_version_of_tls_carries_a_log_that_is_large: mysql, mariadb);
+over_each!(each_version_of_tls_carries_a_log_that_is_large: mariadb, mysql);

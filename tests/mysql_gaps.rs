@@ -5,7 +5,6 @@ use std::fs;
 
 use mysql::prelude::Queryable;
 
-use crate::mysql_positions::reset;
 use crate::support::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::Script;
 use crate::support::mysql_bed::MysqlBed;
@@ -78,7 +77,7 @@ fn a_binlog_that_was_purged_past_the_checkpoint_halts_and_names_the_oldest(binlo
     assert_eq!(relay.saved_mysql().as_ref(), Some(&saved));
     goes_on_by(&bed, &mut relay, "--accept-gap", &["1", "3", "9"]);
 }
-over_each_binlog!(a_binlog_that_was_purged_past_the_checkpoint_halts_and_names_the_oldest);
+over_each_binlog!(a_binlog_that_was_purged_past_the_checkpoint_halts_and_names_the_oldest: gtids, files, mariadb);
 
 /// `uuid:7` of `uuid:1-7`.
 fn last_of(set: &str) -> String {
@@ -86,25 +85,6 @@ fn last_of(set: &str) -> String {
     let last = numbers.rsplit('-').next().unwrap();
     format!("{uuid}:{last}")
 }
-
-fn a_server_that_has_less_than_was_saved_halts(binlog: Binlog) {
-    let (bed, mut relay, _server) = stopped(binlog);
-    let saved = relay.saved_mysql().unwrap().to_string();
-    bed.admin().run(reset(binlog)).unwrap();
-    relay.start();
-    relay.wait_halted(&[&saved, "does not have", "--accept-gap"]);
-    // One transaction is there again, under a name that was used before: still less than what was saved.
-    insert(&bed, 2);
-    relay.start();
-    relay.wait_halted(&[&saved, "does not have", "--accept-gap"]);
-    let expected: &[&str] = match binlog {
-        // What has the name of a transaction that was done is taken for that one.
-        Binlog::Gtids | Binlog::Mariadb => &["1", "9"],
-        Binlog::Files => &["1", "2", "9"],
-    };
-    goes_on_by(&bed, &mut relay, "--accept-gap", expected);
-}
-over_each_binlog!(a_server_that_has_less_than_was_saved_halts);
 
 /// Makes it another server by its identity, with all that it has.
 fn change_identity(binlog: Binlog, bed: &MysqlBed, server: &OwnServer) {

@@ -111,7 +111,7 @@ impl Bench {
     }
 }
 
-over_each!(the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin: mysql, mariadb);
+over_each!(the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin: mariadb, mysql);
 fn the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin(db: Db) {
     let mut bench = Bench::asking(db);
     let asked = Instant::now();
@@ -133,7 +133,7 @@ fn the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin(db: Db) {
     assert_eq!(bench.second.published(), 0);
 }
 
-over_each!(a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question: mysql, mariadb);
+over_each!(a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question: mariadb, mysql);
 fn a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question(db: Db) {
     let mut bench = Bench::asking(db);
     let holder = bench.holder();
@@ -145,7 +145,7 @@ fn a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question(db: Db
     bench.runtime.block_on(answer.unwanted());
 }
 
-over_each!(nothing_is_handed_over_once_the_lock_is_lost: mysql, mariadb);
+over_each!(nothing_is_handed_over_once_the_lock_is_lost: mariadb, mysql);
 fn nothing_is_handed_over_once_the_lock_is_lost(db: Db) {
     let mut bench = Bench::asking(db);
     let holder = bench.holder();

@@ -5,7 +5,7 @@ use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, ordinary_tables, over_each};
 
 const ROWS: usize = 1000;
 
-over_each!(only_the_row_that_is_too_large_is_refused: mysql, mariadb);
+over_each!(only_the_row_that_is_too_large_is_refused: mariadb, mysql);
 fn only_the_row_that_is_too_large_is_refused(db: Db) {
     let (binlog, compress) = match db {
         Db::Mysql => (Binlog::Gtids, "SET GLOBAL binlog_transaction_compression = ON"),
@@ -13,7 +13,10 @@ fn only_the_row_that_is_too_large_is_refused(db: Db) {
     };
     let (bed, _server) = binlog.own_with("--binlog-row-event-max-size=64M");
     let limited = |pipeline: &str| {
-        bed.relay(&(pipeline.replace("<source>", "<source>, max_message_bytes: 64KiB") + DEAD_LETTERS))
+        bed.relay(
+            &(pipeline.replace("<source>", "<source>, max_message_bytes: 64KiB")
+                + &DEAD_LETTERS.replace("path:", "oversized: stub, path:")),
+        )
     };
     // The first event is larger than one packet of 16 MiB.
     let insert = |length: usize| {

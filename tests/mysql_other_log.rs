@@ -28,7 +28,7 @@ fn two_read(binlog: Binlog) -> (OwnServer, MysqlBed, Relay) {
     bed.start = "earliest".to_owned();
     reset(&bed);
     (1..=2).for_each(|payload| insert(&bed, payload));
-    let mut relay = bed.relay(ANY_OUTBOX);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}  audit: {{path: audit.jsonl}}\n"));
     relay.run_once();
     // MariaDB's times are whole seconds.
     wait_for_the_next_second(&bed);
@@ -39,6 +39,8 @@ over_each_binlog!(a_reset_halts_until_the_gap_is_accepted);
 fn a_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     reset(&bed);
+    relay.start();
+    relay.wait_halted(&[OTHER_LOG, &relay.saved_mysql().unwrap().to_string()]);
     // Fewer transactions than before, as many at the same places, and more.
     for payload in 3..=5 {
         insert(&bed, payload);
@@ -51,9 +53,11 @@ fn a_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     relay.stop();
     relay.run_once();
     assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
+    let audit_log = fs::read_to_string(relay.state_dir().join("audit.jsonl")).unwrap();
+    assert_eq!(audit_log.matches(r#""duplicate":false"#).count(), 5, "{audit_log}");
 }
 
-over_each_binlog!(a_reset_under_a_running_pipeline_halts_it);
+over_each_binlog!(a_reset_under_a_running_pipeline_halts_it: gtids, files, mariadb);
 fn a_reset_under_a_running_pipeline_halts_it(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     relay.start_ready();
@@ -94,8 +98,10 @@ fn a_checkpoint_without_a_mark_is_compared_by_its_place(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     let remove_mark = |relay: &Relay| {
         let mut checkpoint = relay.checkpoint().unwrap();
-        checkpoint["position"].as_object_mut().unwrap().remove("mark");
-        assert!(!checkpoint.to_string().contains("last_file"), "{checkpoint}");
+        checkpoint["position"]["mysql"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| !key.starts_with("last_"));
         fs::write(relay.checkpoint_file(), checkpoint.to_string()).unwrap();
     };
     remove_mark(&relay);

@@ -220,7 +220,7 @@ fn server_uuid(bed: &MysqlBed) -> String {
 }
 
 /// Forgets the whole binlog.
-pub fn reset(binlog: Binlog) -> &'static str {
+fn reset(binlog: Binlog) -> &'static str {
     let old = std::env::var("TAILPOST_TEST_MYSQL_KIND").is_ok_and(|kind| kind == "mysql80");
     match binlog.flavor() {
         Flavor::Mysql if !old => "RESET BINARY LOGS AND GTIDS",
@@ -393,7 +393,7 @@ fn domains_of_mariadb_go_on_each_by_itself() {
     assert_eq!(values(&bed, count), all);
 }
 
-/// gtid_mode goes on and off step by step; files and offsets hold throughout.
+/// gtid_mode goes on step by step, and the pipeline is killed right after the last step.
 #[test]
 fn a_position_by_file_goes_on_while_gtids_are_turned_on() {
     let (bed, _server) = Binlog::Files.own();
@@ -418,15 +418,15 @@ fn a_position_by_file_goes_on_while_gtids_are_turned_on() {
     relay.sigkill();
     insert(&bed, 4);
     once(&mut relay);
-    assert!(matches!(relay.saved_mysql().unwrap().base, MysqlBase::File(_)));
+    assert!(matches!(relay.saved_mysql().unwrap().base, MysqlBase::Gtids(_)));
     assert_eq!(values(&bed, 5), ["0", "1", "2", "3", "4"]);
 }
 
-over_each_binlog!(each_start_begins_where_it_says);
+over_each_binlog!(each_start_begins_where_it_says: gtids, files, mariadb);
 over_each_binlog!(a_start_that_there_is_not_is_refused_with_what_there_is);
-over_each_binlog!(a_place_inside_an_event_is_refused);
+over_each_binlog!(a_place_inside_an_event_is_refused: files, gtids, mariadb);
 over_each_binlog!(what_was_purged_before_the_first_start_counts_as_done);
-over_each_binlog!(files_are_ordered_as_numbers);
+over_each_binlog!(files_are_ordered_as_numbers: files, gtids, mariadb);
 over_each_binlog!(a_quiet_outbox_lets_the_log_be_purged);
 over_each_binlog!(without_a_checkpoint_it_begins_as_start_says_again);
 

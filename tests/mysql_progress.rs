@@ -74,7 +74,9 @@ fn join(near: TcpStream, far: TcpStream, shared: &Arc<Mutex<Shared>>) {
         let dumps = Arc::clone(&dumps);
         move || {
             while let Some(packet) = read(&mut from_client) {
-                if packet[3] == 0 && packet.get(4).is_some_and(|command| DUMPS.contains(command)) {
+                // A short read beside the stream has the server id 0, and is let through.
+                let is_stream = packet.get(4) != Some(&DUMPS[0]) || packet.get(11..15) != Some(&[0; 4]);
+                if is_stream && packet[3] == 0 && packet.get(4).is_some_and(|command| DUMPS.contains(command)) {
                     *dumps.lock().unwrap() = true;
                 }
                 if to_server.write_all(&packet).is_err() {
@@ -126,7 +128,7 @@ fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
     Some(packet)
 }
 
-over_each!(a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes: mysql, mariadb);
+over_each!(a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes: mariadb, mysql);
 fn a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes(db: Db) {
     let flavor = db.flavor().expect("a binlog");
     // Nobody else writes to it: heartbeats come when nothing else does.

@@ -273,7 +273,7 @@ fn what_is_undone_never_comes(db: Db) {
     assert_eq!(again.wait_exit(DEADLINE), 0, "{}", again.log());
     bed.reader(&["again"]).exactly(18);
 }
-over_each!(what_is_undone_never_comes: mysql, mariadb);
+over_each!(what_is_undone_never_comes: mysql + mariadb);
 
 /// What was handed on before its end can only be told.
 #[test]
@@ -356,7 +356,7 @@ fn all_that_may_stand_between_events_is_passed_over(db: Db) {
     assert_eq!(relay.skipped("statement_form"), 0, "{}", relay.log());
     assert_eq!(relay.skipped("unknown_event"), 0);
 }
-over_each!(all_that_may_stand_between_events_is_passed_over: mysql, mariadb);
+over_each!(all_that_may_stand_between_events_is_passed_over: mysql + mariadb);
 
 fn a_number_that_blackhole_gives_again_leaves_events_with_ids_of_their_own(db: Db) {
     let (bed, mut relay, _server) = own(db, "");

@@ -74,7 +74,7 @@ fn rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback(binlog: Binlog) 
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 9).len(), 9);
 }
-over_each_binlog!(rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback);
+over_each_binlog!(rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback: gtids, files, mariadb);
 
 /// Stopped in each state of four transactions; what is published in between comes once, and so do they.
 fn a_restart_between_prepare_and_outcome_loses_and_doubles_nothing(binlog: Binlog) {

@@ -431,9 +431,8 @@ fn a_collector_of_logs_that_is_away_holds_back_nothing(db: Db) {
     relay.wait_published(35_000);
     let line = relay.wait_log("dispatch records are not exported");
     assert!(line.contains("Connection refused"), "{line}");
-    let lost = || relay.metric("tailpost_dispatch_records_dropped_total", &[]);
-    eventually(DEADLINE, "what found no room is counted", || lost() > 0.0);
-    let lost = lost() as usize;
+    let lost = |relay: &Relay| relay.metric("tailpost_dispatch_records_dropped_total", &[]) as usize;
+    eventually(DEADLINE, "what found no room is counted", || lost(&relay) > 0);
     relay.wait_log("dispatch records are lost");
 
     // What waited is there when it is.
@@ -442,24 +441,30 @@ fn a_collector_of_logs_that_is_away_holds_back_nothing(db: Db) {
         _ => Answer::Status(200),
     });
     relay.wait_log("dispatch records are exported again");
-    drain(&mut relay);
-    let mut taken = BTreeSet::new();
-    for request in collector.requests().iter().filter(|request| request.path == "/v1/logs") {
-        let decoded = ExportLogsServiceRequest::decode(&request.body[..]).expect("logs");
-        for scope in decoded
-            .resource_logs
-            .into_iter()
-            .flat_map(|resource| resource.scope_logs)
+    let (mut taken, mut seen) = (BTreeSet::new(), 0);
+    eventually(DEADLINE, "each record is taken or counted", || {
+        let requests = collector.requests();
+        for request in requests[std::mem::replace(&mut seen, requests.len())..]
+            .iter()
+            .filter(|request| request.path == "/v1/logs")
         {
-            taken.extend(
-                scope
-                    .log_records
-                    .iter()
-                    .map(|record| attributes(&record.attributes)["outbox_id"].clone()),
-            );
+            let decoded = ExportLogsServiceRequest::decode(&request.body[..]).expect("logs");
+            for scope in decoded
+                .resource_logs
+                .into_iter()
+                .flat_map(|resource| resource.scope_logs)
+            {
+                taken.extend(
+                    scope
+                        .log_records
+                        .iter()
+                        .map(|record| attributes(&record.attributes)["outbox_id"].clone()),
+                );
+            }
         }
-    }
-    assert_eq!(taken.len() + lost, events.len(), "each is taken or counted");
+        taken.len() + lost(&relay) == events.len()
+    });
+    drain(&mut relay);
 }
 
 #[test]

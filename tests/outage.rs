@@ -308,7 +308,7 @@ fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
     (ids, relay.metric("tailpost_restarts_total", &[]))
 }
 
-over_each!(a_server_that_is_away_at_the_start_is_waited_for);
+over_each!(a_server_that_is_away_at_the_start_is_waited_for: mariadb, postgres, mysql);
 fn a_server_that_is_away_at_the_start_is_waited_for(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);

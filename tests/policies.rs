@@ -205,7 +205,7 @@ fn what_is_over_the_sources_limit_is_rejected_only_where_it_is_an_event() {
     assert_eq!(values, ["a", "b"]);
 }
 
-over_each!(rows_over_the_sources_limit_are_rejected_only_where_they_are_events: mysql, mariadb);
+over_each!(rows_over_the_sources_limit_are_rejected_only_where_they_are_events: mariadb, mysql);
 fn rows_over_the_sources_limit_are_rejected_only_where_they_are_events(db: Db) {
     let bed = MysqlBed::new(db.flavor().expect("a binlog"));
     bed.remake_outbox(Engine::Innodb);

@@ -274,7 +274,7 @@ fn a_store_that_a_process_holds_is_only_looked_at() {
     assert_eq!(offline.run(&document(0x20), "import", "state", &["--replace"]).code, 0);
 }
 
-over_each!(a_position_that_was_set_is_where_the_pipeline_goes_on);
+over_each!(a_position_that_was_set_is_where_the_pipeline_goes_on: postgres + mysql, mariadb);
 fn a_position_that_was_set_is_where_the_pipeline_goes_on(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -486,7 +486,7 @@ fn an_instance_that_runs_is_shut_out_by_an_import_and_goes_on_from_there() {
     }
 }
 
-over_each!(a_place_in_a_binlog_file_can_be_set: mysql, mariadb);
+over_each!(a_place_in_a_binlog_file_can_be_set: mariadb, mysql);
 fn a_place_in_a_binlog_file_can_be_set(db: Db) {
     let bed = Bed::new(db);
     let Bed::Mysql(server) = &bed else {

@@ -351,7 +351,7 @@ fn a_payload_that_breaks_its_schema() {
     checked(&relay.pipeline_file(), "ok    Kafka");
 }
 
-over_each!(a_server_id_that_two_pipelines_have: mysql, mariadb);
+over_each!(a_server_id_that_two_pipelines_have: mariadb, mysql);
 fn a_server_id_that_two_pipelines_have(db: Db) {
     let bed = Bed::new(db);
     let id: u32 = rand::random_range(0x0100_0000..0x1000_0000);

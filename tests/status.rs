@@ -32,7 +32,7 @@ fn pipeline(relay: &Relay) -> Value {
     relay.status()["pipelines"][0].take()
 }
 
-over_each!(a_pipeline_that_streams_shows_its_events_places_and_what_the_server_keeps);
+over_each!(a_pipeline_that_streams_shows_its_events_places_and_what_the_server_keeps: postgres + mysql, mariadb);
 fn a_pipeline_that_streams_shows_its_events_places_and_what_the_server_keeps(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);

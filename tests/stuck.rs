@@ -71,7 +71,7 @@ fn a_broker_frozen_for_longer_than_wal_sender_timeout_costs_no_connection() {
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection: mysql, mariadb);
+over_each!(a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection: mariadb, mysql);
 fn a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection(db: Db) {
     let _alone = heavy();
     let flavor = db.flavor().expect("a binlog");

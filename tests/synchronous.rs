@@ -83,7 +83,7 @@ fn commits_go_on_with_a_real_standby_while_tailpost_confirms_nothing() {
     eventually(DEADLINE, "the commit returns", || commit.is_finished());
 }
 
-over_each_binlog!(an_event_waits_as_long_as_its_commit_waits_for_a_replica);
+over_each_binlog!(an_event_waits_as_long_as_its_commit_waits_for_a_replica: gtids, files, mariadb);
 fn an_event_waits_as_long_as_its_commit_waits_for_a_replica(binlog: Binlog) {
     let (plugin, prefix) = match binlog {
         Binlog::Mariadb => ("", "GLOBAL rpl_semi_sync_master"),

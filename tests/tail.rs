@@ -61,7 +61,7 @@ impl Look {
     }
 }
 
-over_each!(a_look_shows_what_comes_and_leaves_no_trace);
+over_each!(a_look_shows_what_comes_and_leaves_no_trace: postgres + mysql, mariadb);
 fn a_look_shows_what_comes_and_leaves_no_trace(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);

@@ -242,7 +242,7 @@ fn takes_over_from_one_that_stood_still(db: Db, mode: Mode) {
     take_stock(&trial, load);
 }
 
-over_each!(an_instance_that_wakes_up_behind_its_successor_spoils_nothing_and_waits_in_its_turn);
+over_each!(an_instance_that_wakes_up_behind_its_successor_spoils_nothing_and_waits_in_its_turn: mariadb, postgres, mysql);
 fn an_instance_that_wakes_up_behind_its_successor_spoils_nothing_and_waits_in_its_turn(db: Db) {
     takes_over_from_one_that_stood_still(db, Mode::AtLeastOnce);
 }
@@ -252,7 +252,7 @@ fn with_exactly_once_nothing_is_seen_of_an_instance_that_wakes_up_behind_its_suc
     takes_over_from_one_that_stood_still(db, Mode::ExactlyOnce);
 }
 
-over_each!(an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn);
+over_each!(an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn: mariadb, postgres, mysql);
 fn an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn(db: Db) {
     let _alone = heavy();
     let (mut trial, load) = Trial::new(db, Mode::AtLeastOnce);

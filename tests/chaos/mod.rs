@@ -5,8 +5,8 @@
 //! ([`world`]), while it is watched that nothing is confirmed before it is saved ([`watch`]). Then all is mended, everything
 //! drains, and what is in the topic is compared with what was committed ([`verdict`]).
 //!
-//! Two short runs with a seed of their own are among the tests. `make chaos SEED=n MINUTES=m` is the same for longer, over
-//! every database and in every mode. The moments are those of a clock: a seed gives the same faults and the same
+//! `make test-all` has a short run over each database in each mode. `make chaos SEED=n MINUTES=m` is the same for longer.
+//! The moments are those of a clock: a seed gives the same faults and the same
 //! transactions, not the same instructions in between.
 
 mod history;
@@ -77,35 +77,37 @@ impl Mode {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn at_least_once_nothing_is_lost_and_only_what_was_not_saved_is_repeated_postgres() {
     run(Db::Postgres, Mode::File);
 }
 
 #[test]
-#[ignore = "minutes: make chaos"]
+#[ignore = "make test-all"]
 fn at_least_once_nothing_is_lost_and_only_what_was_not_saved_is_repeated_mysql() {
     run(Db::Mysql, Mode::File);
 }
 
 #[test]
-#[ignore = "minutes: make chaos"]
+#[ignore = "make test-all"]
 fn two_instances_lose_nothing_and_repeat_only_what_was_not_saved_postgres() {
     run(Db::Postgres, Mode::Topic);
 }
 
 #[test]
-#[ignore = "minutes: make chaos"]
+#[ignore = "make test-all"]
 fn two_instances_lose_nothing_and_repeat_only_what_was_not_saved_mysql() {
     run(Db::Mysql, Mode::Topic);
 }
 
 #[test]
-#[ignore = "minutes: make chaos"]
+#[ignore = "make test-all"]
 fn exactly_once_two_instances_lose_and_double_nothing_postgres() {
     run(Db::Postgres, Mode::ExactlyOnce);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn exactly_once_two_instances_lose_and_double_nothing_mysql() {
     run(Db::Mysql, Mode::ExactlyOnce);
 }

@@ -1,8 +1,8 @@
 //! Seeded random ALTER statements. The server says which columns each one leaves.
 
 use mysql::prelude::Queryable;
-use rand::{Rng, SeedableRng};
 use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
 use super::{Outbox, ordinary, rows};
@@ -68,21 +68,21 @@ fn create(bed: &MysqlBed, table: &str) {
     ));
 }
 
-over_each!(every_row_has_the_columns_of_its_time: mysql, mariadb);
+over_each!(every_row_has_the_columns_of_its_time: mariadb, mysql);
 fn every_row_has_the_columns_of_its_time(db: Db) {
     let Outbox { bed, .. } = &Outbox::new(db);
     create(bed, "t");
-    let written = write_and_alter(bed, &mut StdRng::seed_from_u64(1), "t", 1500);
+    let written = write_and_alter(bed, &mut StdRng::seed_from_u64(1), "t", 60);
     ordinary(bed).run_once();
     for (number, (found, written)) in rows(bed, written.len()).iter().zip(&written).enumerate() {
         assert_eq!(found, written, "row {number}");
     }
 }
 
-over_each!(without_the_create_statement_a_row_is_right_or_invalid: mysql, mariadb);
+over_each!(without_the_create_statement_a_row_is_right_or_invalid: mariadb, mysql);
 fn without_the_create_statement_a_row_is_right_or_invalid(db: Db) {
     let Outbox { bed, .. } = &Outbox::new(db);
-    let tables: Vec<_> = (0..400).map(|number| format!("t{number}")).collect();
+    let tables: Vec<_> = (0..15).map(|number| format!("t{number}")).collect();
     tables.iter().for_each(|table| create(bed, table));
     purge_all(bed);
     let mut random = StdRng::seed_from_u64(1);

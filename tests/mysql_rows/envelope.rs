@@ -74,7 +74,7 @@ fn each_operation_has_its_envelope_key_and_place(db: Db) {
     assert_eq!(gtids.len(), 7, "a transaction for each statement: {gtids:?}");
 }
 
-over_each!(each_operation_has_its_envelope_key_and_place: mysql, mariadb);
+over_each!(each_operation_has_its_envelope_key_and_place: mysql + mariadb);
 
 fn the_commits_time_is_the_servers(db: Db) {
     let bed = bed(db);
@@ -107,7 +107,7 @@ fn the_commits_time_is_the_servers(db: Db) {
     }
 }
 
-over_each!(the_commits_time_is_the_servers: mysql, mariadb);
+over_each!(the_commits_time_is_the_servers: mysql + mariadb);
 
 fn a_key_is_made_of_the_primary_keys_columns(db: Db) {
     let bed = bed(db);

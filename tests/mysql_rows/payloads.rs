@@ -44,7 +44,7 @@ fn a_json_payload_is_the_servers_text(db: Db) {
     }
 }
 
-over_each!(a_json_payload_is_the_servers_text: mysql, mariadb);
+over_each!(a_json_payload_is_the_servers_text: mysql + mariadb);
 
 /// A type that holds texts, in what charset, or bytes; and how long it makes them.
 const PAYLOADS: [(&str, bool); 12] = [

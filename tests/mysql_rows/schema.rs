@@ -176,14 +176,15 @@ fn a_table_counts_by_the_name_that_it_has_when_a_row_is_written(db: Db) {
          ALTER TABLE old RENAME TO a_outbox;
          INSERT INTO a_outbox VALUES ('back')",
     );
-    let records = relayed(&bed, OUTBOXES, 3);
-    let values: Vec<_> = records.iter().map(|record| record.value_text().unwrap()).collect();
-    assert_eq!(values, ["renamed", "swapped", "back"]);
+    let mut relay = bed.relay(OUTBOXES);
+    relay.expect_error(".old` were skipped");
+    catch_up(&mut relay);
+    assert_eq!(bed.values(3), ["renamed", "swapped", "back"]);
 }
 
 over_each!(a_table_counts_by_the_name_that_it_has_when_a_row_is_written: mysql, mariadb);
 
-/// A log without names: the database is asked for them, and knows them only as they are now.
+/// A log without names: they come from the database and from the DDL in the log.
 fn a_log_without_names_is_read_by_what_the_database_says(db: Db) {
     // NO_LOG is MariaDB's default.
     let (flavor, settings) = match db {
@@ -201,7 +202,7 @@ fn a_log_without_names_is_read_by_what_the_database_says(db: Db) {
         set(setting);
         every_type_is_known_by_the_database(&MysqlBed::on(flavor, &server));
         an_alteration_is_seen_live(&MysqlBed::on(flavor, &server));
-        a_row_from_before_an_alteration_halts_or_fits(&MysqlBed::on(flavor, &server));
+        a_row_from_before_an_alteration_has_its_old_columns(&MysqlBed::on(flavor, &server));
     }
     // Told to, it names them from then on.
     let bed = MysqlBed::on(flavor, &server);
@@ -289,7 +290,7 @@ fn an_alteration_is_seen_live(bed: &MysqlBed) {
     assert_eq!(keys(records), expected);
 }
 
-fn a_row_from_before_an_alteration_halts_or_fits(bed: &MysqlBed) {
+fn a_row_from_before_an_alteration_has_its_old_columns(bed: &MysqlBed) {
     run(
         bed,
         "CREATE TABLE grown (a INT); INSERT INTO grown VALUES (1); ALTER TABLE grown ADD b INT;
@@ -297,17 +298,18 @@ fn a_row_from_before_an_alteration_halts_or_fits(bed: &MysqlBed) {
          CREATE TABLE gone (a INT); INSERT INTO gone VALUES (1); DROP TABLE gone;
          CREATE TABLE renamed (a INT); INSERT INTO renamed VALUES (1); ALTER TABLE renamed RENAME COLUMN a TO b",
     );
-    for table in ["grown", "turned", "gone"] {
-        let mut relay = bed.relay(&only(table));
-        let line = relay.fails();
-        for text in [table, "binlog_row_metadata=FULL"] {
-            assert!(line.contains(text), "`{text}` is not in {line}");
-        }
-    }
-    assert_eq!(after(&relayed(bed, &only("renamed"), 1)), [json!({"b": 1})]);
+    assert_eq!(
+        after(&relayed(bed, TABLES, 4)),
+        [
+            json!({"a": 1}),
+            json!({"a": 1, "b": "x"}),
+            json!({"a": 1}),
+            json!({"a": 1})
+        ]
+    );
 }
 
-over_each!(a_log_without_names_is_read_by_what_the_database_says: mysql, mariadb);
+over_each!(a_log_without_names_is_read_by_what_the_database_says: mariadb, mysql);
 
 /// Its log has UUID, INET4, INET6 and BINARY alike, also where it names the columns.
 #[test]
@@ -570,12 +572,9 @@ fn a_listed_table_that_is_not_there_is_told_of(db: Db) {
     let mut relay = bed.relay(&pipeline);
     catch_up(&mut relay);
     let log = relay.log();
-    let told: Vec<&str> = log
-        .lines()
-        .filter(|line| line.contains("a listed table is not there"))
-        .collect();
+    let told: Vec<&str> = log.lines().filter(|line| line.contains("matches no table")).collect();
     assert!(
-        told.len() == 1 && told[0].contains(&format!("{}.none", bed.name)),
+        told.len() == 2 && told[0].contains(".none`") && told[1].contains(".later_*`"),
         "{log}"
     );
 }

@@ -57,24 +57,27 @@ impl Binlog {
     }
 }
 
-/// Makes tests of a function of a [`Binlog`], one of each kind.
+/// Makes tests of a function of a [`Binlog`], one of each kind. `make test` runs the first one, and `make test-all` the rest.
 macro_rules! over_each_binlog {
     ($sentence:ident) => {
+        $crate::support::binlog::over_each_binlog!($sentence: mariadb, gtids, files);
+    };
+    ($sentence:ident: $first:ident $(, $rest:ident)*) => {
         mod $sentence {
-            #[test]
-            fn gtids() {
-                super::$sentence($crate::support::binlog::Binlog::Gtids);
-            }
-            #[test]
-            fn files() {
-                super::$sentence($crate::support::binlog::Binlog::Files);
-            }
-            #[test]
-            fn mariadb() {
-                super::$sentence($crate::support::binlog::Binlog::Mariadb);
-            }
+            $crate::support::binlog::over_each_binlog!(@test $sentence $first);
+            $($crate::support::binlog::over_each_binlog!(@test $sentence $rest #[ignore = "make test-all"]);)*
         }
     };
+    (@test $sentence:ident $kind:ident $(#[$tier:meta])?) => {
+        #[test]
+        $(#[$tier])?
+        fn $kind() {
+            super::$sentence($crate::support::binlog::over_each_binlog!(@ $kind));
+        }
+    };
+    (@ gtids) => { $crate::support::binlog::Binlog::Gtids };
+    (@ files) => { $crate::support::binlog::Binlog::Files };
+    (@ mariadb) => { $crate::support::binlog::Binlog::Mariadb };
 }
 pub(crate) use over_each_binlog;
 

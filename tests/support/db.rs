@@ -23,32 +23,29 @@ impl Db {
 
 /// Makes tests of a function of a [`Db`]: `sentence::postgres`, `sentence::mysql` and `sentence::mariadb`, or those that are
 /// listed.
+///
+/// `make test` runs the first one, and those joined to it by `+`: `postgres + mariadb, mysql`. Join databases for which the
+/// behaviour has separate code. `make test-all` runs the rest.
 macro_rules! over_each {
     ($sentence:ident) => {
         $crate::support::db::over_each!($sentence: postgres, mysql, mariadb);
     };
-    ($sentence:ident: $($db:ident),+) => {
+    ($sentence:ident: $first:ident $(+ $joined:ident)* $(, $rest:ident)*) => {
         mod $sentence {
-            $($crate::support::db::over_each!(@test $sentence $db);)+
+            $crate::support::db::over_each!(@test $sentence $first);
+            $($crate::support::db::over_each!(@test $sentence $joined);)*
+            $($crate::support::db::over_each!(@test $sentence $rest #[ignore = "make test-all"]);)*
         }
     };
-    (@test $sentence:ident postgres) => {
+    (@test $sentence:ident $db:ident $(#[$tier:meta])?) => {
         #[test]
-        fn postgres() {
-            super::$sentence($crate::support::Db::Postgres);
+        $(#[$tier])?
+        fn $db() {
+            super::$sentence($crate::support::db::over_each!(@ $db));
         }
     };
-    (@test $sentence:ident mysql) => {
-        #[test]
-        fn mysql() {
-            super::$sentence($crate::support::Db::Mysql);
-        }
-    };
-    (@test $sentence:ident mariadb) => {
-        #[test]
-        fn mariadb() {
-            super::$sentence($crate::support::Db::Mariadb);
-        }
-    };
+    (@ postgres) => { $crate::support::Db::Postgres };
+    (@ mysql) => { $crate::support::Db::Mysql };
+    (@ mariadb) => { $crate::support::Db::Mariadb };
 }
 pub(crate) use over_each;

@@ -40,7 +40,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    pub(super) fn new(pipeline: &str, text: &str) -> Self {
+    pub fn new(pipeline: &str, text: &str) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a folder"));
         fs::write(folder.path().join("pipeline.yaml"), text).expect("write the pipeline file");
         Self {

@@ -26,8 +26,8 @@ use std::time::{Duration, Instant};
 use driver::{Failure, Report};
 use scenario::{Mode, Scenario};
 
-/// Seeds in each run of the tests.
-const SEEDS: u64 = 2000;
+/// Seeds in `make test`; `make test-all` runs more.
+const SEEDS: u64 = 500;
 /// A run takes some hundredths of a second.
 const LONGEST_RUN: Duration = Duration::from_secs(30);
 /// What is shown of a run that failed.
