@@ -1,6 +1,7 @@
 //! Behaviour over real servers: one binary, a module a behaviour.
 //!
-//! `make test` starts the servers and runs everything. By hand, with servers that stay up:
+//! `make test` starts the servers and runs each behaviour once. `make test-all` adds the tests that are marked as ignored for it:
+//! the other databases, and the long tests. By hand, with servers that stay up:
 //!
 //! ```sh
 //! make up && eval "$(tools/servers.sh env)" && cargo test --test main
@@ -80,6 +81,7 @@ mod position;
 mod publication;
 mod rdf4j;
 mod refusal;
+mod released;
 mod resume;
 mod resume_postgres;
 mod row_keys;

@@ -1,0 +1,249 @@
+//! The state that a released version stored opens whole, and its pipeline goes on from there.
+
+use std::fs;
+
+use rdkafka::ClientConfig;
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use serde_json::Value;
+
+use super::{json, sample, text};
+use crate::support::binlog::Binlog;
+use crate::support::cli::tailpost;
+use crate::support::plot::Plot;
+use crate::support::relay::Relay;
+use crate::support::{DEADLINE, TestBed, eventually, variable};
+
+/// One folder of `state/`, with the servers and topics of a test.
+struct Stored<'a> {
+    folder: String,
+    name: String,
+    plot: &'a Plot,
+    relay: Relay,
+}
+
+impl<'a> Stored<'a> {
+    fn copy(kind: &str, plot: &'a Plot, dsn: &str) -> Self {
+        let folder = format!("state/{kind}");
+        let pipeline = text(&format!("{folder}/pipeline.yaml"));
+        let name = json(&pipeline)["metadata"]["name"].as_str().unwrap().to_owned();
+        let pipeline = pipeline
+            .replace("${DSN}", dsn)
+            .replace("127.0.0.1:39092", &variable("TAILPOST_TEST_KAFKA"))
+            .replace("\"released\"", &format!("\"{}\"", plot.name))
+            .replace(&format!("{name}.events"), &plot.events())
+            .replace(&format!("{name}-"), &plot.topic(""));
+        let relay = Relay::new(&name, &pipeline);
+        fs::create_dir_all(relay.state_dir()).unwrap();
+        for file in fs::read_dir(sample(&folder).join("state")).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), relay.state_dir().join(file.file_name())).unwrap();
+        }
+        Self {
+            folder,
+            name,
+            plot,
+            relay,
+        }
+    }
+
+    fn text(&self, file: &str) -> String {
+        text(&format!("{}/{file}", self.folder))
+    }
+
+    fn verify_audit_log(&self) -> String {
+        let verified = tailpost([
+            "ledger",
+            "verify",
+            self.relay.state_dir().join("audit.jsonl").to_str().unwrap(),
+        ]);
+        assert_eq!(verified.code, 0, "{verified:?}");
+        verified.stdout
+    }
+
+    fn assert_opens(&self) {
+        let said = json(&self.text("said.json"));
+        let shown = json(&self.relay.command(&["position", "show"], &["--json"]).stdout);
+        assert_eq!(shown["position"], said["position"]["position"]);
+        let dead_letter = json(&self.relay.command(&["dlq", "export"], &[]).stdout);
+        for (field, value) in json(said["letters"].as_str().unwrap()).as_object().unwrap() {
+            assert_eq!(&dead_letter[field], value, "{field}");
+        }
+        assert!(
+            self.verify_audit_log()
+                .ends_with(said["ledger"].as_str().unwrap().trim_start_matches("state"))
+        );
+    }
+
+    /// The log must have [`NEXT_EVENTS`] behind the stored position.
+    fn assert_goes_on(&mut self) {
+        self.relay.start_ready();
+        self.relay.wait_settled(3);
+        assert_eq!(self.plot.values(2), ["4", "5"]);
+        assert_eq!(
+            self.relay.metric("tailpost_sequence_faults_total", &[("kind", "gap")]),
+            1.0,
+            "the stored numbers are known"
+        );
+        assert_eq!(self.relay.count_log("it is not known how far events were settled"), 0);
+        eventually(DEADLINE, "all released metrics and status fields", || {
+            self.has_metrics() && has_fields(&json(&self.text("status.json")), &self.relay.status())
+        });
+        self.relay.stop();
+        assert!(self.verify_audit_log().contains("13 lines in order"));
+        let replayed = self
+            .relay
+            .command(&["dlq", "replay"], &["--all", "--to", &self.plot.events()]);
+        assert_eq!(replayed.code, 0, "{replayed:?}");
+        assert!(self.plot.values(4).iter().any(|value| value.contains("\"bad\"")));
+    }
+
+    fn has_metrics(&self) -> bool {
+        let page = self.relay.get("/metrics").unwrap().body;
+        self.text("metrics.txt").lines().all(|metric| {
+            let (name, labels) = metric.split_once('{').unwrap();
+            page.lines().any(|line| {
+                line.starts_with(&format!("{name}{{"))
+                    && labels.split(',').all(|label| line.contains(&format!("{label}=")))
+            })
+        })
+    }
+
+    fn produce(&self, topic: &str, records: &str) {
+        let producer: BaseProducer = ClientConfig::new()
+            .set("bootstrap.servers", variable("TAILPOST_TEST_KAFKA"))
+            .set("enable.idempotence", "true")
+            .create()
+            .unwrap();
+        let topic = self.plot.topic(topic);
+        for record in json(records).as_array().unwrap() {
+            let headers = record["headers"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .fold(OwnedHeaders::new(), |all, header| {
+                    all.insert(Header {
+                        key: header[0].as_str().unwrap(),
+                        value: header[1]["text"].as_str(),
+                    })
+                });
+            let [key, value] = ["key", "value"].map(|part| record[part]["text"].as_str().unwrap());
+            producer
+                .send(
+                    BaseRecord::to(&topic)
+                        .key(key)
+                        .payload(value)
+                        .headers(headers)
+                        .timestamp(record["timestamp"].as_i64().unwrap()),
+                )
+                .unwrap();
+        }
+        producer.flush(DEADLINE).unwrap();
+    }
+}
+
+fn has_fields(old: &Value, new: &Value) -> bool {
+    match old {
+        Value::Object(old) => old
+            .iter()
+            .all(|(key, old)| new.get(key).is_some_and(|new| has_fields(old, new))),
+        Value::Array(old) => old.iter().enumerate().all(|(index, old)| has_fields(old, &new[index])),
+        _ => true,
+    }
+}
+
+/// The stored numbers are 3, so the second event shows a gap. The third is a dead letter.
+const NEXT_EVENTS: &str = "INSERT INTO outbox VALUES ('Order', 'o0', 'Placed', 4, 4), ('Order', 'o1', 'Placed', 5, 5), ('Order', 'o2', NULL, 4, 0)";
+const OUTBOX: &str =
+    "CREATE TABLE outbox (aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, seq INT, payload INT)";
+
+/// `restore` makes the server one that was restored to the stored position.
+fn with_binlog(binlog: Binlog, restore: &str) {
+    let (bed, _server) = binlog.own();
+    let mut stored = Stored::copy(bed.flavor().name(), &bed, &bed.database.mysql.url);
+    stored.assert_opens();
+    bed.run(&format!(
+        "CREATE DATABASE released; USE released; {OUTBOX}; {restore}; {NEXT_EVENTS}"
+    ));
+    stored.assert_goes_on();
+}
+
+#[test]
+fn the_state_of_mysql_opens_and_goes_on() {
+    with_binlog(
+        Binlog::Gtids,
+        "RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '85677f91-ffdd-11f1-9add-02fc00000001:1-18'",
+    );
+}
+
+#[test]
+fn the_state_of_mariadb_opens_and_goes_on() {
+    with_binlog(Binlog::Mariadb, "RESET MASTER; SET GLOBAL gtid_binlog_state = '0-1-15'");
+}
+
+/// No server can take the sample's system identifier. So this makes a slot, writes the next events, and puts the server's numbers
+/// in place of the sample's. It returns the same replacement, for the checkpoint.
+fn move_to_postgres(stored: &Stored<'_>, bed: &TestBed) -> impl Fn(&str) -> String + use<> {
+    bed.run(&format!("{OUTBOX}; {NEXT_EVENTS}"));
+    bed.admin()
+        .batch_execute(&format!("CREATE PUBLICATION {}", bed.name))
+        .unwrap();
+    let slot = bed.admin().query_one("SELECT system_identifier::text, lsn::text FROM pg_control_system(), pg_create_logical_replication_slot($1, 'pgoutput')", &[&bed.name]).unwrap();
+    bed.run("SELECT pg_logical_emit_message(true, 'outbox', to_json(outbox)::text) FROM outbox");
+    let old = json(&stored.text("said.json"))["position"]["position"]["postgres"].take();
+    let moved = move |text: &str| {
+        text.replace(&old["system_identifier"].to_string(), slot.get(0))
+            .replace(old["base"].as_str().unwrap(), slot.get(1))
+            .replace(old["last_event_end"].as_str().unwrap(), slot.get(1))
+    };
+    let numbers = rusqlite::Connection::open(
+        stored
+            .relay
+            .state_dir()
+            .join(format!("{}.sequences.sqlite", stored.name)),
+    )
+    .unwrap();
+    let position: String = numbers
+        .query_row("SELECT position FROM marks", [], |row| row.get(0))
+        .unwrap();
+    numbers
+        .execute("UPDATE marks SET position = ?1", [moved(&position)])
+        .unwrap();
+    moved
+}
+
+#[test]
+fn the_state_of_postgres_opens_and_goes_on() {
+    let bed = TestBed::new();
+    let mut stored = Stored::copy("postgres", &bed, &bed.fill("<dsn>"));
+    stored.assert_opens();
+    let moved = move_to_postgres(&stored, &bed);
+    fs::write(
+        stored.relay.checkpoint_file(),
+        moved(&stored.text("state/released-pg.json")),
+    )
+    .unwrap();
+    stored.assert_goes_on();
+}
+
+#[test]
+fn the_state_in_kafka_opens_and_goes_on() {
+    let bed = TestBed::new();
+    let mut stored = Stored::copy("kafka", &bed, &bed.fill("<dsn>"));
+    for (topic, policy) in [("checkpoints", "compact"), ("dead", "delete")] {
+        // The records keep their times, whatever this machine's clock says.
+        bed.kafka.create_topic(
+            &bed.topic(topic),
+            1,
+            &[
+                ("cleanup.policy", policy),
+                ("retention.ms", "-1"),
+                ("message.timestamp.after.max.ms", &i64::MAX.to_string()),
+            ],
+        );
+        stored.produce(topic, &stored.text(&format!("{topic}.json")));
+    }
+    stored.assert_opens();
+    let moved = move_to_postgres(&stored, &bed);
+    stored.produce("checkpoints", &moved(&stored.text("checkpoints.json")));
+    stored.assert_goes_on();
+}
