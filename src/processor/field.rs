@@ -328,7 +328,17 @@ pub(super) enum Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
+    // Measured: inlined, this makes its small callers too large to be inlined themselves.
+    #[inline(never)]
     pub(super) fn field(&self, slot: Slot) -> Field<'a> {
+        match self {
+            Self::Cells { names, .. } if !names.dotted.is_empty() => self.dotted(names, slot),
+            _ => self.direct(slot),
+        }
+    }
+
+    #[inline(always)]
+    fn direct(&self, slot: Slot) -> Field<'a> {
         let field = match self {
             Self::None => None,
             Self::Members { members, content } => members
@@ -336,25 +346,26 @@ impl<'a> Fields<'a> {
                 .copied()
                 .flatten()
                 .map(|text| Field::of_json(text, content)),
-            Self::Cells { names, table, row, old } => match names.column(slot) {
-                Some(column) => {
-                    let found = cell(row, *old, column).zip(table.columns.get(column));
-                    found.map(|(value, column)| Field::of_cell(value, column.kind))
-                }
-                None => self.dotted(names, slot),
-            },
+            Self::Cells { names, table, row, old } => names.column(slot).and_then(|column| {
+                Some(Field::of_cell(
+                    cell(row, *old, column)?,
+                    table.columns.get(column)?.kind,
+                ))
+            }),
         };
         field.unwrap_or(Field::Missing)
     }
 
     #[cold]
-    fn dotted(&self, names: &Names, slot: Slot) -> Option<Field<'a>> {
-        let (_, path) = names.dotted.iter().find(|(dotted, _)| *dotted == slot)?;
-        Some(self.at(path))
+    fn dotted(&self, names: &Names, slot: Slot) -> Field<'a> {
+        match names.dotted.iter().find(|(dotted, _)| *dotted == slot) {
+            Some((_, path)) if names.column(slot).is_none() => self.at(path),
+            _ => self.direct(slot),
+        }
     }
 
     pub(super) fn at(&self, path: &FieldPath) -> Field<'a> {
-        self.field(path.slot).descend(&path.rest)
+        self.direct(path.slot).descend(&path.rest)
     }
 
     /// Whether a path leads into a column whose value the log does not have.

@@ -166,6 +166,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Passes over a string whose first quote was taken. Whether it has escapes.
+    #[inline(always)]
     fn string(&mut self) -> Option<bool> {
         let mut has_escapes = false;
         loop {

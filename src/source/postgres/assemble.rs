@@ -514,6 +514,7 @@ impl Assembler {
     }
 
     /// Hands on a change of the open transaction.
+    #[inline(always)]
     fn emit(&mut self, lsn: Lsn, index: u32, made: Made) {
         match made {
             Made::Skip(reason) => self.skip(reason),

@@ -147,6 +147,7 @@ pub enum DecodeError {
 /// # Errors
 /// The payload is not exactly one message of protocol 1. Messages of prepared and of streamed transactions, which a
 /// slot or an option must have asked for, have their own errors.
+#[inline(always)]
 pub(super) fn decode(payload: &Bytes) -> Result<LogicalMessage<'_>, DecodeError> {
     let mut reader = Reader::of_message(payload)?;
     let tag = reader.tag();

@@ -3,8 +3,8 @@
 //! A description comes before a table's first change in a connection and after each change of the table. One that
 //! changes nothing gives the same `Arc` as before: what is computed for a table may be kept by its pointer.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fmt;
 use std::sync::Arc;
 
@@ -44,9 +44,9 @@ impl fmt::Display for RelationName {
 #[derive(Debug)]
 pub(super) struct Relations {
     database: String,
-    tables: HashMap<u32, Arc<Table>>,
+    tables: BTreeMap<u32, Arc<Table>>,
     /// Of types that are not built in, those that are read as a built-in one: domains.
-    domains: HashMap<u32, ColumnKind>,
+    domains: BTreeMap<u32, ColumnKind>,
 }
 
 /// A change of a relation that the server has not described: a fault in the stream, which a person must look at.
@@ -61,8 +61,8 @@ impl Relations {
     pub(super) fn new(database: String) -> Self {
         Self {
             database,
-            tables: HashMap::new(),
-            domains: HashMap::new(),
+            tables: BTreeMap::new(),
+            domains: BTreeMap::new(),
         }
     }
 

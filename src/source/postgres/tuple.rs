@@ -105,12 +105,14 @@ impl Tuple {
         let mut values = Vec::with_capacity(expected);
         for (column, cell) in table.columns.iter().zip(self.cells()) {
             values.push(if holds(column) {
-                match (self.value(cell, column, table), cell, &mut bad_columns) {
-                    (Err(_), Cell::Text(bytes) | Cell::Binary(bytes), Some(bad_columns)) => {
+                match (cell, &mut bad_columns) {
+                    (Cell::Text(bytes) | Cell::Binary(bytes), Some(bad_columns))
+                        if self.value(cell, column, table).is_err() =>
+                    {
                         bad_columns.push(column.name.clone());
                         Value::Bytes(self.cells.slice_ref(bytes))
                     }
-                    (value, ..) => value?,
+                    _ => self.value(cell, column, table)?,
                 }
             } else {
                 Value::Absent
@@ -130,7 +132,10 @@ impl Tuple {
                     let (table, column) = names();
                     RowError::Bytea { table, column, source }
                 }),
-            Cell::Text(text) if str::from_utf8(text).is_ok() => Ok(Value::Text(self.cells.slice_ref(text))),
+            // The test for ASCII is the faster one.
+            Cell::Text(text) if text.is_ascii() || str::from_utf8(text).is_ok() => {
+                Ok(Value::Text(self.cells.slice_ref(text)))
+            }
             Cell::Text(_) => {
                 let (table, column) = names();
                 Err(RowError::NotUtf8 { table, column })

@@ -186,7 +186,8 @@ impl<'p> Printer<'p> {
     fn content(&mut self, content: Content, bytes: Bytes) -> Result<Value, CellError> {
         match content {
             Content::Bytes => Ok(Value::Bytes(bytes)),
-            Content::Utf8 if str::from_utf8(&bytes).is_ok() => Ok(Value::Text(bytes)),
+            // The test for ASCII is the faster one.
+            Content::Utf8 if bytes.is_ascii() || str::from_utf8(&bytes).is_ok() => Ok(Value::Text(bytes)),
             Content::Utf8 => Err(CellError::NotUtf8),
             // The letters that most charsets share are the same in UTF-8; what escapes lead to is not.
             Content::Coded(charset) => {

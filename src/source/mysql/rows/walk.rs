@@ -314,12 +314,15 @@ impl<'p> Walk<'p> {
                 let unchanged = differences.unchanged(index).filter(|_| raw.is_empty());
                 unchanged.ok_or_else(|| self.difference(index))
             } else {
-                let value = printer.value(*cell, raw);
-                value.or_else(|error| {
-                    printer
+                match printer.value(*cell, raw) {
+                    Ok(value) => {
+                        values.push(value);
+                        continue;
+                    }
+                    Err(error) => printer
                         .salvage(index, raw, error)
-                        .map_err(|source| self.cell_error(index, source))
-                })
+                        .map_err(|source| self.cell_error(index, source)),
+                }
             };
             match value {
                 Ok(value) => values.push(value),

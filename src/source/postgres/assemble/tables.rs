@@ -3,7 +3,7 @@
 //! The log names a relation and its columns. It does not say which table the relation inherits from, nor the primary key of a
 //! table with REPLICA IDENTITY FULL: those are looked up in the catalog.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::super::lookup::{CatalogEntry, Lookup};
@@ -43,7 +43,7 @@ pub(super) struct StreamTables {
     pub(super) known: KnownTables,
     /// Not reported yet.
     pub(super) renamed: Vec<RenamedOutbox>,
-    choices: HashMap<u32, Choice>,
+    choices: BTreeMap<u32, Choice>,
     /// The identity of the relation that was described last.
     last_identity: ReplicaIdentity,
     /// The log has said already that these tables' rows have no key.
@@ -57,7 +57,7 @@ impl StreamTables {
             relations: Relations::new(database.to_owned()),
             known: KnownTables::default(),
             renamed: Vec::new(),
-            choices: HashMap::new(),
+            choices: BTreeMap::new(),
             last_identity: ReplicaIdentity::Default,
             told_keyless: HashSet::new(),
         }
