@@ -1,7 +1,9 @@
 //! MySQL and MariaDB: selected tables whose changes the binlog does not carry.
 
+use std::thread;
+
 use crate::support::binlog::insert;
-use crate::support::mysql::{Script, connect, replicate};
+use crate::support::mysql::{Flavor, Script, connect, replicate};
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
@@ -139,4 +141,23 @@ fn check_warns_of_cascades_if_the_binlog_lacks_them(db: Db) {
         matches!((warned, cascaded), (3, 0) | (0, 3)),
         "{warned} warnings, {cascaded} changes"
     );
+}
+
+#[test]
+fn a_table_that_is_being_altered_is_not_called_missing() {
+    let server = OwnServer::mysql(Flavor::Mariadb, "");
+    let bed = MysqlBed::on(Flavor::Mariadb, &server);
+    let relay = bed.relay(&ANY_OUTBOX.replace(
+        "kafka, config: {id: k1, brokers: '<brokers>'}",
+        "stdout, config: {id: k1}",
+    ));
+    let mut admin = bed.admin();
+    thread::scope(|scope| {
+        let checks = scope.spawn(|| (0..40).for_each(|_| drop(relay.checked(0, &[".outbox: "]))));
+        while !checks.is_finished() {
+            admin
+                .run("ALTER TABLE outbox ENGINE = InnoDB, ALGORITHM = COPY")
+                .unwrap();
+        }
+    });
 }

@@ -83,7 +83,7 @@ pub(super) async fn compare(
     variables: &Variables,
 ) -> Result<(Comparison, Vec<ListedTable>), MysqlError> {
     let selector = Selector::of_mysql(config).with_name_case(variables.name_case());
-    let mut tables = list(client, &selector).await?;
+    let mut tables = list_until_steady(client, &selector).await?;
     let filters = Filters::ask(client, variables).await?;
     let mut comparison = Comparison::default();
     for pattern in selector.table_patterns() {
@@ -110,6 +110,34 @@ pub(super) async fn compare(
     }
     filters.add_server_findings(&selector, variables, &mut comparison);
     Ok((comparison, tables))
+}
+
+/// MariaDB lists tables by their files, and ALTER TABLE takes a table's file away for a moment. So a pattern without a table is
+/// looked for again: a few times in any case, and more often if the table that it names can be opened.
+async fn list_until_steady(client: &mut Client, selector: &Selector) -> Result<Vec<ListedTable>, MysqlError> {
+    const FEWEST_REPEATS: u32 = 2;
+    const MOST_REPEATS: u32 = 20;
+    const PAUSE: Duration = Duration::from_millis(50);
+    let mut tables = list(client, selector).await?;
+    for repeats in 0..MOST_REPEATS {
+        let mut may_appear = false;
+        for pattern in selector.table_patterns() {
+            if !tables
+                .iter()
+                .any(|table| pattern.matches_in(NameCase::Insensitive, &table.schema, &table.name))
+            {
+                let is_full_name = pattern.names_one() && pattern.as_str().contains('.');
+                may_appear |= repeats < FEWEST_REPEATS
+                    || (is_full_name && schema::open(client, pattern.as_str()).await?.is_none());
+            }
+        }
+        if !may_appear {
+            break;
+        }
+        sleep(PAUSE).await;
+        tables = list(client, selector).await?;
+    }
+    Ok(tables)
 }
 
 /// The tables and views that match a pattern if case is ignored.
