@@ -4,6 +4,7 @@ use crate::mysql_capture::assert_not_captured;
 use crate::support::binlog::{Binlog, insert};
 use crate::support::mysql::{Flavor, Script, connect};
 use crate::support::mysql_bed::MysqlBed;
+use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
 
@@ -87,11 +88,28 @@ fn a_blackhole_outbox_under_group_replication_is_not_ready() {
 
 #[test]
 fn a_server_with_innodb_read_only_is_not_taken_for_the_writer() {
-    let (bed, _writer) = Binlog::Mariadb.own_with("--log-slave-updates");
+    let (bed, writer) = Binlog::Mariadb.own_with("--log-slave-updates");
     let reader = OwnServer::mysql(Flavor::Mariadb, "--server-id=2 --log-slave-updates --innodb-read-only");
-    let port = mysql::Opts::from_url(&bed.dsn_of(&reader)).unwrap().get_tcp_port();
-    let mut relay = bed.relay(&bed.fill(ANY_OUTBOX).replace('@', &format!("@127.0.0.1:{port},")));
-    relay.start_ready();
+    let dsn = bed.dsn_of(&writer);
+    let [writer_at, reader_at] = [&writer, &reader].map(|server| {
+        format!(
+            "127.0.0.1:{}",
+            mysql::Opts::from_url(&bed.dsn_of(server)).unwrap().get_tcp_port()
+        )
+    });
+    // The DSN names no database: the reader lacks the bed's, and would be passed over for that.
+    let login = dsn.split_once('@').unwrap().0;
+    let relay = |first: &str, second: &str| {
+        bed.relay(
+            &bed.fill(ANY_OUTBOX)
+                .replace(&bed.database.mysql.url, &format!("{login}@{first},{second}")),
+        )
+    };
     insert(&bed, 1);
+    relay(&reader_at, &writer_at).run_once();
     assert_eq!(bed.values(1), ["1"]);
+    relay(&writer_at, &reader_at).checked(0, &["the server takes no writes"]);
+    let mut without_writer = relay(&reader_at, &free_address().to_string());
+    without_writer.start();
+    without_writer.wait_not_ready("read_only");
 }
