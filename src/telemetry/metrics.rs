@@ -164,11 +164,14 @@ fn info(status: &PipelineStatus) -> Vec<(String, String)> {
     let mut labels = vec![("pipeline".to_owned(), status.name.clone())];
     labels.extend(status.tenant.iter().map(|tenant| ("tenant".to_owned(), tenant.clone())));
     for (prefix, given) in [("label", &status.labels), ("annotation", &status.annotations)] {
-        labels.extend(
-            given
-                .iter()
-                .map(|(name, value)| (format!("{prefix}_{}", label_name(name)), value.clone())),
-        );
+        for (name, value) in given {
+            // Prometheus rejects the whole scrape if a sample has one label twice.
+            let plain = format!("{prefix}_{}", label_name(name));
+            let numbered = (2..=labels.len() + 1).map(|number| format!("{plain}_{number}"));
+            let mut names = std::iter::once(plain.clone()).chain(numbered);
+            let free = names.find(|name| labels.iter().all(|(taken, _)| taken != name));
+            labels.extend(free.map(|name| (name, value.clone())));
+        }
     }
     labels
 }

@@ -123,3 +123,22 @@ fn the_table_of_the_documentation_is_this_one() {
         "{DOCUMENT} has other metrics; with TAILPOST_TEST_ACCEPT=1 this test writes its table"
     );
 }
+
+#[test]
+fn each_histogram_has_the_bucket_that_quantiles_need() {
+    let text = render(&[eventful()], &Prefix::default());
+    let histograms = METRICS.iter().filter(|metric| metric.kind() == "histogram").count();
+    assert_eq!(text.matches(r#"le="+Inf""#).count(), histograms, "{text}");
+}
+
+#[test]
+fn labels_that_differ_only_in_punctuation_get_distinct_names() {
+    let labels =
+        [("team-a", "x"), ("team.a", "y"), ("team.a.2", "z")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let status = PipelineStatus::named("p", "k", None, labels.into(), Default::default());
+    let text = render(&[status], &Prefix::default());
+    assert!(
+        text.contains(r#"label_team_a="x",label_team_a_2="y",label_team_a_2_2="z""#),
+        "{text}"
+    );
+}
