@@ -42,7 +42,7 @@ groups:
           summary: "Pipeline {{ $labels.pipeline }} is started again and again"
           description: "{{ $value | humanize }} restarts of its source or sink within an hour."
       - alert: TailpostPendingEvents
-        expr: tailpost_pending_events >= 200
+        expr: tailpost_pending_events + tailpost_in_flight_events * (tailpost_oldest_unpublished_seconds >= bool 1) >= 200
         for: 5m
         labels: {severity: warning}
         annotations:

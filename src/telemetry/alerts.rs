@@ -197,9 +197,15 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         let last = p.last_error.as_ref().map(|error| format!("; last error: {error}"));
         alert(Kind::Restarts, text + &last.unwrap_or_default());
     }
-    let pending = &p.states.pending;
-    if let Some(limit) = t.pending_events.reached_by(pending.events_read) {
-        let text = counted(pending.events_read, "events are read and wait", limit);
+    // A healthy pipeline under load has many events in flight, but only for a moment.
+    let overdue = if p.oldest_unpublished_seconds >= 1.0 {
+        p.states.claimed
+    } else {
+        0
+    };
+    let waiting = p.states.pending.events_read + overdue;
+    if let Some(limit) = t.pending_events.reached_by(waiting) {
+        let text = counted(waiting, "events are read and wait", limit);
         alert(Kind::PendingEvents, text);
     }
     let aged = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);

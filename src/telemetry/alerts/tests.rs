@@ -181,3 +181,14 @@ fn the_names_are_those_of_the_json() {
         assert_eq!(serde_json::to_value(kind).unwrap(), kind.name());
     }
 }
+
+#[test]
+fn events_in_flight_are_pending_once_they_are_overdue() {
+    for (seconds, expected) in [(0.1, vec![]), (3.0, vec![Kind::PendingEvents])] {
+        let mut pipeline = streaming();
+        pipeline.states.claimed = 5000;
+        pipeline.oldest_unpublished_seconds = seconds;
+        let alerts = check_pipeline(&pipeline, pipeline.since, &Thresholds::default());
+        assert_eq!(alerts.iter().map(|alert| alert.alert).collect::<Vec<_>>(), expected);
+    }
+}
