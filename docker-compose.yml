@@ -116,6 +116,8 @@ services:
       - ./examples/shop-mysql/pipeline.yaml:/etc/tailpost/shop.yaml:ro
       - tailpost:/var/lib/tailpost
     restart: on-failure
+    # The drain can take 30 s (delivery.drain_timeout), and Docker kills after 10 s by default.
+    stop_grace_period: 40s
 
 volumes:
   postgres:

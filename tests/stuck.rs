@@ -176,7 +176,14 @@ fn sigterm_with_a_stuck_sink_ends_when_drain_timeout_is_over_and_a_second_one_at
     });
     relay.sigterm();
     relay.wait_not_ready("draining");
-    relay.sigterm();
+    // Signals within the first second count as the first one.
+    eventually(DEADLINE, "a later signal ends it", || {
+        let runs = relay.runs();
+        if runs {
+            relay.sigterm();
+        }
+        !runs
+    });
     assert_eq!(relay.wait_exit(DEADLINE), 1);
     assert_eq!(relay.count_log("stopped at once"), 1, "{}", relay.log());
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use secrecy::SecretString;
@@ -239,16 +239,24 @@ fn export_dispatches(
     Ok(exporters)
 }
 
+/// Signals within this time are one request: `timeout` signals the process and then its group.
+const SAME_SIGNAL: Duration = Duration::from_secs(1);
+
 /// The first SIGTERM or SIGINT drains; the second ends the process at once.
 pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<JoinHandle<()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(tokio::spawn(async move {
+        let mut first: Option<Instant> = None;
         loop {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
+            if repeats(first, Instant::now()) {
+                continue;
+            }
+            first = Some(Instant::now());
             if stop.is_cancelled() {
                 tracing::warn!("stopped at once; what was not acknowledged is sent again at the next start");
                 std::process::exit(i32::from(super::FAILURE));
@@ -257,4 +265,22 @@ pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<JoinHa
             stop.cancel();
         }
     }))
+}
+
+/// Whether a signal only repeats the first one.
+fn repeats(first: Option<Instant>, now: Instant) -> bool {
+    first.is_some_and(|first| now - first < SAME_SIGNAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_signals_within_a_second_are_one() {
+        let first = Instant::now();
+        assert!(!repeats(None, first));
+        assert!(repeats(Some(first), first + Duration::from_millis(900)));
+        assert!(!repeats(Some(first), first + Duration::from_millis(1100)));
+    }
 }
