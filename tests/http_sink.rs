@@ -154,6 +154,13 @@ fn what_the_target_does_not_take_is_parked_with_why_and_the_rest_goes_on(db: Db)
     }
     // In their order, and each only behind the one before it.
     assert_eq!(bodies(&target.requests()), ["1", "2", "2", "3", "3", "4", "5"]);
+    let listed = relay.command(&["dlq", "list"], &["--event-id", "3"]).stdout;
+    let position = relay.letters("dead.sqlite").remove(2).letter.position;
+    let words = listed.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        listed.lines().count() == 2 && words.ends_with(&format!(" 3 {position}")),
+        "{listed}"
+    );
     let kept = relay.letters("dead.sqlite");
     let of = |id: &str| {
         kept.iter()

@@ -22,6 +22,9 @@ pub(super) struct FilterArguments {
     /// Parked for this reason, such as permanent_failure.
     #[arg(long)]
     pub(super) reason: Option<String>,
+    /// Of the event with this id.
+    #[arg(long, value_name = "ID")]
+    pub(super) event_id: Option<String>,
     /// Of an event with this aggregate type.
     #[arg(long, value_name = "TYPE")]
     pub(super) aggregate_type: Option<String>,
@@ -62,6 +65,7 @@ impl FilterArguments {
             since,
             until: _,
             reason,
+            event_id,
             aggregate_type,
             aggregate_id,
             event_type,
@@ -70,7 +74,15 @@ impl FilterArguments {
             replayed,
             limit,
         } = self;
-        let texts = [reason, aggregate_type, aggregate_id, event_type, pipeline, sink];
+        let texts = [
+            reason,
+            event_id,
+            aggregate_type,
+            aggregate_id,
+            event_type,
+            pipeline,
+            sink,
+        ];
         since.is_none() && replayed.is_none() && limit.is_none() && texts.into_iter().all(Option::is_none)
     }
 
@@ -83,6 +95,7 @@ impl FilterArguments {
         since
             && until
             && is(&self.reason, Some(&letter.reason))
+            && is(&self.event_id, Some(&letter.event_id))
             && is(&self.aggregate_type, letter.aggregate_type.as_deref())
             && is(&self.aggregate_id, letter.aggregate_id.as_deref())
             && is(&self.event_type, letter.event_type.as_deref())

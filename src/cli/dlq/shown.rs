@@ -28,10 +28,12 @@ pub(super) fn table(letters: &[Parked]) -> String {
         "TARGET",
         "ATTEMPTS",
         "REPLAYED",
+        "EVENT ID",
+        "POSITION",
     ];
-    let mut rows = vec![head.map(str::to_owned)];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
     rows.extend(letters.iter().map(row));
-    let widths: [usize; 8] =
+    let widths: [usize; 10] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     let mut out = String::new();
     for row in &rows {
@@ -43,14 +45,14 @@ pub(super) fn table(letters: &[Parked]) -> String {
     out
 }
 
-fn row(parked: &Parked) -> [String; 8] {
+fn row(parked: &Parked) -> Vec<String> {
     let letter = &parked.letter;
     let replayed = match &parked.replay {
         None => "no".to_owned(),
         Some(replay) if replay.is_published() => replay.at.clone(),
         Some(_) => "failed".to_owned(),
     };
-    [
+    let short = [
         parked.id.to_string(),
         letter.parked_at.clone(),
         letter.reason.clone(),
@@ -60,7 +62,10 @@ fn row(parked: &Parked) -> [String; 8] {
         letter.attempts.to_string(),
         replayed,
     ]
-    .map(|cell| cell_text(&cell))
+    .map(|cell| cell_text(&cell));
+    // These two are copied into commands, so they are never cut.
+    let whole = [&letter.event_id, &letter.position].map(|text| escaped(text));
+    short.into_iter().chain(whole).collect()
 }
 
 fn aggregate(letter: &Letter) -> String {
@@ -341,7 +346,9 @@ mod tests {
                 "Order/7",
                 "-",
                 "5",
-                "failed"
+                "failed",
+                "7f",
+                "0/1"
             ]
         );
         assert_eq!(table(&[]).lines().count(), 1);
