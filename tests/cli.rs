@@ -525,3 +525,26 @@ fn no_secret_is_in_any_output_of_a_whole_life_at_trace() {
     relay.start();
     relay.wait_halted(&["28P01", "check the user and password in the DSN"]);
 }
+
+#[test]
+fn validate_reports_each_fault_of_a_sink() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("p.yaml");
+    let sasl = |mechanism| format!("client_conf: {{security.protocol: sasl_ssl, sasl.mechanism: {mechanism}}}");
+    for (keys, texts) in [
+        ("topik: t, required: perhaps".to_owned(), ["topik", "required"]),
+        ("required: perhaps".to_owned(), ["required", "true"]),
+        (sasl("GSSAPI"), ["GSSAPI", "SCRAM-SHA-512"]),
+        (sasl("OAUTHBEARER"), ["OAUTHBEARER", "SCRAM-SHA-512"]),
+    ] {
+        let text = crate::support::OUTBOX
+            .replace("<dsn>", "host=h")
+            .replace("'<brokers>'", &format!("'h:1', {keys}"));
+        std::fs::write(&file, text.replace(['<', '>'], "")).unwrap();
+        let ended = crate::support::cli::tailpost(["validate".as_ref(), file.as_os_str()]);
+        assert!(
+            ended.code == 2 && texts.iter().all(|text| ended.stderr.contains(text)),
+            "{ended:?}"
+        );
+    }
+}

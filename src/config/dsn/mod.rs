@@ -1,7 +1,7 @@
 //! Data source names: where and how to connect, one module a database.
 //!
 //! An error here never holds a piece of the DSN: in a malformed one, any piece can be part of the password. Errors name
-//! options from the known vocabulary only.
+//! options from the known vocabulary only. The one exception is the name of a certificate or key file.
 
 mod mysql;
 mod postgres;
@@ -26,6 +26,10 @@ pub(crate) use written::written_settings;
 pub enum DsnError {
     #[error("expected {expected}")]
     Shape { expected: &'static str },
+    #[error(
+        "the URL has another scheme: expected a URL that begins with {expected}, without a driver's name such as `jdbc:`"
+    )]
+    Scheme { expected: &'static str },
     #[error("value without its closing quote")]
     Quote,
     #[error("the {part} holds a % that is no percent-encoding: write %25 for the character itself")]
@@ -61,8 +65,13 @@ pub enum DsnError {
     HostAndSocket,
     #[error("{what} for {hosts} hosts: expected one for all or one for each")]
     Uneven { what: &'static str, hosts: usize },
-    #[error("the file of `{option}` cannot be read: {kind}")]
-    File { option: &'static str, kind: io::ErrorKind },
+    #[error("the file of `{option}` cannot be read: {kind}{}", path.as_ref().map(|path| format!(" (`{path}`)")).unwrap_or_default())]
+    File {
+        option: &'static str,
+        kind: io::ErrorKind,
+        /// `None` if the value does not look like the name of a certificate or key file.
+        path: Option<String>,
+    },
     #[error("`{present}` without `{missing}`: expected both or none")]
     Pair {
         present: &'static str,
@@ -114,7 +123,15 @@ fn word<T: Copy>(
 }
 
 fn readable(option: &'static str, value: &str) -> Result<PathBuf, DsnError> {
-    let failed = |kind| DsnError::File { option, kind };
+    let is_file_name = [".pem", ".crt", ".cer", ".key"]
+        .iter()
+        .any(|ending| value.ends_with(ending))
+        && !value.contains(['=', '@']);
+    let failed = |kind| DsnError::File {
+        option,
+        kind,
+        path: is_file_name.then(|| value.to_owned()),
+    };
     let path = Path::new(value);
     let metadata = std::fs::File::open(path)
         .and_then(|file| file.metadata())

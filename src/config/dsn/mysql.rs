@@ -155,7 +155,12 @@ impl MysqlDsn {
         let rest = text
             .strip_prefix("mysql://")
             .or_else(|| text.strip_prefix("mariadb://"))
-            .ok_or_else(|| vec![DsnError::Shape { expected: SHAPE }])?;
+            .ok_or_else(|| match text.contains("://") {
+                true => vec![DsnError::Scheme {
+                    expected: "`mysql://` or `mariadb://`",
+                }],
+                false => vec![DsnError::Shape { expected: SHAPE }],
+            })?;
         let mut builder = Builder::default();
         for setting in url_settings(rest, SHAPE).map_err(|err| vec![err])? {
             if let Err(error) = builder.apply(setting) {

@@ -389,9 +389,9 @@ fn settings(text: &str) -> Result<Vec<Setting>, DsnError> {
     {
         Some(rest) => url_settings(rest, SHAPE),
         // Another scheme's URL: a key never has a colon.
-        None if text.find("://").is_some_and(|at| !text[..at].contains(['=', ' '])) => {
-            Err(DsnError::Shape { expected: SHAPE })
-        }
+        None if text.find("://").is_some_and(|at| !text[..at].contains(['=', ' '])) => Err(DsnError::Scheme {
+            expected: "`postgres://` or `postgresql://`",
+        }),
         None => pair_settings(text, SHAPE),
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use secrecy::SecretString;
+use secrecy::{ExposeSecret, SecretString};
 
 use crate::config::document::Value;
 use crate::config::error::Problem;
@@ -90,6 +90,7 @@ impl Default for ClientConf<'_> {
 pub(super) fn read<'n>(reader: &mut Reader<'_>, field: &Field<'n>) -> Read<ClientConf<'n>> {
     let mut mapping = reader.mapping(field)?;
     let mut conf = ClientConf::default();
+    let mut mechanism_field = None;
     let properties: Vec<_> = mapping
         .take_all()
         .map(|(name, field)| {
@@ -116,13 +117,39 @@ pub(super) fn read<'n>(reader: &mut Reader<'_>, field: &Field<'n>) -> Read<Clien
                     conf.timeout = TransactionTimeout(Duration::from_millis(millis.unsigned_abs()));
                     millis.to_string()
                 }
+                "sasl.mechanism" | "sasl.mechanisms" => {
+                    mechanism_field = Some(field.clone());
+                    read_property(reader, &field)?
+                }
                 _ => read_property(reader, &field)?,
             };
             Ok((name.to_owned(), SecretString::from(value)))
         })
         .collect();
-    conf.properties = properties.into_iter().collect();
+    let missing = missing_mechanism(&properties).zip(mechanism_field);
+    conf.properties = match missing {
+        Some((mechanism, field)) => Err(reader.refuse(
+            &field,
+            format!("this build cannot log in by {mechanism}: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"),
+        )),
+        None => properties.into_iter().collect(),
+    };
     Ok(conf)
+}
+
+/// The SASL mechanism that the properties ask for, if this build does not have it.
+fn missing_mechanism(properties: &[Read<(String, SecretString)>]) -> Option<&'static str> {
+    let value = |wanted: &str| {
+        let (_, value) = properties.iter().flatten().find(|(name, _)| name == wanted)?;
+        Some(value.expose_secret().to_ascii_uppercase())
+    };
+    value("security.protocol").filter(|protocol| protocol.starts_with("SASL"))?;
+    match value("sasl.mechanism").or_else(|| value("sasl.mechanisms"))?.as_str() {
+        "GSSAPI" => Some("GSSAPI"),
+        // librdkafka makes unsigned tokens itself.
+        "OAUTHBEARER" if value("enable.sasl.oauthbearer.unsecure.jwt").is_none() => Some("OAUTHBEARER"),
+        _ => None,
+    }
 }
 
 /// The value in text. A number with a point would not come out as it was written, so it wants quotes.

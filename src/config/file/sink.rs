@@ -62,7 +62,8 @@ pub(super) fn read<'n>(reader: &mut Reader<'_>, field: &Field<'n>, pipeline: &st
         });
         let about = About {
             whole: field.clone(),
-            required: required?,
+            // A wrong value is reported already, and the other keys must still be read.
+            required: required.unwrap_or(None),
         };
         match kind.unwrap_or(Type::Kafka) {
             Type::Kafka => kafka::read(reader, mapping, about, pipeline),

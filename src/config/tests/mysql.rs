@@ -196,7 +196,7 @@ fn values_out_of_their_rules_are_refused() {
         (
             "dsn: ${MYSQL_DSN}",
             "dsn: postgres://u@h/d",
-            "10:12: spec.source.config.dsn: expected a URL (`mysql://",
+            "10:12: spec.source.config.dsn: the URL has another scheme: expected a URL that begins with `mysql://",
         ),
         (
             "dsn: ${MYSQL_DSN}",

@@ -118,7 +118,7 @@ fn sslmode_and_its_files_are_kept_apart() {
     assert!(message(&format!("host=h sslkey={path}")).contains("`sslkey` without `sslcert`"));
     assert_eq!(
         message("host=h sslrootcert=/nowhere/ca.pem"),
-        "the file of `sslrootcert` cannot be read: entity not found"
+        "the file of `sslrootcert` cannot be read: entity not found (`/nowhere/ca.pem`)"
     );
     assert!(message("host=h sslrootcert=/tmp").contains("cannot be read"));
     assert!(message("host=h sslmode=allow").ends_with("did you mean `prefer`?"));
@@ -130,6 +130,7 @@ fn what_is_wrong_is_said_by_option() {
     for (text, expected) in [
         ("", "expected a URL"),
         ("mysql://u:p@h/db?ssl-mode=x", "expected a URL"),
+        ("postgresql+psycopg://h/db", "begins with `postgres://`"),
         ("just words", "expected a URL"),
         ("host", "expected a URL"),
         ("=h", "expected a URL"),
