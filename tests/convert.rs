@@ -229,7 +229,7 @@ fn messages_by_predicate() {
     runs_on_postgres(&Sample {
         file: "postgres-messages.json",
         worker: None,
-        code: 1,
+        code: 0,
         home: "public",
         ddl: &[],
         inserts: &[r#"SELECT pg_logical_emit_message(true, 'outbox',
@@ -270,7 +270,7 @@ fn a_managed_connector_with_re2_syntax() {
     runs_on_postgres(&Sample {
         file: "postgres-cloud.json",
         worker: None,
-        code: 1,
+        code: 0,
         home: "public",
         ddl: &[
             "CREATE TABLE outbox_orders (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload text)",
@@ -321,7 +321,7 @@ fn an_ordinary_table_beside_the_outbox() {
     runs_on_postgres(&Sample {
         file: "postgres-strimzi.yaml",
         worker: None,
-        code: 1,
+        code: 0,
         home: "public",
         ddl: &[
             "CREATE TABLE customer (id int PRIMARY KEY, name text)",
@@ -443,7 +443,7 @@ fn the_server_with_a_trace_and_a_regular_expression() {
         &Sample {
             file: "mysql-server.properties",
             worker: None,
-            code: 1,
+            code: 0,
             home: "fleet",
             ddl: &[
                 "DROP TABLE outbox",

@@ -312,3 +312,55 @@ fn what_validate_would_refuse_is_never_said_to_be_taken_over() {
         );
     }
 }
+
+/// A connector of one outbox table, with one more option.
+fn with_option(name: &str, value: serde_json::Value) -> Ended {
+    with_options(serde_json::json!({"table.include.list": "public.outbox", name: value}))
+}
+
+#[test]
+fn an_empty_option_is_not_set() {
+    for name in [
+        "schema.include.list",
+        "table.exclude.list",
+        "gtid.source.includes",
+        "column.exclude.list",
+        "converters",
+    ] {
+        let ended = with_option(name, "".into());
+        assert_eq!(ended.code, 0, "{}", ended.stderr);
+        assert_eq!(ended.stdout, with_option(name, serde_json::Value::Null).stdout);
+        assert_told(&ended, "not needed", name);
+    }
+}
+
+#[test]
+fn brokers_that_only_the_worker_knows_are_a_variable_and_a_note() {
+    let ended = with_option("producer.override.bootstrap.servers", serde_json::Value::Null);
+    assert!(
+        ended.code == 0 && ended.stdout.contains("${KAFKA_BROKERS}"),
+        "{ended:?}"
+    );
+    assert_told(&ended, "to do before the first start", "bootstrap.servers");
+}
+
+#[test]
+fn a_sasl_mechanism_that_this_build_lacks_is_not_taken_over() {
+    let name = "producer.override.sasl.mechanism";
+    for mechanism in ["GSSAPI", "OAUTHBEARER"] {
+        assert_told(&with_option(name, mechanism.into()), "not possible", name);
+    }
+}
+
+#[test]
+fn input_that_is_no_connector_is_named_for_what_it_is() {
+    for (text, cause) in [
+        (" \n", "is empty"),
+        ("\n// orders\n{}", "line 2 is a comment"),
+        ("```json\n{}\n```", "Markdown fence"),
+        ("[{}]", "JSON array"),
+    ] {
+        let ended = tailpost_reading(text, ["convert", "debezium", "-"]);
+        assert!(ended.code == 2 && ended.stderr.contains(cause), "{ended:?}");
+    }
+}

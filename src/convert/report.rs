@@ -11,6 +11,8 @@ pub enum Fate {
     NotNeeded,
     /// Something else holds here.
     Different,
+    /// The pipeline file is complete, and its first start needs a step.
+    BeforeStart,
     /// Somebody has to do something.
     NotPossible,
     /// Nothing is known of it.
@@ -18,10 +20,11 @@ pub enum Fate {
 }
 
 impl Fate {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Taken,
         Self::NotNeeded,
         Self::Different,
+        Self::BeforeStart,
         Self::NotPossible,
         Self::Unknown,
     ];
@@ -31,6 +34,7 @@ impl Fate {
             Self::Taken => "taken over",
             Self::NotNeeded => "not needed here",
             Self::Different => "different here",
+            Self::BeforeStart => "to do before the first start",
             Self::NotPossible => "not possible: to be done by hand",
             Self::Unknown => "unknown, and left out",
         }

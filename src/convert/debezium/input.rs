@@ -26,6 +26,12 @@ pub(super) struct Input {
 /// Why a text is no connector's configuration.
 #[derive(Debug, Error)]
 pub enum InputError {
+    #[error("the input is empty: expected a connector's JSON, YAML or properties")]
+    Empty,
+    #[error("line {line} is {what}, which does not belong to a connector's configuration: remove it")]
+    ForeignLine { line: usize, what: &'static str },
+    #[error("a JSON array: expected one connector, as Connect answers to GET /connectors/NAME")]
+    Array,
     #[error("no JSON that can be read")]
     Json(#[source] serde_json::Error),
     #[error("no YAML that can be read")]
@@ -64,10 +70,11 @@ const SINK: &str = "debezium.sink.";
 
 pub(super) fn read(text: &str) -> Result<Input, InputError> {
     let text = text.trim_start_matches('\u{feff}');
+    check_beginning(text)?;
     if text.trim_start().starts_with('{') {
         return of_json(text);
     }
-    if text.lines().any(|line| line.starts_with("kind:")) {
+    if is_strimzi(text) {
         return of_strimzi(text);
     }
     let properties = properties(text)?;
@@ -89,6 +96,33 @@ pub(super) fn read(text: &str) -> Result<Input, InputError> {
         false => Platform::Connect,
     };
     Ok(Input { platform, settings })
+}
+
+/// Almost any text can be read as properties, and the error would then be about a missing option.
+fn check_beginning(text: &str) -> Result<(), InputError> {
+    let mut lines = (1..)
+        .zip(text.lines().map(str::trim))
+        .filter(|(_, line)| !line.is_empty());
+    let (line, first) = lines.next().ok_or(InputError::Empty)?;
+    let is_comment = ["//", "/*", "#"].iter().any(|mark| first.starts_with(mark));
+    let has_class_property =
+        || properties(text).is_ok_and(|all| all.iter().any(|(name, _)| name.ends_with("connector.class")));
+    let what = if first.starts_with("```") {
+        "a Markdown fence"
+    } else if has_class_property() {
+        return Ok(());
+    } else if first.starts_with('[') {
+        return Err(InputError::Array);
+    } else if is_comment && lines.any(|(_, line)| line.starts_with('{')) && !is_strimzi(text) {
+        "a comment before JSON"
+    } else {
+        return Ok(());
+    };
+    Err(InputError::ForeignLine { line, what })
+}
+
+fn is_strimzi(text: &str) -> bool {
+    text.lines().any(|line| line.starts_with("kind:"))
 }
 
 /// The options of a worker, from its properties.

@@ -120,6 +120,9 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
         has_ordinary: false,
         has_placed: false,
     };
+    for given in work.settings.take_empty() {
+        work.not_needed(&given.option, "it is empty");
+    }
     let class = work.take("connector.class").ok_or(ConvertError::NoClass)?;
     let database = Database::of_class(&class.value).ok_or_else(|| ConvertError::OtherClass {
         class: class.value.clone(),

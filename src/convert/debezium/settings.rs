@@ -59,6 +59,18 @@ impl Settings {
         names.into_iter().filter_map(take).collect()
     }
 
+    /// Takes the options that are empty, if an empty value means the same as no value.
+    pub(super) fn take_empty(&mut self) -> Vec<Given> {
+        let is_unset = |name: &str, given: &Given| given.value.is_empty() && !is_empty_a_value(name);
+        let names: Vec<String> = self
+            .0
+            .iter()
+            .filter(|(name, given)| is_unset(name, given))
+            .map(|(name, _)| name.clone())
+            .collect();
+        names.iter().filter_map(|name| self.take(name)).collect()
+    }
+
     pub(super) fn get(&self, name: &str) -> Option<&Given> {
         self.0.get(name)
     }
@@ -67,6 +79,19 @@ impl Settings {
     pub(super) fn take_rest(&mut self) -> impl Iterator<Item = (String, Given)> {
         std::mem::take(&mut self.0).into_iter()
     }
+}
+
+/// Whether the empty text can differ from the option's default. Transforms and predicates judge their own options.
+fn is_empty_a_value(name: &str) -> bool {
+    name.starts_with("transforms.")
+        || name.starts_with("predicates.")
+        || [
+            "topic.delimiter",
+            "skipped.operations",
+            "unavailable.value.placeholder",
+            "producer.ssl.endpoint.identification.algorithm",
+        ]
+        .contains(&name)
 }
 
 /// The parts of a list with commas, without blanks around; empty ones left out.

@@ -102,9 +102,15 @@ fn set_brokers(work: &mut Work, config: &mut Mapping) {
             work.place(config, PATH, "brokers", Node::text(brokers), &given.option);
         }
         None => {
-            let what = "the file does not say where Kafka is";
-            let brokers = work.ask("bootstrap.servers", "KAFKA_BROKERS", what);
-            config.set("brokers", Node::text(brokers), "bootstrap.servers of the worker");
+            work.before_start(
+                "bootstrap.servers",
+                "the worker has the brokers: set KAFKA_BROKERS in the environment, or convert with --worker",
+            );
+            config.set(
+                "brokers",
+                Node::text("${KAFKA_BROKERS}"),
+                "bootstrap.servers of the worker",
+            );
         }
     }
 }
@@ -211,8 +217,8 @@ fn client_conf(work: &mut Work) -> Mapping {
 
 /// Why librdkafka takes no such value. What is a variable's is not known yet.
 fn refusal(property: &str, value: &str) -> Option<String> {
-    /// What a client is only told when it is made.
-    const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "GSSAPI", "OAUTHBEARER"];
+    /// The mechanisms of this build. librdkafka checks the name only when a client is made.
+    const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
     if value.contains("${") {
         return None;
     }

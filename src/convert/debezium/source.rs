@@ -148,10 +148,10 @@ fn set_start(work: &mut Work, database: Database) {
                 Platform::Connect => "the value of the connector's record in the offsets topic",
                 Platform::Server => "the file of offset.storage.file.filename, such as data/offsets.dat,",
             };
-            work.not_possible(
+            work.before_start(
                 "the saved offset",
                 format!(
-                    "before the first start, give {place} to `tailpost position import --debezium`; without it everything that the \
+                    "give {place} to `tailpost position import --debezium`; without it everything that the \
                      binlog still has is sent once more"
                 ),
             );

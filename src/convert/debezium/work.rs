@@ -41,6 +41,10 @@ impl Work {
         self.report.add(Fate::Different, option, how);
     }
 
+    pub(super) fn before_start(&mut self, option: &str, step: impl Into<String>) {
+        self.report.add(Fate::BeforeStart, option, step);
+    }
+
     pub(super) fn not_possible(&mut self, option: &str, remedy: impl Into<String>) {
         self.report.add(Fate::NotPossible, option, remedy);
     }
