@@ -185,3 +185,33 @@ fn a_registry_that_refuses_us_ends_the_pipeline_with_the_remedy() {
     let mut relay = started(&bed, &registry);
     relay.wait_halted(&["does not let us read (it answered 401)", "schemas.registry.auth"]);
 }
+
+#[test]
+fn a_reference_is_looked_up_in_the_context_of_the_schema_that_has_it() {
+    let bed = Bed::new(Db::Postgres);
+    let registered = with_paid();
+    let refers = |name: &str, subject: &str| json!([{"name": name, "subject": subject, "version": 1}]);
+    registered.add(
+        ":.eu:paid-value",
+        &json!({"properties": {"amount": {"$ref": "a.json"}}}),
+        &refers("a.json", "amount"),
+    );
+    registered.add(
+        ":.eu:amount",
+        &json!({"$ref": "b.json"}),
+        &refers("b.json", ":.all:debt"),
+    );
+    registered.add(":.all:debt", &json!({"$ref": "c.json"}), &refers("c.json", "negative"));
+    registered.add(":.all:negative", &json!({"maximum": 0}), &json!([]));
+    let registry = registry(&registered);
+    let mut relay = bed.relay(
+        &PIPELINE
+            .replace("<url>", &registry.url())
+            .replace("subject: '", "subject: ':.eu:"),
+    );
+    relay.start_ready();
+    for amount in ["1", "-1"] {
+        bed.app().emit(&paid(amount));
+    }
+    assert_eq!(bed.values(1), [r#"{"amount": -1}"#]);
+}

@@ -114,7 +114,13 @@ impl RegistryClient {
     }
 
     async fn version(&self, subject: &str, version: Version) -> Result<Told<Registered>, RegistryError> {
-        self.get(&["subjects", subject, "versions", &version.to_string()]).await
+        let mut told: Told<Registered> = self
+            .get(&["subjects", subject, "versions", &version.to_string()])
+            .await?;
+        if let Told::Found(registered) = &mut told {
+            registered.qualify_references(subject);
+        }
+        Ok(told)
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &[&str]) -> Result<Told<T>, RegistryError> {

@@ -30,6 +30,24 @@ pub(super) struct Reference {
     pub(super) version: u32,
 }
 
+impl Registered {
+    /// Puts references without a context into the context of `subject`, which is this schema's own. A subject in a context is
+    /// written `:.context:name`.
+    pub(super) fn qualify_references(&mut self, subject: &str) {
+        let Some((context, _)) = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')) else {
+            return;
+        };
+        for reference in self
+            .references
+            .iter_mut()
+            .flatten()
+            .filter(|reference| !reference.subject.starts_with(":."))
+        {
+            reference.subject = format!(":.{context}:{}", reference.subject);
+        }
+    }
+}
+
 /// What relative names are seen from where a schema has no `$id`.
 const BASE: &str = "json-schema:///";
 
