@@ -85,7 +85,7 @@ fn a_retry_holds_back_its_own_key_and_no_other(db: Db) {
         }
         let is_due = seen.load(Ordering::Acquire);
         let is_refused = request.text().starts_with('1') && !(was_refused.swap(true, Ordering::AcqRel) && is_due);
-        Answer::Status(if is_refused { 503 } else { 200 })
+        Answer::Status(if is_refused { 500 } else { 200 })
     });
     let retry = "retry: {max_attempts: unlimited, base_delay: 10ms, max_delay: 50ms}";
     let mut relay = relay(&bed, &target, retry, "");
@@ -133,7 +133,7 @@ fn what_the_target_does_not_take_is_parked_with_why_and_the_rest_goes_on(db: Db)
     let bed = Bed::new(db);
     let target = Target::new(|request, _| match request.text() {
         "1" => Answer::Full(422, String::new(), "no such field".to_owned()),
-        "2" => Answer::Status(503),
+        "2" => Answer::Status(500),
         "3" => Answer::Hold,
         "4" => Answer::Full(301, "location: http://elsewhere/\r\n".to_owned(), String::new()),
         _ => Answer::Status(200),
@@ -170,7 +170,7 @@ fn what_the_target_does_not_take_is_parked_with_why_and_the_rest_goes_on(db: Db)
     };
     for (id, reason, attempts, error) in [
         ("1", "permanent_failure", 1, "(no such field)"),
-        ("2", "max_retries_exceeded", 2, "answers 503; it was tried 2 times"),
+        ("2", "max_retries_exceeded", 2, "answers 500; it was tried 2 times"),
         ("3", "processing_timeout", 2, "`retry.attempt_timeout`"),
         ("4", "permanent_failure", 1, "(location: http://elsewhere/)"),
     ] {
@@ -329,4 +329,67 @@ fn one_bad_event(status: u16, reason: &str, tries: usize) {
         relay.letters("dead.sqlite")[0].letter.value.as_deref(),
         Some(&b"\"bad\""[..])
     );
+}
+
+const TWO_QUICK_ATTEMPTS: &str = "retry: {max_attempts: 2, base_delay: 1ms, max_delay: 1ms}";
+
+#[test]
+fn a_target_that_is_away_or_overloaded_costs_no_event() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|_, count| Answer::Status(*[502, 503, 504, 429].get(count / 3).unwrap_or(&200)));
+    let mut relay = relay(&bed, &target, TWO_QUICK_ATTEMPTS, LETTERS);
+    bed.app().emit(&event("1", "1"));
+    relay.wait_settled(1);
+    assert_eq!((relay.published(), target.requests().len()), (1, 13));
+}
+
+#[test]
+fn retry_after_holds_back_every_key() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|_, _| Answer::Full(429, "retry-after: 3600\r\n".to_owned(), String::new()));
+    let mut relay = relay(&bed, &target, TWO_QUICK_ATTEMPTS, "  delivery: {drain_timeout: 1s}\n");
+    bed.app().emit(&event("1", "1"));
+    relay.wait_log("answers 429");
+    bed.app().emit(&event("2", "2"));
+    eventually(DEADLINE, "both are in flight", || {
+        relay.metric("tailpost_in_flight_events", &[]) == 2.0
+    });
+    relay.sigterm();
+    relay.wait_exit(DEADLINE);
+    assert_eq!(bodies(&target.requests()), ["1"]);
+}
+
+#[test]
+fn an_event_that_always_gets_503_does_not_keep_other_keys_out() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 503 } else { 200 }));
+    let _relay = relay(
+        &bed,
+        &target,
+        "concurrency: 1, retry: {base_delay: 20ms, max_delay: 20ms, jitter: [1, 1]}",
+        "",
+    );
+    for key in ["1", "2"] {
+        bed.app().emit(&event(key, key));
+    }
+    eventually(DEADLINE, "the second event is sent", || {
+        bodies(&target.requests()).contains(&"2")
+    });
+}
+
+#[test]
+fn a_conflict_is_tried_again_only_if_an_earlier_request_may_still_run() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|_, count| match count {
+        0 | 2 => Answer::Status(409),
+        1 => Answer::Cut,
+        _ => Answer::Status(200),
+    });
+    let mut relay = relay(&bed, &target, "retry: {base_delay: 1ms}", LETTERS);
+    for payload in ["1", "2"] {
+        bed.app().emit(&event("same", payload));
+    }
+    relay.wait_settled(2);
+    assert_eq!(bodies(&target.requests()), ["1", "2", "2", "2"]);
+    assert_eq!(relay.published(), 1);
 }

@@ -38,13 +38,25 @@ pub(super) enum Failed {
     /// No answer came in its time.
     TimedOut,
     Answered,
+    /// A gateway answers that the target behind it is away: 502, 504.
+    Away,
+    /// The target asks for a pause: 429, 503.
+    Overloaded,
 }
 
 impl Failed {
+    /// Whether the event can be the cause. Only such attempts count towards `retry.max_attempts`.
+    pub(super) fn counts(self) -> bool {
+        matches!(self, Self::TimedOut | Self::Answered)
+    }
+
     /// What was expected, and what can be done about it while the attempt is made again.
     pub(super) fn remedy(self) -> &'static str {
         match self {
             Self::Unreached => "expected a connection: start the target, or correct `url` of the sink",
+            Self::Away | Self::Overloaded => {
+                "expected a status in `success`: the target is away or overloaded, and is waited for"
+            }
             Self::TimedOut => {
                 "expected an answer in that time: find out what keeps the target, or raise `retry.attempt_timeout`"
             }
@@ -91,7 +103,11 @@ impl Rules {
                 why: answer,
                 said,
                 after: retry_after(headers, now),
-                how: Failed::Answered,
+                how: match status {
+                    502 | 504 => Failed::Away,
+                    429 | 503 => Failed::Overloaded,
+                    _ => Failed::Answered,
+                },
             };
         }
         if self.halt_on.contains(status) {

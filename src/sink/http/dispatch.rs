@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::config::{Method, Retry};
+use crate::http_client::retry_after;
 use crate::pause::until;
 use crate::relay::backoff::delay;
 use crate::relay::in_flight::{Acks, Refused, Seq};
@@ -20,6 +21,7 @@ use crate::telemetry::error_chain;
 use crate::telemetry::status::PipelineStatus;
 
 use super::answer::{Failed, Rules, Verdict};
+use super::hold::Hold;
 use super::lanes::{Item, Job, Lanes};
 use super::request::{NotJson, Requests};
 use super::troubled::{Trouble, Troubled};
@@ -71,6 +73,7 @@ pub(super) struct Dispatcher {
     /// Their lanes wait: should an event come again after all, nothing of its key may have overtaken it.
     pub(super) refused: Vec<RefusedJob>,
     pub(super) troubled: Troubled,
+    pub(super) hold: Hold,
 }
 
 /// Nothing more is sent: nobody gives records any more, or what is wrong was reported.
@@ -83,11 +86,14 @@ impl Dispatcher {
     }
 
     async fn step(&mut self, given: &mut mpsc::UnboundedReceiver<Given>) -> Result<(), Stop> {
-        self.start();
+        let held_until = self.hold.end(Instant::now());
+        if held_until.is_none() {
+            self.start();
+        }
         // With no room for it, what is due waits for a request to end.
         let has_room = self.under_way.len() < self.concurrency;
         let first = self.waiting.first_key_value().filter(|_| has_room);
-        let next = first.map(|((at, _), _)| *at);
+        let next = held_until.or(first.map(|((at, _), _)| *at));
         tokio::select! {
             first = given.recv() => {
                 self.take(first.ok_or(Stop)?);
@@ -128,11 +134,12 @@ impl Dispatcher {
     fn start(&mut self) {
         while self.under_way.len() < self.concurrency {
             let now = Instant::now();
+            // After a pause a new job goes first. Otherwise an event that always gets a 503 could keep all others out.
+            let first = self.hold.take_ended(now).then(|| self.lanes.take()).flatten();
             let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
-            let job = match due {
-                Some(entry) => Some(entry.remove()),
-                None => self.lanes.take(),
-            };
+            let job = first
+                .or_else(|| due.map(|entry| entry.remove()))
+                .or_else(|| self.lanes.take());
             let Some(mut job) = job else { return };
             job.attempts += 1;
             let target = Arc::clone(&self.target);
@@ -155,6 +162,7 @@ impl Dispatcher {
         match verdict {
             Verdict::Later { .. } => {}
             Verdict::Accepted => {
+                self.hold.accepted();
                 job.items.iter().for_each(|item| self.acks.acked(item.seq));
                 self.lanes.done(job);
             }
@@ -177,10 +185,15 @@ impl Dispatcher {
     }
 
     fn later(&mut self, mut job: Job, why: String, said: String, after: Option<Duration>, how: Failed) {
-        // What cannot be reached says nothing of the event: a target that is away for a while is waited for.
-        job.reached += u32::from(how != Failed::Unreached);
+        if how == Failed::Overloaded {
+            self.hold.begin(Instant::now(), after.unwrap_or_default(), |count| {
+                delay(&self.retry.delays, count)
+            });
+        }
         let (attempts, most) = (job.attempts, self.retry.max_attempts);
         let is_batch = job.items.len() > 1;
+        // A gateway can also give up on a batch for its size, and splitting the batch costs no event.
+        job.reached += u32::from(how.counts() || (is_batch && how == Failed::Away));
         // Without an end to the attempts, one event must not hold the others of its batch for ever.
         let is_enough = most
             .or(is_batch.then_some(BATCH_ATTEMPTS))
@@ -189,7 +202,7 @@ impl Dispatcher {
             self.calm_down(&mut job);
             let fault = match how {
                 Failed::TimedOut => RecordFault::TimedOut,
-                Failed::Unreached | Failed::Answered => RecordFault::Exhausted,
+                Failed::Unreached | Failed::Answered | Failed::Away | Failed::Overloaded => RecordFault::Exhausted,
             };
             return match is_batch {
                 true => self.lanes.split(job),
@@ -334,6 +347,8 @@ impl Target {
         let now = SystemTime::now();
         let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let headers = self.requests.headers(&job.items, &body, seconds);
+        // The draft of Idempotency-Key answers 409 while an earlier request runs. That can also be one from before a restart.
+        let may_still_run = job.trouble.is_some() || headers.contains_key("idempotency-key");
         let method = match self.method {
             Method::Post => reqwest::Method::POST,
             Method::Put => reqwest::Method::PUT,
@@ -355,9 +370,16 @@ impl Target {
                 break;
             }
         }
-        Ok(self
-            .rules
-            .verdict(host, answer.status().as_u16(), answer.headers(), &said, now))
+        let status = answer.status().as_u16();
+        Ok(match self.rules.verdict(host, status, answer.headers(), &said, now) {
+            Verdict::Refused { said, .. } if status == 409 && may_still_run => Verdict::Later {
+                why: format!("{host} answers 409: an earlier request for this event may still be running"),
+                said,
+                after: retry_after(answer.headers(), now),
+                how: Failed::Answered,
+            },
+            verdict => verdict,
+        })
     }
 }
 
@@ -402,6 +424,7 @@ mod tests {
             number: 0,
             refused: Vec::new(),
             troubled: Troubled::default(),
+            hold: Hold::default(),
         }
     }
 

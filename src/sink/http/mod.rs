@@ -1,10 +1,12 @@
 //! HTTP: each event, or a batch of them, is a request, and a status of `success` its acknowledgement.
 //!
-//! What is not accepted is tried again, and holds back nothing but its own ordering key. What is not accepted for good, or not
+//! What is not accepted is tried again, and holds back its own ordering key; 429 and 503 pause the whole target.
+//! What is not accepted for good, or not
 //! within `retry.max_attempts`, is [refused](Acks::refused) by itself, while the sink goes on. Only a status of `halt_on` ends it.
 
 mod answer;
 mod dispatch;
+mod hold;
 mod lanes;
 mod request;
 mod troubled;
@@ -31,6 +33,7 @@ use crate::telemetry::status::PipelineStatus;
 use super::{SendError, SinkError};
 use answer::Rules;
 use dispatch::{Dispatcher, Given, Target};
+use hold::Hold;
 use lanes::{Item, Lanes, Limits};
 use request::Requests;
 use troubled::Troubled;
@@ -86,6 +89,7 @@ impl HttpSink {
             number: 0,
             refused: Vec::new(),
             troubled: Troubled::default(),
+            hold: Hold::default(),
         };
         #[expect(clippy::disallowed_methods, reason = "what may be in flight bounds it")]
         let (given, taken) = mpsc::unbounded_channel();

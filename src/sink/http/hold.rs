@@ -1,0 +1,60 @@
+//! The pause of a whole target that says it is overloaded.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    until: Option<Instant>,
+    /// Number of pauses since the target last accepted a request.
+    in_a_row: u32,
+}
+
+impl Hold {
+    /// Begins a pause of at least `asked`. `delay` gives the length of the nth pause in a row.
+    pub(super) fn begin(&mut self, now: Instant, asked: Duration, delay: impl FnOnce(u32) -> Duration) {
+        // Requests that were under way together are refused together, and make one pause.
+        let end = self.end(now).unwrap_or_else(|| {
+            self.in_a_row = self.in_a_row.saturating_add(1);
+            now + delay(self.in_a_row)
+        });
+        self.until = Some(end.max(now + asked));
+    }
+
+    /// `None` if requests may be sent.
+    pub(super) fn end(&self, now: Instant) -> Option<Instant> {
+        self.until.filter(|until| *until > now)
+    }
+
+    /// Returns true once after each pause.
+    pub(super) fn take_ended(&mut self, now: Instant) -> bool {
+        self.until.take_if(|until| *until <= now).is_some()
+    }
+
+    pub(super) fn accepted(&mut self) {
+        self.in_a_row = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_until_a_request_is_accepted() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let end = |hold: &mut Hold, at: u32, asked: u32| {
+            let now = start + second * at;
+            hold.begin(now, second * asked, |count| second * 10 * count);
+            (hold.end(now).unwrap() - start).as_secs()
+        };
+        let mut hold = Hold::default();
+        assert_eq!(
+            [(0, 0), (1, 0), (2, 13), (15, 0)].map(|(at, asked)| end(&mut hold, at, asked)),
+            [10, 10, 15, 35]
+        );
+        hold.accepted();
+        assert_eq!(end(&mut hold, 40, 0), 50);
+    }
+}
