@@ -112,6 +112,11 @@ impl Requests {
         let mut headers = HeaderMap::new();
         let default = match self.batch {
             Some(BatchForm::Lines) => "application/x-ndjson",
+            Some(BatchForm::Array)
+                if self.body == Body::Payload && items.iter().all(|item| is_cloud_event(&item.record)) =>
+            {
+                "application/cloudevents-batch+json"
+            }
             Some(BatchForm::Array) | None => "application/json",
         };
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(default));
@@ -135,12 +140,11 @@ impl Requests {
         }
         let id = record.about.as_ref().map_or("", |about| about.event_id.as_str());
         let id = encoded(id.as_bytes(), |_| false);
-        let signatures = self.secrets.iter().filter_map(|secret| {
-            let secret = secret.expose_secret();
-            let key = match secret.strip_prefix("whsec_") {
-                Some(encoded) => STANDARD.decode(encoded).ok()?,
-                None => secret.as_bytes().to_vec(),
-            };
+        let keys = self
+            .secrets
+            .iter()
+            .flat_map(|secret| signing_keys(secret.expose_secret()));
+        let signatures = keys.filter_map(|key| {
             let mut mac = Hmac::<Sha256>::new_from_slice(&key).ok()?;
             mac.update(format!("{id}.{now}.").as_bytes());
             mac.update(body);
@@ -158,6 +162,22 @@ impl Requests {
             }
         }
     }
+}
+
+/// Whether the value is a CloudEvent in the structured mode.
+fn is_cloud_event(record: &Record) -> bool {
+    let content_type = record.headers.iter().find(|header| &*header.name == "content-type");
+    content_type
+        .and_then(|header| header.value.as_ref())
+        .is_some_and(|value| value.starts_with(b"application/cloudevents+json"))
+}
+
+/// The libraries of Standard Webhooks decode a secret as base64, also without `whsec_`. Other receivers take such a secret's own
+/// bytes. A request carries a list of signatures, so it can serve both.
+fn signing_keys(secret: &str) -> impl Iterator<Item = Vec<u8>> {
+    let encoded = secret.strip_prefix("whsec_");
+    let own_bytes = encoded.is_none().then(|| secret.as_bytes().to_vec());
+    own_bytes.into_iter().chain(STANDARD.decode(encoded.unwrap_or(secret)))
 }
 
 /// Kept out of logs.

@@ -167,3 +167,34 @@ fn authentication_is_kept_out_of_logs() {
         assert!(!format!("{headers:?}{requests:?}").contains("t0ken"), "{headers:?}");
     }
 }
+
+#[test]
+fn a_base64_secret_without_its_prefix_signs_both_ways() {
+    let secret = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+    let signature = |secret: &str| {
+        let requests = Requests {
+            secrets: vec![secret.into()],
+            ..requests(Body::Payload, None)
+        };
+        requests.headers(&[item(None, &[])], b"1", 1)["webhook-signature"]
+            .to_str()
+            .unwrap()
+            .to_owned()
+    };
+    let both = [&*STANDARD.encode(secret), secret].map(|encoded| signature(&format!("whsec_{encoded}")));
+    assert_eq!(signature(secret), both.join(" "));
+}
+
+#[test]
+fn an_array_of_cloud_events_has_the_content_type_of_a_batch() {
+    let event = || {
+        item(
+            Some(b"{}"),
+            &[("content-type", Some(b"application/cloudevents+json; charset=UTF-8"))],
+        )
+    };
+    let content_type =
+        |items: &[Item]| requests(Body::Payload, Some(BatchForm::Array)).headers(items, b"", 0)[CONTENT_TYPE].clone();
+    assert_eq!(content_type(&[event(), event()]), "application/cloudevents-batch+json");
+    assert_eq!(content_type(&[event(), item(Some(b"{}"), &[])]), "application/json");
+}
