@@ -1,6 +1,8 @@
 //! Clients of HTTP: what all of them have in common. None follows a redirect, which would send what a request holds to where
 //! nobody said.
 
+mod proxy;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,6 +12,8 @@ use reqwest::{Client, ClientBuilder, Url};
 
 use crate::config::Ssl;
 use crate::tls::{self, TlsSetupError};
+
+pub(crate) use proxy::proxy_for;
 
 /// As long as a server may ask to be left alone; it is asked again then.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
@@ -39,8 +43,9 @@ pub(crate) fn builder_with(ssl: &Ssl) -> Result<ClientBuilder, HttpClientError> 
     Ok(plain().tls_backend_preconfigured(Arc::unwrap_or_clone(tls)))
 }
 
-fn plain() -> ClientBuilder {
-    Client::builder()
+/// A client whose TLS is still to be set up.
+pub(crate) fn plain() -> ClientBuilder {
+    proxy::configure(Client::builder())
         .redirect(Policy::none())
         .user_agent(concat!("tailpost/", env!("CARGO_PKG_VERSION")))
 }

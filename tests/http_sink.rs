@@ -393,3 +393,21 @@ fn a_conflict_is_tried_again_only_if_an_earlier_request_may_still_run() {
     assert_eq!(bodies(&target.requests()), ["1", "2", "2", "2"]);
     assert_eq!(relay.published(), 1);
 }
+
+#[test]
+fn run_and_check_use_the_proxy_except_for_this_machine() {
+    let [proxy, local] = [(); 2].map(|()| Target::new(|_, _| Answer::Status(200)));
+    for (url, receiver) in [("http://target.invalid".to_owned(), &proxy), (local.url(), &local)] {
+        let bed = Bed::new(Db::Postgres);
+        let pipeline = PIPELINE.replace("<url>", &url).replace("<http>", "");
+        let mut relay = bed
+            .relay(&pipeline)
+            .env("HTTP_PROXY", &proxy.url())
+            .env("NO_PROXY", "other.invalid");
+        relay.checked(0, &[&format!("{}: takes connections", receiver.address())]);
+        relay.start_ready();
+        bed.app().emit(&event("1", "1"));
+        relay.wait_published(1);
+        assert_eq!(receiver.requests().len(), 1, "{url}");
+    }
+}

@@ -22,7 +22,21 @@ pub fn tailpost<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Ende
 
 /// The same, with this text on its stdin.
 pub fn tailpost_reading<S: AsRef<OsStr>>(stdin: &str, arguments: impl IntoIterator<Item = S>) -> Ended {
+    run(stdin, &[], arguments)
+}
+
+/// Runs a command with these variables in its environment.
+pub fn tailpost_in<S: AsRef<OsStr>>(environment: &[(String, String)], arguments: impl IntoIterator<Item = S>) -> Ended {
+    run("", environment, arguments)
+}
+
+fn run<S: AsRef<OsStr>>(
+    stdin: &str,
+    environment: &[(String, String)],
+    arguments: impl IntoIterator<Item = S>,
+) -> Ended {
     let output = assert_cmd::Command::new(env!("CARGO_BIN_EXE_tailpost"))
+        .envs(environment.iter().cloned())
         .args(arguments)
         .write_stdin(stdin)
         .env_remove("TAILPOST_LOG")

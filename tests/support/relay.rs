@@ -18,7 +18,7 @@ use tailpost::letters::{Kept, LetterStore};
 use tailpost::position::{MysqlPosition, Position, PostgresPosition};
 use tempfile::TempDir;
 
-use super::cli::{Ended, tailpost};
+use super::cli::{Ended, tailpost, tailpost_in};
 use super::http::{self, Answer};
 use super::{DEADLINE, eventually, found};
 
@@ -310,7 +310,7 @@ impl Relay {
     pub fn command(&self, words: &[&str], options: &[&str]) -> Ended {
         let (file, state_dir) = (self.pipeline_file(), self.state_dir());
         let places = [file.to_str().unwrap(), "--state-dir", state_dir.to_str().unwrap()];
-        tailpost([words, &places, options].concat())
+        tailpost_in(&self.environment, [words, &places, options].concat())
     }
 
     /// Checks that `tailpost check` ends with this code and prints these texts. Returns its output.

@@ -165,18 +165,22 @@ pub async fn preflight(config: &config::Http) -> Vec<Finding> {
     let Some(url) = reqwest::Url::parse(beginning).ok() else {
         return Vec::new();
     };
+    let (url, role, setting) = match http_client::proxy_for(&url) {
+        Some(proxy) => (proxy, "HTTP proxy", "HTTP_PROXY, HTTPS_PROXY, ALL_PROXY or NO_PROXY"),
+        None => (url, "HTTP", "`url` of the sink"),
+    };
     let (host, port) = (
         url.host_str().unwrap_or_default(),
         url.port_or_known_default().unwrap_or(80),
     );
-    let subject = format!("HTTP {host}:{port}");
+    let subject = format!("{role} {host}:{port}");
     let address = (host.trim_matches(['[', ']']), port);
     vec![match timeout(CHECK, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Finding::good(subject, "takes connections; no request was made"),
-        Ok(Err(error)) => Finding::bad(subject, format!("{error}: start it, or correct `url` of the sink")),
+        Ok(Err(error)) => Finding::bad(subject, format!("{error}: start it, or correct {setting}")),
         Err(_) => Finding::bad(
             subject,
-            format!("no connection within {CHECK:?}: start it, or correct `url` of the sink"),
+            format!("no connection within {CHECK:?}: start it, or correct {setting}"),
         ),
     }]
 }

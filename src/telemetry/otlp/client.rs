@@ -10,11 +10,10 @@ use std::time::Duration;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use reqwest::Url;
 use reqwest::header::HeaderMap;
-use reqwest::redirect::Policy;
 
 use crate::config::{Ssl, SslMode};
 use crate::telemetry::error_chain;
-use crate::tls;
+use crate::{http_client, tls};
 
 use super::OtlpError;
 
@@ -43,11 +42,9 @@ impl Client {
             },
             tls::HTTP,
         )?;
-        let http = reqwest::Client::builder()
+        let http = http_client::plain()
             .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
-            .redirect(Policy::none())
-            .timeout(TIMEOUT)
-            .user_agent(concat!("tailpost/", env!("CARGO_PKG_VERSION")));
+            .timeout(TIMEOUT);
         Ok(Self {
             http: http.build()?,
             unanswered: Arc::default(),

@@ -1,0 +1,39 @@
+//! The proxies that the environment names. Requests to this machine never go through one.
+
+use std::env;
+
+use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::{ClientBuilder, NoProxy, Proxy, Url};
+
+/// The first of these variables that is set, in upper or lower case; empty if none is.
+fn variable(names: &[&str]) -> String {
+    let values = names
+        .iter()
+        .flat_map(|name| [env::var(name), env::var(name.to_lowercase())]);
+    values.flatten().find(|value| !value.is_empty()).unwrap_or_default()
+}
+
+/// The proxies for `http` and for `https`, and the hosts that are reached without them.
+fn settings() -> [String; 3] {
+    [
+        variable(&["HTTP_PROXY", "ALL_PROXY"]),
+        variable(&["HTTPS_PROXY", "ALL_PROXY"]),
+        format!("localhost,127.0.0.0/8,::1,{}", variable(&["NO_PROXY"])),
+    ]
+}
+
+pub(super) fn configure(builder: ClientBuilder) -> ClientBuilder {
+    let [http, https, direct] = settings();
+    let proxies = [Proxy::http(http), Proxy::https(https)].into_iter().flatten();
+    proxies.fold(builder.no_proxy(), |builder, proxy| {
+        builder.proxy(proxy.no_proxy(NoProxy::from_string(&direct)))
+    })
+}
+
+/// The proxy that requests for this URL go through, without its credentials.
+pub(crate) fn proxy_for(url: &Url) -> Option<Url> {
+    let [http, https, direct] = settings();
+    let matcher = Matcher::builder().http(http).https(https).no(direct).build();
+    let proxy = matcher.intercept(&url.origin().ascii_serialization().parse().ok()?)?;
+    proxy.uri().to_string().parse().ok()
+}
