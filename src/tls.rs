@@ -9,16 +9,21 @@
 //! A self-signed certificate that is itself among the named root certificates is taken as pinned: libpq accepts such a server, and
 //! webpki by itself would refuse any CA certificate that a server shows as its own.
 
+mod legacy;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 use x509_cert::Certificate;
@@ -83,7 +88,7 @@ pub(crate) fn is_tls_verdict(error: &io::Error) -> bool {
 pub(crate) fn client_config(ssl: &Ssl, names: FileOptions) -> Result<Arc<ClientConfig>, TlsSetupError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
-    let verifier = Arc::new(verifier(ssl, names, provider)?);
+    let verifier = Arc::new(verifier(ssl, names, Arc::clone(&provider))?);
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&ssl.client_cert, &ssl.client_key) {
         (Some(cert), Some(key)) => {
@@ -93,7 +98,13 @@ pub(crate) fn client_config(ssl: &Ssl, names: FileOptions) -> Result<Arc<ClientC
                 path: key.clone(),
                 source,
             })?;
-            builder.with_client_auth_cert(chain, key)?
+            if chain.first().and_then(legacy::version_1_key).is_some() {
+                // rustls cannot compare this certificate with its key; the server does.
+                let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+            } else {
+                builder.with_client_auth_cert(chain, key)?
+            }
         }
         _ => builder.with_no_client_auth(),
     };
@@ -183,6 +194,16 @@ impl ServerCertVerifier for Verifier {
         match chain.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
             Ok(verified) => Ok(verified),
             Err(error) if name_is_wrong(&error) && !self.host => Ok(ServerCertVerified::assertion()),
+            // Only under an authority that the pipeline file names: public ones issue no such certificates.
+            Err(_)
+                if !self.pinned.is_empty()
+                    && legacy::has_no_alt_names(end_entity)
+                    && (self.host || !self.pinned.contains(end_entity)) =>
+            {
+                let host = self.host.then(|| server_name.to_str());
+                legacy::verify(end_entity, intermediates, &self.pinned, host.as_deref())?;
+                Ok(ServerCertVerified::assertion())
+            }
             Err(error) if !name_is_wrong(&error) && self.pinned.iter().any(|pinned| pinned == end_entity) => {
                 within_validity(end_entity, now)?;
                 if self.host {
@@ -200,7 +221,11 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        match legacy::version_1_key(cert) {
+            Some(key) => legacy::verify_tls12_signature(message, &key, dss, algorithms),
+            None => verify_tls12_signature(message, cert, dss, algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -209,7 +234,11 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        match legacy::version_1_key(cert) {
+            Some(key) => verify_tls13_signature_with_raw_key(message, &key, dss, algorithms),
+            None => verify_tls13_signature(message, cert, dss, algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,8 +1,18 @@
 //! Ways in: each transport, sslmode and log-in that servers ask for, and what is said of those that are refused.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use openssl::asn1::Asn1Time;
+use openssl::hash::MessageDigest;
+use openssl::pkey::PKey;
+use openssl::x509::{X509, X509Name};
+
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, message, variable};
+use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
 
 /// A server with every way in, and a slot and publication that any role can read.
 struct Door {
@@ -11,7 +21,7 @@ struct Door {
     socket_dir: String,
     tls: String,
     /// Last, for the bed needs it at its end.
-    _server: OwnServer,
+    server: OwnServer,
 }
 
 impl Door {
@@ -29,7 +39,7 @@ impl Door {
             socket_dir: server.variable("TAILPOST_TEST_PG_SOCKET_DIR"),
             tls: server.variable("TAILPOST_TEST_TLS"),
             bed,
-            _server: server,
+            server,
         }
     }
 
@@ -89,6 +99,15 @@ fn each_sslmode_trusts_what_it_says_and_no_more() {
         (format!("host=127.0.0.1 sslmode=verify-full {ca}"), true),
         (format!("host=localhost sslmode=verify-full {ca}"), true),
         ("host=<sockets>".to_owned(), false),
+        (format!("host=127.0.0.1 sslmode=prefer {other}"), false),
+        (
+            "host=127.0.0.1 sslcert=<tls>/other-client.crt sslkey=<tls>/other-client.key".to_owned(),
+            false,
+        ),
+        (
+            "host=db.invalid hostaddr=127.0.0.1 ssl=true gssencmode=disable target_session_attrs=primary".to_owned(),
+            true,
+        ),
     ] {
         door.lets_in(&format!("{way} {repl}"), encrypted);
     }
@@ -218,5 +237,103 @@ fn kafka_is_reached_by_tls_and_each_sasl_mechanism_and_refusals_end_the_pipeline
             assert!(line.contains(text), "expected `{text}` in: {line}");
         }
         assert!(!relay.log().contains("wr0ng-pw"), "{}", relay.log());
+    }
+}
+
+/// Makes a certificate of X.509 version 1. Subject and issuer are each a common name and a key file.
+fn version_1_certificate(subject: (&str, &str), issuer: (&str, &str)) -> Vec<u8> {
+    let [(subject, key), (issuer, issuer_key)] = [subject, issuer].map(|(common_name, key_file)| {
+        let mut name = X509Name::builder().unwrap();
+        name.append_entry_by_text("CN", common_name).unwrap();
+        (
+            name.build(),
+            PKey::private_key_from_pem(&fs::read(key_file).unwrap()).unwrap(),
+        )
+    });
+    let mut certificate = X509::builder().unwrap();
+    certificate.set_subject_name(&subject).unwrap();
+    certificate.set_issuer_name(&issuer).unwrap();
+    certificate.set_pubkey(&key).unwrap();
+    certificate.set_not_before(&Asn1Time::from_unix(1).unwrap()).unwrap();
+    certificate.set_not_after(&Asn1Time::days_from_now(1).unwrap()).unwrap();
+    certificate.sign(&issuer_key, MessageDigest::sha256()).unwrap();
+    certificate.build().to_pem().unwrap()
+}
+
+#[test]
+fn certificates_of_version_1_are_judged_as_libpq_judges_them() {
+    let mut door = Door::open();
+    let folder = door.socket_dir.clone();
+    let key = |name: &str| format!("{}/{name}.key", door.tls);
+    let (root, impostor) = (("root", &*key("other-client")), ("root", &*key("client")));
+    for (file, subject, issuer) in [
+        ("root", root, root),
+        ("impostor", impostor, impostor),
+        ("server", ("localhost", &key("server")), root),
+        ("client", ("cert_user", &key("client")), root),
+    ] {
+        fs::write(format!("{folder}/{file}.crt"), version_1_certificate(subject, issuer)).unwrap();
+    }
+    let user = "user=cert_user sslcert=<sockets>/client.crt sslkey=<tls>/client.key";
+    let full = format!("{user} sslmode=verify-full sslrootcert=<sockets>/root.crt");
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        door.server.restart_with(&format!("-c ssl_cert_file={folder}/server.crt -c ssl_ca_file={folder}/root.crt -c ssl_max_protocol_version={version}"));
+        door.lets_in("host=127.0.0.1 user=repl password=repl-pw sslmode=require", true);
+        door.lets_in(&format!("host=localhost {full}"), true);
+    }
+    door.refuses(&format!("host=127.0.0.1 {full}"), &["mismatch"]);
+    door.refuses(
+        &format!("host=localhost {user} sslmode=verify-ca sslrootcert=<sockets>/impostor.crt"),
+        &["signature failure"],
+    );
+}
+
+#[test]
+fn timeouts_of_the_role_do_not_cancel_the_making_of_the_slot() {
+    let server = OwnServer::start("pg17", &[]);
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    for limit in ["statement", "lock", "transaction", "idle_session"] {
+        bed.admin()
+            .batch_execute(&format!("ALTER ROLE repl SET {limit}_timeout = '3s'"))
+            .unwrap();
+    }
+    let mut slow = bed.app();
+    slow.batch_execute("BEGIN; SELECT txid_current()").unwrap();
+    let mut relay = bed.relay(OUTBOX);
+    relay.start();
+    // This line comes after five seconds of one attempt.
+    relay.wait_log("waits for the transactions that are open now");
+    slow.batch_execute("COMMIT").unwrap();
+    relay.wait_ready();
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_server_that_cannot_fork_is_waited_for() {
+    let door = Door::open();
+    let postmaster = door.server.pids().unwrap()[0];
+    let owner = fs::metadata(format!("/proc/{postmaster}")).unwrap();
+    let limit_processes = |count: u32| {
+        let arguments = [format!("--pid={postmaster}"), format!("--nproc={count}:")];
+        assert!(
+            Command::new("prlimit")
+                .uid(owner.uid())
+                .gid(owner.gid())
+                .args(arguments)
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    for mode in ["require", "prefer", "disable"] {
+        limit_processes(1);
+        let mut relay = door.relay(&format!("host=127.0.0.1 user=repl password=repl-pw sslmode={mode}"));
+        relay.start();
+        eventually(DEADLINE, "a failed attempt", || {
+            relay.count_log("is started again") > 0 || !relay.runs()
+        });
+        limit_processes(4000);
+        relay.wait_ready();
+        relay.stop();
     }
 }

@@ -21,9 +21,11 @@ pub struct PostgresDsn {
     pub config: Config,
     /// What is verified, and with which files.
     pub ssl: Ssl,
+    /// `target_session_attrs=prefer-standby`, which `config` cannot hold.
+    pub prefers_standby: bool,
 }
 
-const OPTIONS: [&str; 22] = [
+const OPTIONS: [&str; 24] = [
     "host",
     "hostaddr",
     "port",
@@ -46,10 +48,12 @@ const OPTIONS: [&str; 22] = [
     "sslrootcert",
     "sslcert",
     "sslkey",
+    "ssl",
+    "gssencmode",
 ];
 
 /// What libpq knows besides. Some would weaken or strengthen the connection, so none is passed over in silence.
-const UNSUPPORTED: [&str; 19] = [
+const UNSUPPORTED: [&str; 18] = [
     "sslnegotiation",
     "sslpassword",
     "sslcrl",
@@ -59,7 +63,6 @@ const UNSUPPORTED: [&str; 19] = [
     "sslcertmode",
     "ssl_min_protocol_version",
     "ssl_max_protocol_version",
-    "gssencmode",
     "gssdelegation",
     "krbsrvname",
     "passfile",
@@ -148,6 +151,7 @@ struct Builder {
     ports: usize,
     mode: Option<SslMode>,
     system_roots: bool,
+    prefers_standby: bool,
     root_cert: Option<PathBuf>,
     client_cert: Option<PathBuf>,
     client_key: Option<PathBuf>,
@@ -272,9 +276,17 @@ impl Builder {
                     ("any", TargetSessionAttrs::Any),
                     ("read-write", TargetSessionAttrs::ReadWrite),
                     ("read-only", TargetSessionAttrs::ReadOnly),
+                    ("primary", TargetSessionAttrs::ReadWrite),
+                    ("standby", TargetSessionAttrs::ReadOnly),
+                    ("prefer-standby", TargetSessionAttrs::Any),
                 ];
-                self.config
-                    .target_session_attrs(word(option, value, &words, "any, read-write or read-only")?);
+                self.prefers_standby = value == "prefer-standby";
+                self.config.target_session_attrs(word(
+                    option,
+                    value,
+                    &words,
+                    "any, read-write, read-only, primary, standby or prefer-standby",
+                )?);
             }
             "channel_binding" => {
                 let words = [
@@ -311,6 +323,21 @@ impl Builder {
                 }
                 self.mode = Some(word(option, value, &words, EXPECTED)?);
             }
+            // As JDBC writes it. `sslmode` beside it decides.
+            "ssl" => {
+                self.mode.get_or_insert(word(
+                    option,
+                    value,
+                    &[("true", SslMode::Require)],
+                    "true, or `sslmode` in its place",
+                )?);
+            }
+            "gssencmode" => word(
+                option,
+                value,
+                &[("disable", ()), ("prefer", ())],
+                "disable or prefer: there is no GSSAPI",
+            )?,
             "sslrootcert" if value == "system" => self.system_roots = true,
             "sslrootcert" => self.root_cert = Some(readable(option, value)?),
             "sslcert" => self.client_cert = Some(readable(option, value)?),
@@ -377,6 +404,7 @@ impl Builder {
         Ok(PostgresDsn {
             config: self.config,
             ssl,
+            prefers_standby: self.prefers_standby,
         })
     }
 }

@@ -4,7 +4,7 @@
 //! Protocol: PostgreSQL documentation, "Frontend/Backend Protocol" and "Streaming Replication Protocol".
 
 use std::io;
-use std::path::PathBuf;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use postgres_protocol::authentication::sasl::{self, ScramSha256};
 use postgres_protocol::message::backend::{self, DataRowBody, Message};
 use postgres_protocol::message::frontend;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_postgres::config::{ChannelBinding, Host};
-use tokio_rustls::TlsConnector;
+use tokio_postgres::config::ChannelBinding;
 
 use crate::config::{PostgresDsn, SslMode};
 
+use super::endpoint::{Endpoint, open, with_fallback};
 use super::error::{PostgresError, ServerError};
 use crate::source::transport::Transport;
 use crate::tls::{is_tls_verdict, server_end_point};
@@ -40,6 +40,11 @@ pub(super) const TEXT_SETTINGS: [(&str, &str); 5] = [
     ("extra_float_digits", "3"),
 ];
 
+/// Limits of the role or the database are meant for applications. Making a slot waits for other transactions, however long.
+pub(super) const NO_TIMEOUTS: &str = "SET statement_timeout = 0; SET lock_timeout = 0; SET idle_in_transaction_session_timeout = 0; \
+     SELECT set_config(name, '0', false) FROM unnest(ARRAY['transaction_timeout', 'idle_session_timeout']) AS name \
+     WHERE current_setting(name, true) IS NOT NULL";
+
 /// For a connection up to the end of its log-in.
 pub(super) fn connect_timeout(dsn: &PostgresDsn) -> Duration {
     let given = dsn.config.get_connect_timeout().copied();
@@ -50,43 +55,6 @@ pub(super) fn connect_timeout(dsn: &PostgresDsn) -> Duration {
 
 pub(super) fn application_name(dsn: &PostgresDsn) -> &str {
     dsn.config.get_application_name().unwrap_or("tailpost")
-}
-
-/// One of the DSN's servers.
-#[derive(Debug, Clone)]
-pub(super) struct Endpoint {
-    pub(super) host: Host,
-    pub(super) port: u16,
-}
-
-impl Endpoint {
-    /// The DSN's servers, in its order.
-    pub(super) fn all(dsn: &PostgresDsn) -> Vec<Self> {
-        let config = &dsn.config;
-        let hosts: Vec<Host> = match (config.get_hosts(), config.get_hostaddrs()) {
-            ([], []) => vec![Host::Unix(PathBuf::from("/var/run/postgresql"))],
-            ([], addresses) => addresses.iter().map(|address| Host::Tcp(address.to_string())).collect(),
-            (hosts, _) => hosts.to_vec(),
-        };
-        let ports = config.get_ports();
-        let port = |index: usize| ports.get(index).or(ports.first()).copied().unwrap_or(5432);
-        hosts
-            .into_iter()
-            .enumerate()
-            .map(|(index, host)| Self {
-                host,
-                port: port(index),
-            })
-            .collect()
-    }
-
-    pub(super) fn address(&self) -> String {
-        match &self.host {
-            Host::Tcp(host) if host.contains(':') => format!("[{host}]:{}", self.port),
-            Host::Tcp(host) => format!("{host}:{}", self.port),
-            Host::Unix(folder) => format!("{}/.s.PGSQL.{}", folder.display(), self.port),
-        }
-    }
 }
 
 /// An authenticated connection in replication mode.
@@ -123,22 +91,26 @@ impl ReplicationClient {
         tls: &Arc<ClientConfig>,
     ) -> Result<Self, PostgresError> {
         let limit = connect_timeout(dsn);
-        timeout(limit, Self::connect_unbounded(dsn, endpoint, tls))
-            .await
-            .unwrap_or_else(|_| {
-                Err(PostgresError::ConnectTimeout {
-                    address: endpoint.address(),
-                    timeout: limit,
-                })
+        timeout(
+            limit,
+            with_fallback(dsn, |mode| Self::connect_unbounded(dsn, endpoint, tls, mode)),
+        )
+        .await
+        .unwrap_or_else(|_| {
+            Err(PostgresError::ConnectTimeout {
+                address: endpoint.address(),
+                timeout: limit,
             })
+        })
     }
 
     async fn connect_unbounded(
         dsn: &PostgresDsn,
         endpoint: &Endpoint,
         tls: &Arc<ClientConfig>,
+        mode: SslMode,
     ) -> Result<Self, PostgresError> {
-        let transport = open(dsn, endpoint, tls).await?;
+        let transport = open(dsn, endpoint, tls, mode).await?;
         let mut client = Self {
             transport,
             buffer: BytesMut::with_capacity(8 << 10),
@@ -185,7 +157,7 @@ impl ReplicationClient {
             match self.message().await? {
                 Message::BackendKeyData(body) => self.pid = body.process_id(),
                 Message::ParameterStatus(_) => {}
-                Message::ReadyForQuery(_) => return Ok(()),
+                Message::ReadyForQuery(_) => return self.query(NO_TIMEOUTS).await.map(drop),
                 Message::ErrorResponse(body) => {
                     return Err(PostgresError::server(
                         "open a replication connection",
@@ -434,6 +406,11 @@ impl ReplicationClient {
             .ok_or(PostgresError::Closed)?;
         let length = frame_len(&header)? as u64;
         if length > MAX_SETUP_FRAME {
+            // A server that cannot fork sends its error as bare text, without a length.
+            if header.tag() == b'E' {
+                return Err(PostgresError::NoProcess);
+            }
+
             return Err(PostgresError::Frame {
                 tag: header.tag(),
                 length,
@@ -462,48 +439,6 @@ fn frame_len(header: &backend::Header) -> Result<usize, PostgresError> {
             length: u64::MAX,
             limit: MAX_SETUP_FRAME,
         })
-}
-
-async fn open(dsn: &PostgresDsn, endpoint: &Endpoint, tls: &Arc<ClientConfig>) -> Result<Transport, PostgresError> {
-    let address = endpoint.address();
-    let connect = |source| PostgresError::Connect {
-        address: address.clone(),
-        source,
-    };
-    let host = match &endpoint.host {
-        Host::Unix(folder) => {
-            let socket = folder.join(format!(".s.PGSQL.{}", endpoint.port));
-            return Transport::unix(&socket).await.map_err(connect);
-        }
-        Host::Tcp(host) => host,
-    };
-    let keepalive_idle = dsn.config.get_keepalives_idle().min(Duration::from_secs(60));
-    let plain = || Transport::tcp(host, endpoint.port, keepalive_idle);
-    let mut stream = plain().await.map_err(connect)?;
-    let mode = dsn.ssl.mode;
-    if mode == SslMode::Disable {
-        return Ok(Transport::Tcp(stream));
-    }
-    let mut request = BytesMut::new();
-    frontend::ssl_request(&mut request);
-    stream.write_all(&request).await.map_err(connect)?;
-    if stream.read_u8().await.map_err(connect)? != b'S' {
-        if mode == SslMode::Prefer {
-            return Ok(Transport::Tcp(stream));
-        }
-        return Err(PostgresError::TlsRefused {
-            address,
-            mode: mode.as_str(),
-        });
-    }
-    let name = ServerName::try_from(host.clone())
-        .map_err(|error| connect(io::Error::new(io::ErrorKind::InvalidInput, error)))?;
-    match TlsConnector::from(Arc::clone(tls)).connect(name, stream).await {
-        Ok(stream) => Ok(Transport::Tls(Box::new(stream))),
-        // As libpq does: prefer goes on without TLS when TLS fails.
-        Err(_) if mode == SslMode::Prefer => plain().await.map(Transport::Tcp).map_err(connect),
-        Err(source) => Err(PostgresError::Tls { address, source }),
-    }
 }
 
 pub(super) fn server_error(body: &backend::ErrorResponseBody) -> Result<ServerError, PostgresError> {

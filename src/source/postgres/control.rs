@@ -16,7 +16,8 @@ use crate::config::{PostgresDsn, SslMode};
 use crate::position::Lsn;
 use crate::source::Recovery;
 
-use super::client::{Endpoint, ReplicationClient, application_name, connect_timeout};
+use super::client::{NO_TIMEOUTS, ReplicationClient, application_name, connect_timeout};
+use super::endpoint::{Endpoint, with_fallback};
 use super::error::PostgresError;
 
 /// The first version that keeps slots in step on standbys, as `server_version_num`.
@@ -91,17 +92,21 @@ impl Control {
         endpoint: &Endpoint,
         tls: &Arc<ClientConfig>,
     ) -> Result<Self, PostgresError> {
-        let config = single_host(dsn, endpoint);
         let limit = connect_timeout(dsn);
-        let connecting = async {
+        let failed = |error| PostgresError::control(format!("connect to PostgreSQL at {}", endpoint.address()), error);
+        let connecting = with_fallback(dsn, |mode| async move {
+            let config = single_host(dsn, endpoint, mode);
             // A unix socket has no TLS, whatever the DSN says for its other servers.
-            if dsn.ssl.mode == SslMode::Disable || matches!(endpoint.host, Host::Unix(_)) {
-                let (client, connection) = config.connect(NoTls).await?;
+            if mode == SslMode::Disable || matches!(endpoint.host, Host::Unix(_)) {
+                let (client, connection) = config.connect(NoTls).await.map_err(failed)?;
                 return Ok((client, tokio::spawn(connection)));
             }
-            let (client, connection) = config.connect(MakeRustlsConnect::new(ClientConfig::clone(tls))).await?;
+            let (client, connection) = config
+                .connect(MakeRustlsConnect::new(ClientConfig::clone(tls)))
+                .await
+                .map_err(failed)?;
             Ok((client, tokio::spawn(connection)))
-        };
+        });
         // The client's own limit ends with the TCP connection; a server can fall silent behind it.
         match timeout(limit, connecting).await {
             Ok(Ok((client, driver))) => {
@@ -110,18 +115,27 @@ impl Control {
                     driver,
                     version: 0,
                 };
+                let lifted = timeout(
+                    QUERY_TIMEOUT,
+                    control.execute("switch off the role's timeouts", NO_TIMEOUTS),
+                )
+                .await;
+                lifted.map_err(|_| PostgresError::Silent { silence: QUERY_TIMEOUT })??;
                 control.version = control.setting("server_version_num").await?.parse().unwrap_or(0);
                 Ok(control)
             }
             Ok(Err(error)) => {
-                let action = format!("connect to PostgreSQL at {}", endpoint.address());
-                let error = PostgresError::control(action, error);
                 // This client does not tell its refusals apart; our own says of each what to do.
                 let refused = matches!(error, PostgresError::Control { .. }) && error.recovery() == Recovery::Halt;
-                if refused && let Err(told) = ReplicationClient::connect(dsn, endpoint, tls).await {
-                    return Err(told);
+                if !refused {
+                    return Err(error);
                 }
-                Err(error)
+                ReplicationClient::connect(dsn, endpoint, tls).await?;
+                // The refusal is over already, as when the server could not fork for a moment.
+                Err(PostgresError::Connect {
+                    address: endpoint.address(),
+                    source: std::io::Error::other(error),
+                })
             }
             Err(_) => Err(PostgresError::ConnectTimeout {
                 address: endpoint.address(),
@@ -337,7 +351,7 @@ impl Drop for Control {
     }
 }
 
-fn single_host(dsn: &PostgresDsn, endpoint: &Endpoint) -> Config {
+fn single_host(dsn: &PostgresDsn, endpoint: &Endpoint, mode: SslMode) -> Config {
     let given = &dsn.config;
     let mut config = Config::new();
     config
@@ -346,8 +360,7 @@ fn single_host(dsn: &PostgresDsn, endpoint: &Endpoint) -> Config {
         .application_name(application_name(dsn))
         .connect_timeout(connect_timeout(dsn))
         .channel_binding(given.get_channel_binding())
-        .port(endpoint.port)
-        .ssl_mode(match dsn.ssl.mode {
+        .ssl_mode(match mode {
             _ if matches!(endpoint.host, Host::Unix(_)) => tokio_postgres::config::SslMode::Disable,
             SslMode::Disable => tokio_postgres::config::SslMode::Disable,
             SslMode::Prefer => tokio_postgres::config::SslMode::Prefer,
@@ -359,10 +372,7 @@ fn single_host(dsn: &PostgresDsn, endpoint: &Endpoint) -> Config {
     if let Some(options) = given.get_options() {
         config.options(options);
     }
-    match &endpoint.host {
-        Host::Tcp(host) => config.host(host),
-        Host::Unix(folder) => config.host_path(folder),
-    };
+    endpoint.configure(&mut config, given);
     config
 }
 

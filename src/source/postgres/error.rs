@@ -21,6 +21,10 @@ pub enum PostgresError {
     ConnectTimeout { address: String, timeout: Duration },
     #[error("connect to PostgreSQL at {address}")]
     Connect { address: String, source: io::Error },
+    #[error(
+        "the server could not start a process for the connection: see its log, and its limits of processes and memory"
+    )]
+    NoProcess,
     #[error("set up TLS to PostgreSQL")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
@@ -255,6 +259,7 @@ impl PostgresError {
         match self {
             Self::ConnectTimeout { .. }
             | Self::Connect { .. }
+            | Self::NoProcess
             | Self::Io { .. }
             | Self::Closed
             | Self::ShuttingDown
@@ -278,6 +283,27 @@ impl PostgresError {
             },
             _ => Recovery::Halt,
         }
+    }
+
+    /// Whether the TLS negotiation failed.
+    pub(super) fn is_of_tls(&self) -> bool {
+        match self {
+            Self::Tls { .. } => true,
+            // tokio-postgres shows the kind of an error only as text. In TLS 1.3 a refusal can also come with the first read.
+            Self::Control { source, .. } => {
+                source.to_string().contains("TLS")
+                    || source
+                        .source()
+                        .and_then(|cause| cause.downcast_ref())
+                        .is_some_and(is_tls_verdict)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether pg_hba.conf refuses the connection.
+    pub(super) fn is_of_hba(&self) -> bool {
+        matches!(self, Self::Server { source, .. } if source.code == "28000")
     }
 
     /// Turns an error of a standby into a wait, if the primary may not have that error: a virtual address or a DNS name can lead
@@ -406,7 +432,7 @@ impl ServerError {
         match self.code.as_str() {
             "55006" => Recovery::StandBy,
             "57014" | "55P03" | "57P01" | "57P02" | "57P03" | "53300" | "53200" | "53100" | "58030" | "40001"
-            | "40P01" => Recovery::Retry,
+            | "40P01" | "53000" | "25P04" => Recovery::Retry,
             // The standby's slot is still being synchronised: it can be used after a promotion.
             // The other refusals of this function are found by the next attempt, before it starts a stream.
             "55000" if self.routine == "CreateDecodingContext" => Recovery::Retry,

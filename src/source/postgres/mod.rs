@@ -20,6 +20,7 @@ mod bytea;
 mod client;
 mod control;
 mod encoding;
+mod endpoint;
 mod error;
 #[cfg(test)]
 mod golden;

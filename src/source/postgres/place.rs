@@ -7,8 +7,9 @@ use crate::position::PostgresPosition;
 use crate::source::Recovery;
 use crate::tls;
 
-use super::client::{Endpoint, ReplicationClient};
+use super::client::ReplicationClient;
 use super::control::{Control, session_attributes};
+use super::endpoint::Endpoint;
 use super::error::PostgresError;
 use super::session::identify;
 

@@ -12,8 +12,9 @@ use crate::source::{OperatorWord, Recovery};
 use crate::telemetry::error_chain;
 use crate::tls;
 
-use super::client::{Endpoint, ReplicationClient};
+use super::client::ReplicationClient;
 use super::control::{Control, session_attributes};
+use super::endpoint::Endpoint;
 use super::error::PostgresError;
 use super::setup::{Wanted, check_kind, how_to_keep_slots};
 use super::{OLDEST_VERSION, publication, synchronous};

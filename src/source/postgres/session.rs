@@ -15,9 +15,10 @@ use crate::telemetry::status::SourceView;
 use crate::tls;
 
 use super::assemble::DatabaseFacts;
-use super::client::{Endpoint, ReplicationClient};
+use super::client::ReplicationClient;
 use super::control::{Control, SlotFacts, quote_identifier, session_attributes};
 use super::encoding::Encoding;
+use super::endpoint::{Endpoint, rounds};
 use super::error::PostgresError;
 use super::link::Link;
 use super::publication::adoption::Adopter;
@@ -78,15 +79,10 @@ pub(super) async fn open(
         several: endpoints.len() > 1,
         tls: tls::client_config(&config.dsn.ssl, tls::LIBPQ).map_err(PostgresError::from)?,
     };
-    let wanted = config.dsn.config.get_target_session_attrs();
-    let rounds: &[TargetSessionAttrs] = match wanted {
-        TargetSessionAttrs::Any if opening.several => &[TargetSessionAttrs::ReadWrite, TargetSessionAttrs::Any],
-        ref wanted => std::slice::from_ref(wanted),
-    };
     let mut last = None;
-    for attributes in rounds {
+    for attributes in rounds(&config.dsn) {
         for endpoint in &endpoints {
-            match opening.open_at(endpoint, *attributes, log).await {
+            match opening.open_at(endpoint, attributes, log).await {
                 Ok(session) => return Ok(session),
                 Err(SourceError::Postgres(error)) if opening.several && error.is_of_one_server() => {
                     tracing::debug!(error = %error_chain(&error), "trying the next server of the DSN");

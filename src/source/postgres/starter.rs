@@ -7,9 +7,10 @@ use bytes::BytesMut;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
-use super::client::{Endpoint, ReplicationClient};
+use super::client::ReplicationClient;
 use super::control::{quote_identifier, quote_literal};
 use super::encoding::Encoding;
+use super::endpoint::Endpoint;
 use super::error::PostgresError;
 use super::link::{Link, write_status};
 use super::session::identify;

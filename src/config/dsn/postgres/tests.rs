@@ -154,8 +154,8 @@ fn what_is_wrong_is_said_by_option() {
         ),
         ("host=h target_session_attrs=readwrite", "did you mean `read-write`?"),
         (
-            "host=h target_session_attrs=primary",
-            "expected any, read-write or read-only",
+            "host=h target_session_attrs=leader",
+            "expected any, read-write, read-only, primary",
         ),
         ("host=h keepalives=yes", "expected 0 or 1"),
         (
@@ -167,7 +167,8 @@ fn what_is_wrong_is_said_by_option() {
             "option 2 is not known; did you mean `sslmode`?",
         ),
         ("host=h whatever=1", "option 2 is not known"),
-        ("host=h gssencmode=disable", "option `gssencmode` is not supported"),
+        ("host=h gssencmode=require", "there is no GSSAPI"),
+        ("host=h passfile=x", "option `passfile` is not supported"),
         ("postgres://u:100%@h", "the password holds a %"),
         ("postgres://u:%zz@h", "the password holds a %"),
         ("postgres://u:p%00@h", "a zero byte"),
