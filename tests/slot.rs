@@ -134,3 +134,49 @@ fn get_stuck<'a>(bed: &TestBed, broker: &'a OwnServer) -> Frozen<'a> {
     bed.app().emit_all("outbox", &messages).unwrap();
     frozen
 }
+
+#[test]
+fn a_slot_that_is_lost_to_the_idle_timeout_names_that_setting() {
+    let server = OwnServer::start("pg18", &[("OPTS", "-c idle_replication_slot_timeout=1s")]);
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    let mut relay = bed.relay(OUTBOX);
+    relay.checked(0, &["warn  idle_replication_slot_timeout: 1s"]);
+    relay.run_once();
+    let mut admin = bed.admin();
+    eventually(DEADLINE, "the slot is lost", || {
+        admin.batch_execute("CHECKPOINT").unwrap();
+        bed.wal_status().as_deref() == Some("lost")
+    });
+    let remedy = "raise idle_replication_slot_timeout";
+    relay.checked(1, &[remedy]);
+    assert!(relay.fails().contains(remedy));
+}
+
+#[test]
+fn a_first_start_on_a_standby_says_what_to_run_on_the_primary() {
+    let primary = OwnServer::start("pg17", &[]);
+    let bed = TestBed::on(primary.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    let mut admin = bed.admin();
+    admin
+        .batch_execute(&bed.fill("CREATE PUBLICATION <publication>"))
+        .unwrap();
+    let standby = OwnServer::standby_of(&primary, "-c hot_standby_feedback=on");
+    // The primary also logs its transactions by itself now and then. This transaction keeps the slot waiting all the same.
+    admin.batch_execute("BEGIN; SELECT txid_current()").unwrap();
+    let mut replica = crate::support::postgres::connect(&standby.addresses().admin_url);
+    let end: String = admin
+        .query_one("SELECT pg_log_standby_snapshot()::text", &[])
+        .unwrap()
+        .get(0);
+    eventually(DEADLINE, "the standby has caught up", || {
+        replica
+            .query_one("SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", &[&end])
+            .unwrap()
+            .get(0)
+    });
+    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &standby.addresses().in_database(&bed.name).url));
+    relay.start();
+    relay.wait_log("pg_log_standby_snapshot() on the primary");
+    admin.batch_execute("COMMIT; SELECT pg_log_standby_snapshot()").unwrap();
+    relay.wait_ready();
+}

@@ -145,7 +145,8 @@ pub enum PostgresError {
         remedy: &'static str,
     },
     #[error(
-        "replication slot `{slot}` was invalidated by the server ({reason}), expected one that still has the log to read: that log is gone and events may be missing. Remedy: start once with --accept-gap to make a new slot and go on from now; raise max_slot_wal_keep_size"
+        "replication slot `{slot}` was invalidated by the server ({reason}), expected one that still has the log to read: that log is gone and events may be missing. Remedy: start once with --accept-gap to make a new slot and go on from now; {}",
+        prevention(reason)
     )]
     SlotInvalidated { slot: String, reason: String },
     #[error(
@@ -343,6 +344,16 @@ impl PostgresError {
             Self::Server { source, .. } => source.recovery() == Recovery::StandBy,
             _ => false,
         }
+    }
+}
+
+/// How to keep the server from invalidating a slot again, by its `invalidation_reason`.
+fn prevention(reason: &str) -> &'static str {
+    match reason {
+        "idle_timeout" => "raise idle_replication_slot_timeout, or set it to 0",
+        "rows_removed" => "set hot_standby_feedback = on and primary_slot_name on this standby",
+        "wal_level_insufficient" => "set wal_level = logical on the primary",
+        _ => "raise max_slot_wal_keep_size",
     }
 }
 

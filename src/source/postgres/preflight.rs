@@ -112,6 +112,13 @@ async fn settings(control: &Control, findings: &mut Vec<Finding>) -> Result<(), 
             format!("{size}: the slot is lost when tailpost is stopped for longer than that much log takes"),
         )),
     }
+    if control.version() >= 180_000 {
+        const IDLE: &str = "idle_replication_slot_timeout";
+        let limit = control.setting(IDLE).await?;
+        if limit != "0" {
+            findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost when tailpost is stopped for longer; set it to 0, or to more than any outage")));
+        }
+    }
     for (setting, used, what) in [
         (
             "max_replication_slots",

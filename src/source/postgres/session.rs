@@ -384,6 +384,7 @@ async fn make_slot(
     if config.temporary {
         return make_temporary_slot(client, config).await;
     }
+    let is_standby = control.in_recovery().await?;
     let making = control.create_slot(&config.slot, config.failover);
     tokio::pin!(making);
     let mut patience = SLOT_PATIENCE;
@@ -392,6 +393,14 @@ async fn make_slot(
             biased; // the slot before another word about it
             made = &mut making => return made,
             () = sleep(patience) => {
+                patience *= 2;
+                if is_standby {
+                    tracing::warn!(
+                        slot = config.slot,
+                        "making the replication slot on a standby waits until the primary logs its open transactions; run SELECT pg_log_standby_snapshot() on the primary"
+                    );
+                    continue;
+                }
                 let open = client.query(OPEN_TRANSACTIONS).await?;
                 let open = open.first().and_then(|row| row.first().cloned().flatten()).unwrap_or_default();
                 tracing::warn!(
@@ -399,7 +408,6 @@ async fn make_slot(
                     open,
                     "making the replication slot waits for the transactions that are open now; end those that hang"
                 );
-                patience *= 2;
             }
         }
     }
