@@ -112,3 +112,16 @@ fn with_any_other_policy_such_an_event_waits_for_its_topic() {
         assert_eq!(values(&bed, "events"), ["0", "2"]);
     }
 }
+
+#[test]
+fn an_event_whose_topic_collides_with_another_is_parked() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&pipeline(", create_topics: {partitions: 1, replication_factor: 1}", ""));
+    relay.start_ready();
+    for (payload, topic) in [("1", "a.b"), ("2", "a_b"), ("3", "a.b")] {
+        bed.app().emit(&Event::of(payload).key("1").event_type(topic));
+    }
+    relay.wait_settled(3);
+    assert_eq!(values(&bed, "a.b"), ["1", "3"]);
+    assert_eq!(values(&bed, "letters"), ["2"]);
+}

@@ -8,13 +8,25 @@ pub const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.au
                               allow.everyone.if.no.acl.found=true";
 
 /// Lets a principal, such as `User:ANONYMOUS`, do everything with a topic.
-///
-/// Kafka's protocol, `CreateAcls` version 1.
 pub fn allow(brokers: &str, topic: &str, principal: &str) {
+    const ALL: u8 = 2;
+    allow_operation(brokers, topic, principal, ALL);
+}
+
+/// Lets a principal read and write a topic, but not read its settings.
+pub fn allow_read_and_write(brokers: &str, topic: &str, principal: &str) {
+    const READ: u8 = 3;
+    const WRITE: u8 = 4;
+    for operation in [READ, WRITE] {
+        allow_operation(brokers, topic, principal, operation);
+    }
+}
+
+/// Kafka's protocol, `CreateAcls` version 1.
+fn allow_operation(brokers: &str, topic: &str, principal: &str, operation: u8) {
     const CREATE_ACLS: i16 = 30;
     const TOPIC: u8 = 2;
     const LITERAL: u8 = 3;
-    const ALL: u8 = 2;
     const ALLOW: u8 = 3;
     let text = |text: &str| {
         let length = u16::try_from(text.len()).expect("a short text");
@@ -31,7 +43,7 @@ pub fn allow(brokers: &str, topic: &str, principal: &str) {
         &[LITERAL],
         &text(principal),
         &text("*"),
-        &[ALL],
+        &[operation],
         &[ALLOW],
     ];
     let request = parts.concat();

@@ -336,8 +336,12 @@ impl Sink for KafkaSink {
         };
         topic.timestamps.apply(&mut record, now_ms, &self.timestamp_field);
         // What counts at the broker is the compressed size, which is not known here. A record over the limit travels alone
-        // then, since a batch is never larger than the limit.
-        let size = if self.compressed { 0 } else { batch_len(&record) };
+        // then, since a batch is never larger than the limit. The same holds if the limit is not known.
+        let size = if self.compressed || topic.is_limit_assumed {
+            0
+        } else {
+            batch_len(&record)
+        };
         if size > topic.limit {
             if !std::mem::replace(&mut topic.fresh, false) {
                 let name = Arc::clone(&record.topic);

@@ -54,6 +54,8 @@ impl UnknownTopics {
 pub(super) struct Topic {
     /// The largest record batch that it takes, in bytes.
     pub(super) limit: u64,
+    /// The topic's settings may not be read, so `limit` is Kafka's default.
+    pub(super) is_limit_assumed: bool,
     /// Read since the last record that was over it: an operator may have raised it.
     pub(super) fresh: bool,
     pub(super) timestamps: TimestampRange,
@@ -149,6 +151,7 @@ pub(super) fn prepare(
     wait_online(admin, name, partitions.map_or(0, |topic| topic.partitions().len()));
     Ok(Topic {
         limit: settings.number("max.message.bytes").unwrap_or(DEFAULT_LIMIT),
+        is_limit_assumed: settings.text("max.message.bytes").is_none(),
         fresh: true,
         timestamps: TimestampRange::new(&settings, now_ms()),
     })
@@ -299,6 +302,12 @@ async fn create(admin: &Admin, name: &str, wanted: config::CreateTopics) -> Resu
             kind: DeliveryErrorKind::Refused,
             text: format!("create topic `{name}`: {code}; allow the user to create it, or create it by hand"),
         }),
+        Some(Err((_, RDKafkaErrorCode::InvalidTopic))) => Err(DeliveryError {
+            kind: DeliveryErrorKind::Record(RecordFault::UnknownTopic),
+            text: format!(
+                "the broker does not accept `{name}` as a new topic's name: it must differ from all others in more than `.` and `_`"
+            ),
+        }),
         Some(Err((_, code))) => Err(failed(code.to_string())),
     }
 }
@@ -340,7 +349,7 @@ async fn settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<
                 topic = name,
                 limit = DEFAULT_LIMIT,
                 reason = %reason,
-                "the topic's max.message.bytes may not be read (ACL DESCRIBE_CONFIGS); the default is assumed, also for retention.ms"
+                "the topic's max.message.bytes may not be read (ACL DESCRIBE_CONFIGS); the broker judges larger records, and the default retention.ms is assumed"
             );
             Ok(TopicSettings::default())
         }
