@@ -236,6 +236,7 @@ fn kafka_is_reached_by_tls_and_each_sasl_mechanism_and_refusals_end_the_pipeline
         for text in because.iter().chain([&brokers.as_str()]) {
             assert!(line.contains(text), "expected `{text}` in: {line}");
         }
+        assert!(!relay.checked(1, because).contains("wr0ng-pw"));
         assert!(!relay.log().contains("wr0ng-pw"), "{}", relay.log());
     }
 }

@@ -46,6 +46,7 @@ mod failpoints;
 mod filters;
 mod gaps;
 mod http_sink;
+mod kafka_check;
 mod kafka_rights;
 mod letter_notices;
 mod line_sinks;

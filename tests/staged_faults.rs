@@ -168,7 +168,7 @@ fn a_broker_that_is_gone() {
     };
     words.are_told(&mut relay, &bed.name, true);
     let words = Words {
-        found: "no broker answers",
+        found: "no Kafka broker answers",
         ..words
     };
     words.are_in("check", &checked(&relay.pipeline_file(), "FAIL  Kafka"));

@@ -280,7 +280,7 @@ fn consumer(kafka: &config::Kafka) -> Result<BaseConsumer<Quiet>, LetterTopicErr
         .set("auto.offset.reset", "earliest");
     let made = settings.create_with_context(Quiet);
     made.map_err(|error| LetterTopicError::Client {
-        reason: client_reason(&error),
+        reason: client_reason(&error, kafka),
     })
 }
 

@@ -215,9 +215,10 @@ impl SinkError {
 /// What `tailpost check` looks at where a pipeline's records go.
 pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
     let mut findings = Vec::new();
+    let leader = pipeline.sink.id();
     for pipeline in pipeline.of_each_sink() {
         findings.extend(match &pipeline.sink {
-            config::Sink::Kafka(kafka) => kafka::preflight(kafka, &pipeline).await,
+            config::Sink::Kafka(kafka) => kafka::preflight(kafka, &pipeline, kafka.id == leader).await,
             config::Sink::Http(http) => http::preflight(http).await,
             config::Sink::File(file) => vec![lines::preflight(file)],
             config::Sink::Stdout(_) => Vec::new(),

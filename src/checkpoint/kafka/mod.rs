@@ -258,7 +258,7 @@ impl Own {
 
 fn admin(kafka: &config::Kafka) -> Result<Admin, KafkaStoreError> {
     Admin::new(kafka).map_err(|error| KafkaStoreError::Client {
-        reason: client_reason(&error),
+        reason: client_reason(&error, kafka),
     })
 }
 

@@ -99,7 +99,7 @@ fn consumer(kafka: &config::Kafka, isolation: &str) -> Result<Reader, KafkaStore
     let made = settings
         .create_with_context(Quiet)
         .map_err(|error| KafkaStoreError::Client {
-            reason: client_reason(&error),
+            reason: client_reason(&error, kafka),
         })?;
     Reader::new(made).ok_or_else(|| KafkaStoreError::Client {
         reason: "it has no group".to_owned(),

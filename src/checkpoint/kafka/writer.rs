@@ -91,7 +91,7 @@ impl Writer {
             .set("message.timeout.ms", "0")
             .create_with_context(context)
             .map_err(|error| KafkaStoreError::Client {
-                reason: client_reason(&error),
+                reason: client_reason(&error, kafka),
             })?;
         let writer = Self {
             producer,

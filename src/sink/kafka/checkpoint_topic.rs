@@ -37,15 +37,10 @@ pub(crate) fn ensure(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Deliv
             Some(settings) => return check_retention(name, &settings).map_err(refused),
             None if created => std::thread::sleep(WAIT),
             None if topic.create => {
-                runtime.block_on(create(admin, topic))?;
+                runtime.block_on(create(admin, topic, Creation::Real))?;
                 created = true;
             }
-            None => {
-                return Err(unavailable(format!(
-                    "checkpoint topic `{name}` does not exist: create it with cleanup.policy=compact, or allow it to be \
-                     created (`create: true` of the checkpoint)"
-                )));
-            }
+            None => return Err(missing(name)),
         }
     }
     Err(unavailable(format!(
@@ -53,11 +48,28 @@ pub(crate) fn ensure(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Deliv
     )))
 }
 
+/// Finds the errors of [`ensure`] without creating anything. Blocks: not for a task.
+pub(super) fn check(admin: &Admin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+    let runtime = tokio::runtime::Handle::current();
+    match runtime.block_on(settings_if_there(admin, &topic.name))? {
+        Some(settings) => check_retention(&topic.name, &settings).map_err(refused),
+        None if topic.create => runtime.block_on(create(admin, topic, Creation::Trial)),
+        None => Err(missing(&topic.name)),
+    }
+}
+
+fn missing(name: &str) -> DeliveryError {
+    unavailable(format!(
+        "checkpoint topic `{name}` does not exist: create it with cleanup.policy=compact, or allow it to be \
+         created (`create: true` of the checkpoint)"
+    ))
+}
+
 /// Checks that the topic keeps the last position for ever.
 ///
 /// # Errors
 /// The setting that lets positions expire, with the remedy.
-pub(super) fn check_retention(name: &str, settings: &TopicSettings) -> Result<(), String> {
+fn check_retention(name: &str, settings: &TopicSettings) -> Result<(), String> {
     let is_unlimited = |setting| settings.number::<i64>(setting).is_some_and(|limit| limit < 0);
     let never_deletes = settings.has_policy("delete") == Some(false)
         || (is_unlimited("retention.ms") && is_unlimited("retention.bytes"));
@@ -95,14 +107,24 @@ async fn settings_if_there(admin: &Admin, name: &str) -> Result<Option<TopicSett
     }
 }
 
-async fn create(admin: &Admin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Creation {
+    Real,
+    /// The broker only says whether it would create the topic.
+    Trial,
+}
+
+async fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<(), DeliveryError> {
     use RDKafkaErrorCode as Code;
     let name = &topic.name;
     let new = NewTopic::new(name, 1, TopicReplication::Fixed(topic.replication_factor));
     let new = SETTINGS.iter().fold(new, |new, (name, value)| new.set(name, value));
-    let options = AdminOptions::new().operation_timeout(Some(REQUEST));
+    let options = AdminOptions::new()
+        .operation_timeout(Some(REQUEST))
+        .validate_only(creation == Creation::Trial);
     let code = match admin.client.create_topics([&new], &options).await {
         Ok(results) => match results.into_iter().next() {
+            Some(Ok(_)) | None if creation == Creation::Trial => return Ok(()),
             Some(Ok(_)) | None => {
                 tracing::info!(topic = name, "checkpoint topic created");
                 return Ok(());

@@ -142,6 +142,8 @@ pub(super) struct Context {
     pub(super) pulse: Arc<Pulse>,
     /// The last trouble said, so that it is said once.
     trouble: Mutex<Option<String>>,
+    /// A known cause, which is reported in place of "no Kafka broker answers".
+    cause: Mutex<Option<String>>,
     pub(super) asking: Asking,
     /// Whether records become durable only by a commit: a delivery is no ack then.
     transactional: bool,
@@ -166,6 +168,7 @@ impl Context {
             status,
             pulse: Arc::default(),
             trouble: Mutex::new(None),
+            cause: Mutex::new(None),
             asking,
             transactional,
             names_partitions,
@@ -187,8 +190,34 @@ impl Context {
         }
     }
 
+    /// Whether no broker answers, for a known cause or not.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let has_cause = self.cause.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        has_cause
+            || *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) == Some(no_answer(self.asking.brokers()))
+    }
+
+    /// Sets why no broker answers; `None` if that is not known.
+    pub(super) fn explain(&self, cause: Option<String>) {
+        let before = std::mem::replace(
+            &mut *self.cause.lock().unwrap_or_else(PoisonError::into_inner),
+            cause.clone(),
+        );
+        if before != cause {
+            self.report(cause.or_else(|| Some(no_answer(self.asking.brokers()))));
+            // The probe takes the report back once a broker answers.
+            self.pulse.unreachable.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Says a trouble once, until another one or none.
     pub(super) fn report(&self, trouble: Option<String>) {
+        let trouble = self
+            .cause
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+            .or(trouble);
         let mut last = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         if *last == trouble {
             return;

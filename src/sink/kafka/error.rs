@@ -1,7 +1,9 @@
 //! What Kafka's errors mean for a record, a topic or the pipeline.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use secrecy::ExposeSecret;
 
+use crate::config;
 use crate::sink::{DeliveryError, DeliveryErrorKind, RecordFault};
 
 use super::transaction::{TransactionError, TransactionErrorKind, is_fenced};
@@ -46,19 +48,38 @@ impl KafkaSinkError {
 }
 
 /// A producer that cannot be made, without the values of its settings, which can be secrets.
-pub(super) fn client_error(error: &KafkaError) -> KafkaSinkError {
+pub(super) fn client_error(error: &KafkaError, kafka: &config::Kafka) -> KafkaSinkError {
     KafkaSinkError::Client {
-        reason: client_reason(error),
+        reason: client_reason(error, kafka),
     }
 }
 
 /// Why a client cannot be made, without the values of its settings.
-pub(crate) fn client_reason(error: &KafkaError) -> String {
+pub(crate) fn client_reason(error: &KafkaError, kafka: &config::Kafka) -> String {
     match error {
         KafkaError::ClientConfig(_, description, name, _) => format!("{name}: {}", without_value(description)),
-        KafkaError::ClientCreation(description) => description.clone(),
+        KafkaError::ClientCreation(description) => {
+            unreadable_file(description, kafka).unwrap_or_else(|| description.clone())
+        }
         other => other.to_string(),
     }
+}
+
+/// Names the file that `description` is about, if it cannot be opened. OpenSSL's own error does not.
+fn unreadable_file(description: &str, kafka: &config::Kafka) -> Option<String> {
+    let (name, path) = kafka
+        .client_conf
+        .iter()
+        .find(|(name, _)| name.ends_with(".location") && description.contains(name))?;
+    let path = path.expose_secret();
+    let error = std::fs::File::open(path).err()?;
+    // People paste a key where its path belongs.
+    let shown = if path.len() > 150 || path.contains("-----") {
+        "its value"
+    } else {
+        path
+    };
+    Some(format!("{name}: {shown} cannot be read as a file: {}", error.kind()))
 }
 
 /// librdkafka quotes the value in its description.

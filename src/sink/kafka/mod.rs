@@ -17,6 +17,7 @@ mod linger;
 mod preflight;
 mod producer;
 mod queue;
+mod reach;
 mod reports;
 mod timestamps;
 mod topics;

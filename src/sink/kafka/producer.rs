@@ -12,11 +12,11 @@ use crate::config;
 use crate::relay::in_flight::Acks;
 use crate::telemetry::status::PipelineStatus;
 
-use super::RETRY;
 use super::asking::Asking;
 use super::client::{Context, Pulse, no_answer, producer_config};
 use super::error::{KafkaSinkError, client_error};
 use super::reports::Reports;
+use super::{RETRY, reach};
 
 const PROBE: Duration = Duration::from_secs(3);
 /// After so long without a report the brokers are asked.
@@ -54,7 +54,7 @@ impl Settings {
         );
         let producer: Producer = producer_config(&self.config, self.max_events, batch_size, self.transactional)
             .create_with_context(context)
-            .map_err(|error| client_error(&error))?;
+            .map_err(|error| client_error(&error, &self.config))?;
         let producer = Arc::new(producer);
         let reports = Reports::of(&producer).map_err(|error| KafkaSinkError::Client {
             reason: error.to_string(),
@@ -64,7 +64,11 @@ impl Settings {
 
     /// Looks after a producer until it is gone. Must be called within a runtime.
     pub(super) fn probe(&self, producer: &SharedProducer) -> JoinHandle<()> {
-        tokio::spawn(probe(Arc::downgrade(producer), Arc::clone(&producer.context().pulse)))
+        let probe = probe(Arc::downgrade(producer), Arc::clone(&producer.context().pulse));
+        let find_cause = find_cause(Arc::downgrade(producer), Arc::clone(&self.config));
+        tokio::spawn(async move {
+            tokio::join!(probe, find_cause);
+        })
     }
 }
 
@@ -96,6 +100,25 @@ async fn probe(producer: Weak<Producer>, pulse: Arc<Pulse>) {
         });
         if !asked.await.unwrap_or(false) {
             pulse.unreachable.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// While no broker answers, looks whether the configured ones do and only their advertised addresses are out of reach.
+async fn find_cause(producer: Weak<Producer>, config: Arc<config::Kafka>) {
+    loop {
+        sleep(PROBE).await;
+        match producer.upgrade().map(|producer| producer.context().is_cut_off()) {
+            None => return,
+            Some(false) => continue,
+            Some(true) => {}
+        }
+        let config = Arc::clone(&config);
+        let found = tokio::task::spawn_blocking(move || {
+            reach::advertised_fault(&reach::metadata(&config, PROBE).ok()?, &config.brokers)
+        });
+        if let (Ok(cause), Some(producer)) = (found.await, producer.upgrade()) {
+            producer.context().explain(cause);
         }
     }
 }
