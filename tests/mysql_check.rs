@@ -6,6 +6,7 @@ use crate::support::cli::tailpost;
 use crate::support::mysql::{Flavor, Script};
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
 
 /// What `check` says of a pipeline, which must end with this code.
@@ -202,3 +203,47 @@ fn a_setting_that_is_changed_while_it_runs_does_not_end_it(db: Db) {
     relay.wait_published(1);
 }
 over_each!(a_setting_that_is_changed_while_it_runs_does_not_end_it: mariadb, mysql);
+
+#[test]
+fn a_binlog_that_never_expires_and_a_role_that_is_not_active_are_named() {
+    let (bed, _server) = Binlog::Gtids.own_with("--binlog-expire-logs-auto-purge=OFF");
+    bed.run(
+        "CREATE ROLE reader; GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO reader; \
+         CREATE USER by_role IDENTIFIED BY 'role-pw'; GRANT reader TO by_role",
+    );
+    let mut relay = relay_as(&bed, "by_role:role-pw");
+    relay.checked(1, &["SET DEFAULT ROLE"]);
+    assert!(relay.fails().contains("SET DEFAULT ROLE"));
+    bed.run("SET DEFAULT ROLE reader TO by_role");
+    relay.checked(0, &["warn  binlog_expire_logs_auto_purge: OFF"]);
+}
+
+/// A pipeline that logs in with another `user:password`.
+fn relay_as(bed: &MysqlBed, login: &str) -> Relay {
+    let url = &bed.database.mysql.url;
+    let port = mysql::Opts::from_url(url).unwrap().get_tcp_port();
+    bed.relay(
+        &bed.fill(ANY_OUTBOX)
+            .replace(url, &format!("mysql://{login}@127.0.0.1:{port}")),
+    )
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_size_limit_of_mariadb_11_is_named() {
+    let server = OwnServer::start(
+        "mariadb11",
+        &[(
+            "OPTS",
+            "--max-binlog-total-size=1G --slave-connections-needed-for-purge=2",
+        )],
+    );
+    let bed = MysqlBed::on(Flavor::Mariadb, &server);
+    bed.relay(ANY_OUTBOX).checked(
+        0,
+        &[
+            "warn  max_binlog_total_size: 1073741824",
+            "slave_connections_needed_for_purge: 2",
+        ],
+    );
+}

@@ -9,7 +9,7 @@ use crate::tls::{TlsSetupError, is_tls_verdict};
 
 use super::binlog::BinlogError;
 use super::endpoint::Tried;
-use super::packet::ServerError;
+use super::packet::{OR_BY_ROLE, ServerError};
 use super::rows::{PlanError, RowError, TableMapError};
 use super::xid::XidError;
 
@@ -73,7 +73,7 @@ pub enum MysqlError {
     #[error("the server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
     Version { found: String },
     #[error(
-        "the DSN's user may not replicate (the server says {code}: {message}): GRANT REPLICATION SLAVE ON *.* to the DSN's user"
+        "the DSN's user may not replicate (the server says {code}: {message}): GRANT REPLICATION SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
     )]
     MayNotReplicate { code: u16, message: String },
     #[error("log_bin is off, so the server writes no binlog: set log_bin = ON (in its option file), then restart it")]
@@ -215,7 +215,7 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "the binlog does not name the columns of `{table}`, and the DSN's user may not see them: GRANT SELECT on the table to that user"
+        "the binlog does not name the columns of `{table}`, and the DSN's user may not see them: GRANT SELECT on the table to that user{OR_BY_ROLE}"
     )]
     ColumnsHidden { table: String },
     #[error(

@@ -65,6 +65,9 @@ impl ServerError {
     }
 }
 
+/// Follows each remedy that says GRANT: a granted role is not active after a log-in.
+pub(super) const OR_BY_ROLE: &str = "; if one of its roles has that right, activate the role with SET DEFAULT ROLE";
+
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the server says {}", self.code)?;
@@ -74,6 +77,9 @@ impl fmt::Display for ServerError {
         write!(f, ": {}", self.message.trim_end_matches('.'))?;
         if let Some(remedy) = self.remedy() {
             write!(f, "; {remedy}")?;
+            if remedy.starts_with("GRANT") {
+                f.write_str(OR_BY_ROLE)?;
+            }
         }
         Ok(())
     }

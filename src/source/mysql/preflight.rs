@@ -1,5 +1,6 @@
 //! What `tailpost check` looks at on a MySQL or MariaDB server.
 
+mod retention;
 mod tables;
 
 use crate::config::{self, MysqlHost};
@@ -60,7 +61,7 @@ async fn look(
     findings.extend(other_replica(&mut client, config, pipeline, facts.flavor).await);
     format(config, &facts, findings);
     gtids(config, &facts, findings);
-    retention(&facts, findings);
+    findings.extend(retention::findings(&facts.variables));
     durability(&facts, findings);
     if let Some(Position::Mysql(saved)) = saved
         && let Some(mismatch) = identity::compare(&endpoint, &facts, saved).await?
@@ -227,30 +228,6 @@ fn gtids(config: &config::Mysql, facts: &ServerFacts, findings: &mut Vec<Finding
             format!("{} is the server's own: set another by `server_id`", config.server_id),
         ));
     }
-}
-
-fn retention(facts: &ServerFacts, findings: &mut Vec<Finding>) {
-    let seconds = facts.variables.get("binlog_expire_logs_seconds");
-    let days = facts.variables.get("expire_logs_days");
-    let parse = |value: Option<&str>| value.and_then(|value| value.parse::<f64>().ok()).unwrap_or(0.0);
-    let kept = match parse(seconds) {
-        seconds if seconds > 0.0 => seconds,
-        _ => parse(days) * 86_400.0,
-    };
-    let subject = "binlog_expire_logs_seconds";
-    findings.push(if kept == 0.0 {
-        Finding::warning(
-            subject,
-            "0: the server never removes binlog by itself, until its disk is full; set a time that is longer than any outage",
-        )
-    } else if kept < 86_400.0 {
-        Finding::warning(
-            subject,
-            format!("{kept:.0}: when tailpost is stopped for longer, events are lost; set a time that is longer than any outage"),
-        )
-    } else {
-        Finding::good(subject, format!("{kept:.0}: tailpost may be stopped for as long, and no longer"))
-    });
 }
 
 /// What the binlog still holds after the server's machine has failed.

@@ -208,6 +208,7 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin'
      'binlog_expire_logs_seconds', 'expire_logs_days', 'sync_binlog', 'log_bin_compress', \
      'binlog_transaction_compression', 'lower_case_table_names', 'log_replica_updates', 'log_slave_updates', \
      'read_only', 'innodb_read_only', 'wsrep_on', 'wsrep_provider', 'wsrep_node_name', 'group_replication_group_name', \
+     'binlog_expire_logs_auto_purge', 'max_binlog_total_size', 'binlog_space_limit', 'slave_connections_needed_for_purge', \
      'gtid_slave_pos', 'secure_timestamp', 'innodb_native_foreign_keys') OR Variable_name LIKE 'replicate%' \
      OR Variable_name LIKE 'rpl_semi_sync%'";
 
