@@ -247,3 +247,15 @@ fn the_size_limit_of_mariadb_11_is_named() {
         ],
     );
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn a_user_of_mariadb_11_logs_in_by_parsec() {
+    let server = OwnServer::start("mariadb11", &[("OPTS", "--plugin-load-add=auth_parsec")]);
+    let bed = MysqlBed::on(Flavor::Mariadb, &server);
+    bed.run("CREATE USER by_parsec IDENTIFIED VIA parsec USING PASSWORD('parsec-pw'); GRANT SELECT, REPLICATION SLAVE, BINLOG MONITOR ON *.* TO by_parsec");
+    relay_as(&bed, "by_parsec:wrong").checked(1, &["Access denied"]);
+    insert(&bed, 1);
+    relay_as(&bed, "by_parsec:parsec-pw").run_once();
+    assert_eq!(bed.values(1), ["1"]);
+}
