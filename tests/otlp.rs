@@ -512,3 +512,29 @@ fn logs_without_a_collector_are_refused_at_the_start() {
     assert_eq!(ended.code, 2, "{ended:?}");
     assert!(ended.stderr.contains("no collector is named"), "{ended:?}");
 }
+
+#[test]
+fn the_endpoint_of_one_signal_is_used_as_it_is_and_another_protocol_is_named() {
+    let bed = TestBed::new();
+    let collector = Target::new(|_, _| Answer::Status(200));
+    let mut relay = bed
+        .relay(&format!("{ANY_OUTBOX}  dispatches: {{type: otlp}}\n"))
+        .env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url())
+        .env(
+            "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
+            &format!("{}/spans", collector.url()),
+        )
+        .env(
+            "OTEL_EXPORTER_OTLP_LOGS_ENDPOINT",
+            &format!("{}/records", collector.url()),
+        )
+        .env("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc");
+    relay.start_ready();
+    relay.wait_log("protocol is not supported");
+    bed.app().emit("outbox", &message(None, 1));
+    for path in ["/spans", "/records"] {
+        eventually(DEADLINE, path, || {
+            collector.requests().iter().any(|request| request.path == path)
+        });
+    }
+}

@@ -20,7 +20,7 @@ use crate::telemetry::error_chain;
 use crate::telemetry::http::{self, Access, Endpoints};
 use crate::telemetry::logs::{self, LogFormat};
 use crate::telemetry::metrics::Prefix;
-use crate::telemetry::otlp::{self, DispatchExporters, Exporter, OtlpError};
+use crate::telemetry::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
 use crate::telemetry::ready::{MaxDeadLetters, MaxLag, ReadyBounds};
 use crate::telemetry::status::PipelineStatus;
 
@@ -211,12 +211,12 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
 /// that cannot export says so and goes on.
 fn exporter(url: Option<&str>) -> Result<Option<Exporter>, OtlpError> {
     if let Some(url) = url {
-        return Exporter::start(url).map(Some);
+        return Exporter::start(&Collector::below(url)).map(Some);
     }
-    let Some(url) = otlp::url_of_environment() else {
+    let Some(collector) = Collector::of_environment("TRACES") else {
         return Ok(None);
     };
-    match Exporter::start(&url) {
+    match Exporter::start(&collector) {
         Ok(exporter) => Ok(Some(exporter)),
         Err(error) => {
             tracing::warn!(error = %error_chain(&error), "OTEL_EXPORTER_OTLP_ENDPOINT has no effect");

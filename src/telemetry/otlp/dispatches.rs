@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Dispatches, Pipeline};
 
-use super::{OtlpError, SpanContext, is_off, url_of_environment};
+use super::{Collector, OtlpError, SpanContext, is_off};
 use crate::http_client::parse_url;
 
 /// Records that wait to be exported: more than what is in flight by default, which can be settled at once.
@@ -165,10 +165,10 @@ impl DispatchExporter {
         Ok(Some((exporter, queue)))
     }
 
-    fn start(url: &str) -> Result<Self, OtlpError> {
+    fn start(collector: &Collector) -> Result<Self, OtlpError> {
         let (queue, records) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
-        let task = start(url, records, stop.clone())?;
+        let task = start(collector, records, stop.clone())?;
         Ok(Self {
             queue,
             origins: Vec::new(),
@@ -198,7 +198,7 @@ impl DispatchExporter {
 
 /// One exporter for each collector that records of a process's pipelines go to.
 #[derive(Debug, Default)]
-pub struct DispatchExporters(BTreeMap<String, DispatchExporter>);
+pub struct DispatchExporters(BTreeMap<Collector, DispatchExporter>);
 
 impl DispatchExporters {
     /// The way of this pipeline's records; None: it has none that go to a collector. `otlp` is the collector that the command
@@ -234,11 +234,14 @@ impl DispatchExporters {
 
 /// What the file says goes before the command line, and that before the environment. None: the environment says that nothing
 /// is exported.
-fn collector(pipeline: &Pipeline, endpoint: Option<&Url>, otlp: Option<&str>) -> Result<Option<String>, OtlpError> {
-    let named = endpoint.map(Url::as_str).or(otlp).map(str::to_owned);
-    match named.or_else(url_of_environment) {
+fn collector(pipeline: &Pipeline, endpoint: Option<&Url>, otlp: Option<&str>) -> Result<Option<Collector>, OtlpError> {
+    let named = endpoint.map(Url::as_str).or(otlp).map(Collector::below);
+    match named.or_else(|| Collector::of_environment("LOGS")) {
         // As one text for one collector.
-        Some(url) => Ok(Some(parse_url(&url).map_or(url, String::from))),
+        Some(Collector { url, is_exact }) => Ok(Some(Collector {
+            url: parse_url(&url).map_or(url, String::from),
+            is_exact,
+        })),
         None if is_off() => {
             tracing::info!(pipeline = %pipeline.name, "OTEL_SDK_DISABLED is set: dispatch records go nowhere");
             Ok(None)
@@ -254,7 +257,7 @@ use super::log_export::start;
 
 #[cfg(not(feature = "otlp"))]
 fn start(
-    _url: &str,
+    _collector: &Collector,
     _records: mpsc::Receiver<Dispatch>,
     _stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {

@@ -26,7 +26,7 @@ const MAX_SPANS: usize = 512;
 const DELAY: Duration = Duration::from_secs(1);
 
 pub(super) fn start(
-    url: &str,
+    collector: &super::Collector,
     spans: mpsc::Receiver<Span>,
     stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {
@@ -34,7 +34,11 @@ pub(super) fn start(
     let exporter = SpanExporter::builder()
         .with_http()
         .with_http_client(client.clone())
-        .with_endpoint(format!("{}/v1/traces", url.trim_end_matches('/')))
+        .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
+        .with_endpoint(match collector.is_exact {
+            true => collector.url.clone(),
+            false => format!("{}/v1/traces", collector.url.trim_end_matches('/')),
+        })
         .build();
     let mut exporter = exporter.map_err(|error| OtlpError::Settings {
         text: error.to_string(),

@@ -52,12 +52,17 @@ fn logs_below(url: &str) -> Option<Url> {
     Some(url)
 }
 
-/// Exports to the collector at this URL, below which the path for logs follows.
 pub(super) fn start(
-    url: &str,
+    collector: &super::Collector,
     records: mpsc::Receiver<Dispatch>,
     stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {
+    let url = &collector.url;
+    let logs = if collector.is_exact {
+        parse_url(url)
+    } else {
+        logs_below(url)
+    };
     let mut headers = match env::var("OTEL_EXPORTER_OTLP_HEADERS") {
         Ok(text) => parse_headers(&text).ok_or_else(|| OtlpError::Settings {
             // Without what it is: that can be a secret.
@@ -68,7 +73,7 @@ pub(super) fn start(
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
     let task = Task {
         client: Client::new()?,
-        url: logs_below(url).ok_or_else(|| OtlpError::Url { url: url.to_owned() })?,
+        url: logs.ok_or_else(|| OtlpError::Url { url: url.to_owned() })?,
         headers,
         envelope: Envelope::new(&resource(), &scope()),
         records,

@@ -62,10 +62,40 @@ pub enum OtlpError {
     Client(#[from] reqwest::Error),
 }
 
-/// The collector that OpenTelemetry's own variables name.
-pub fn url_of_environment() -> Option<String> {
-    let url = env::var("OTEL_EXPORTER_OTLP_ENDPOINT").ok();
-    url.filter(|url| !url.is_empty() && !is_off())
+/// Where spans or logs are sent.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Collector {
+    url: String,
+    /// The URL has its whole path. Otherwise `/v1/traces` or `/v1/logs` is added.
+    is_exact: bool,
+}
+
+impl Collector {
+    pub fn below(url: &str) -> Self {
+        Self {
+            url: url.to_owned(),
+            is_exact: false,
+        }
+    }
+
+    /// The collector that OpenTelemetry's own variables name for `signal`, which is `TRACES` or `LOGS`.
+    pub fn of_environment(signal: &str) -> Option<Self> {
+        let variable = |name: &str| {
+            env::var(format!("OTEL_EXPORTER_OTLP_{name}"))
+                .ok()
+                .filter(|value| !value.is_empty() && !is_off())
+        };
+        let exact = variable(&format!("{signal}_ENDPOINT")).map(|url| Self { url, is_exact: true });
+        let collector = exact.or_else(|| variable("ENDPOINT").as_deref().map(Self::below))?;
+        let protocol = variable(&format!("{signal}_PROTOCOL")).or_else(|| variable("PROTOCOL"));
+        if let Some(protocol) = protocol.filter(|protocol| protocol != "http/protobuf") {
+            tracing::warn!(
+                protocol,
+                "this OTLP protocol is not supported, and http/protobuf is sent: name the collector's HTTP port, which is usually 4318"
+            );
+        }
+        Some(collector)
+    }
 }
 
 /// Whether OpenTelemetry's own variable switches off what the environment would have exported.
@@ -116,11 +146,12 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    /// Starts to export to the collector at this URL; its paths for each kind of signal follow it.
+    /// Starts to export spans.
     ///
     /// # Errors
     /// The settings must be corrected; whether the collector is there is not looked at.
-    pub fn start(url: &str) -> Result<Self, OtlpError> {
+    pub fn start(collector: &Collector) -> Result<Self, OtlpError> {
+        let url = &collector.url;
         if parse_url(url).is_none() {
             return Err(OtlpError::Url { url: url.to_owned() });
         }
@@ -129,7 +160,7 @@ impl Exporter {
         let sampling = Sampling::of(sampler.as_deref(), argument.as_deref());
         let (queue, spans) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
-        let task = start(url, spans, stop.clone())?;
+        let task = start(collector, spans, stop.clone())?;
         Ok(Self {
             queue,
             sampling,
@@ -172,7 +203,11 @@ impl Exporter {
 use export::start;
 
 #[cfg(not(feature = "otlp"))]
-fn start(_url: &str, _spans: mpsc::Receiver<Span>, _stop: CancellationToken) -> Result<JoinHandle<()>, OtlpError> {
+fn start(
+    _collector: &Collector,
+    _spans: mpsc::Receiver<Span>,
+    _stop: CancellationToken,
+) -> Result<JoinHandle<()>, OtlpError> {
     Err(OtlpError::NotBuilt)
 }
 
@@ -214,7 +249,10 @@ pub(crate) mod tests {
     #[test]
     fn a_url_is_asked_for() {
         for url in ["", "127.0.0.1:4318", "grpc://h:4317", "http://"] {
-            assert!(matches!(Exporter::start(url), Err(OtlpError::Url { .. })), "{url}");
+            assert!(
+                matches!(Exporter::start(&Collector::below(url)), Err(OtlpError::Url { .. })),
+                "{url}"
+            );
         }
     }
 }
