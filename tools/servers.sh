@@ -215,8 +215,8 @@ status() {
     load "$n"
     if p=$(pid); then
       ports=''
-      for f in "$dir"/port*; do ports+=" ${f#"$dir"/}=$(cat "$f")"; done
-      # It may end meanwhile.
+      # Another test may stop and wipe this server meanwhile.
+      for f in "$dir"/port*; do ports+=" ${f#"$dir"/}=$(cat "$f" 2>/dev/null || true)"; done
       rss=$(awk '/^VmRSS/ {print $2}' "/proc/$p/status" 2>/dev/null || true)
       printf '%-12s up    pid %-7s %4s MB %s\n' "$n" "$p" "$((${rss:-0} / 1024))" "$ports"
     else
