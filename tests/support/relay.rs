@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -562,7 +562,10 @@ pub fn free_address() -> SocketAddr {
             .wrapping_mul(61)
             .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let address = SocketAddr::from(([127, 0, 0, 1], 10_000 + offset % 9_000));
-        if TcpListener::bind(address).is_ok() {
+        // The probe must not listen: a child that another test is starting holds a copy of the socket for a moment.
+        let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+        probe.set_reuse_address(true).expect("a socket option");
+        if probe.bind(&address.into()).is_ok() {
             return address;
         }
     }
