@@ -335,7 +335,7 @@ fn a_publication_that_lacks_a_listed_table_halts_with_the_statement_that_mends_i
     relay.start();
     relay.wait_ready();
 
-    // One that comes later must not end a pipeline that runs: it makes it not ready, also over a new connection.
+    // A table that is created later must not end the pipeline. The pipeline is not ready, also after it reconnects.
     app.batch_execute("CREATE TABLE c_outbox (payload text)").unwrap();
     let error = relay.wait_not_captured(&["c_outbox", "ALTER PUBLICATION"]);
     let before = bed.active_pid().unwrap();

@@ -48,7 +48,7 @@ fn postgres_never_takes_tailpost_for_its_standby_and_the_slot_moves_on() {
         relay.checked(0, &["synchronous_standby_names = 'ANY 1 (node1, node2)'"]);
         relay.wait_log("also matches tailpost");
         if names == "*" {
-            // So much log is confirmed while the pipeline runs.
+            // Write enough WAL to make the running pipeline confirm its position.
             bed.app().emit("other", &"x".repeat(9 << 20));
             eventually(DEADLINE, "the slot moves", || bed.confirmed() >= Some(end));
             bed.app().emit("outbox", r#"{"payload": 2}"#);

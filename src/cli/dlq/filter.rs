@@ -22,7 +22,7 @@ pub(super) struct FilterArguments {
     /// Parked for this reason, such as permanent_failure.
     #[arg(long)]
     pub(super) reason: Option<String>,
-    /// Of the event with this id.
+    /// Select the dead letters of the event with this id.
     #[arg(long, value_name = "ID")]
     pub(super) event_id: Option<String>,
     /// Of an event with this aggregate type.

@@ -46,7 +46,7 @@ pub(super) struct Job {
     lanes: Vec<OrderingKey>,
     /// How often it was tried.
     pub(super) attempts: u32,
-    /// How often of these the target could be reached, be it without an answer.
+    /// Number of attempts that count towards `retry.max_attempts`.
     pub(super) reached: u32,
     /// While it waits for another try, or is at one.
     pub(super) trouble: Option<Trouble>,

@@ -1,8 +1,8 @@
 //! HTTP: each event, or a batch of them, is a request, and a status of `success` its acknowledgement.
 //!
-//! What is not accepted is tried again, and holds back its own ordering key; 429 and 503 pause the whole target.
-//! What is not accepted for good, or not
-//! within `retry.max_attempts`, is [refused](Acks::refused) by itself, while the sink goes on. Only a status of `halt_on` ends it.
+//! A failed request is tried again, and later events of its ordering key wait for it. A 429 or 503 pauses the whole target.
+//! An event is [refused](Acks::refused) if the target rejects it or `retry.max_attempts` is used up. The other events go on.
+//! Only a status of `halt_on` ends the sink.
 
 mod answer;
 mod dispatch;

@@ -26,7 +26,7 @@ use super::error::PostgresError;
 /// The system's default of two hours would show a dead path far too late.
 const DEFAULT_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
-/// One of the DSN's servers.
+/// The address of a PostgreSQL server that the DSN lists.
 #[derive(Debug, Clone)]
 pub(super) struct Endpoint {
     pub(super) host: Host,

@@ -138,12 +138,12 @@ impl Stream {
     }
 }
 
-/// What becomes of a frame that is over the limit for messages and rows.
+/// The outcome for a frame that is larger than the size limit for messages and rows.
 enum Oversize {
     Discarded,
-    /// It is not known yet what it is.
+    /// Too few bytes have arrived to tell the frame's kind.
     HeadMissing,
-    /// It is neither.
+    /// The frame is neither a message nor a row, so that limit does not apply.
     Kept,
 }
 
