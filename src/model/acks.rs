@@ -11,7 +11,7 @@ use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 
 /// A record's sequence number within one session of a sink. The numbers start at 0 and have no gaps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Seq(pub u64);
 
 /// The handle through which a sink reports delivery results to the in-flight window. Cheap to clone.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::model::acks::Seq;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::histogram::Histogram;
-use crate::model::notices::Notice;
 use crate::model::position::Position;
 use crate::model::skip::{SkipCounts, SkipReason};
 
@@ -58,8 +58,8 @@ pub struct Progress {
     pub position: Option<Position>,
     pub delivery: Histogram,
     pub end_to_end: Histogram,
-    /// Webhook notification details for the settled dead letters. Some dead letters may be only counted.
-    pub letters: Vec<Notice>,
+    /// The records that `settled` counts have sequence numbers below this one.
+    pub counted_before: Seq,
 }
 
 impl Progress {
@@ -69,7 +69,7 @@ impl Progress {
         self.position = next.position.or(self.position.take());
         self.delivery.merge(&next.delivery);
         self.end_to_end.merge(&next.end_to_end);
-        self.letters.extend(next.letters);
+        self.counted_before = self.counted_before.max(next.counted_before);
     }
 
     pub fn is_empty(&self) -> bool {

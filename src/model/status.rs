@@ -473,10 +473,6 @@ impl PipelineStatus {
         inner.totals.skipped.merge(settled.skipped.clone());
         inner.delivery.merge(&progress.delivery);
         inner.end_to_end.merge(&progress.end_to_end);
-        drop(inner);
-        if let Some(notices) = &self.notices {
-            notices.add(&settled.dead_lettered, &progress.letters);
-        }
     }
 
     /// Updates the in-flight gauges. `records` counts the unsettled records, and `bytes` is the size of the

@@ -38,7 +38,6 @@ use crate::config::SchemaRegistry;
 use crate::config::pipeline::{self, Pipeline};
 use crate::config::template::Template;
 use crate::model::event::{Change, ChangeEvent, Selection};
-use crate::model::position::Position;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
 use crate::stores::sequences::Sequences;
@@ -243,14 +242,9 @@ impl Chain {
         self.sequences = Some(sequences);
     }
 
-    /// Writes the sequence numbers to their file before the sink commits this position.
-    pub(crate) fn write_sequences(&self, position: &Position) {
-        if let Some(sequences) = &self.sequences {
-            sequences.write(position);
-            // The position can count as saved already, because the next commit starts only after this commit has
-            // succeeded.
-            sequences.saved(position);
-        }
+    /// The store of the sequence numbers; `None` if no processor keeps any.
+    pub(crate) fn sequences(&self) -> Option<Arc<Sequences>> {
+        self.sequences.clone()
     }
 
     /// Each processor's id, with the sequence faults that the processor found since the last call.

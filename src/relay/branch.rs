@@ -61,7 +61,7 @@ impl PipelineSink {
             left,
             counted: 0,
             overtakable,
-            leads: false,
+            is_only_sink: false,
         }
     }
 }

@@ -3,35 +3,27 @@
 use tokio::time::Instant;
 
 use crate::model::failpoint;
-use crate::model::position::Position;
-use crate::model::skip::SkipCounts;
+use crate::model::progress::Fate;
 use crate::sinks::Sink;
 
 use super::Relay;
-use super::uncommitted::Uncommitted;
-use super::window::Unsettled;
-use crate::model::progress::Fate;
+use super::intake::ResumePoint;
 
 impl<S: Sink> Relay<S> {
-    /// The position and event counts of the commit in progress, if there is one.
-    pub(super) fn unsettled(&self) -> Option<Unsettled> {
-        self.uncommitted.is_some().then(|| self.window.unsettled()).flatten()
-    }
-
     /// When a transactional sink should commit next. The commit comes early if no more events are waiting, or if no
     /// more records can be sent before it.
     pub(super) fn commit_at(&self, ending: bool, paused: bool, nothing_waits: bool) -> Option<Instant> {
-        let uncommitted = self.uncommitted.as_ref()?;
-        if self.sink_busy || self.held.is_some() || self.failures.decide_at.is_some() {
+        let transaction = self.transaction.as_ref()?;
+        if self.sink_busy || transaction.held.is_some() || self.failures.has_any() {
             return None;
         }
-        let due = uncommitted.due_at()?;
-        let quiet = self.batch.is_none() && nothing_waits;
-        Some(match uncommitted.has_records() {
+        let due = transaction.due_at()?;
+        let quiet = !self.intake.has_batch() && nothing_waits;
+        Some(match transaction.has_records() {
             true if ending || paused || (self.unsent.is_some() && self.window.needs_commit()) => {
                 due.min(Instant::now())
             }
-            true if quiet => due.min(uncommitted.quiet_at()),
+            true if quiet => due.min(transaction.quiet_at()),
             false if ending && quiet => due.min(Instant::now()),
             _ => due,
         })
@@ -40,38 +32,47 @@ impl<S: Sink> Relay<S> {
     /// Starts a commit of the records sent so far and the position after them. Returns false if there is no position to
     /// commit.
     pub(super) fn commit(&mut self) -> bool {
-        if self.uncommitted.is_none() {
+        if self.transaction.is_none() {
             return false;
         }
-        if self.held.is_some() {
+        if self.is_commit_held() {
             return true;
         }
-        let inside = self.inside();
-        let taken = self
-            .uncommitted
-            .as_mut()
-            .and_then(|uncommitted| uncommitted.take(inside));
-        let Some((position, skipped)) = taken else {
+        let handled = self.after_handled();
+        let Some(transaction) = &mut self.transaction else {
             return false;
         };
-        self.chain.write_sequences(&position);
-        let prepares = self.account.as_mut().is_some_and(|account| account.prepare(&position));
-        match prepares {
-            true => self.held = Some((position, skipped)),
-            false => self.begin_commit(position, skipped),
+        let Some(point) = transaction.take(handled) else {
+            return false;
+        };
+        match self.gates.prepare_commit(&point.0) {
+            true => transaction.held = Some(point),
+            false => self.begin_commit(point),
         }
         true
     }
 
-    pub(super) fn begin_commit(&mut self, position: Position, skipped: SkipCounts) {
+    /// Whether a commit waits for the gates. Nothing is sent meanwhile.
+    pub(super) fn is_commit_held(&self) -> bool {
+        self.transaction
+            .as_ref()
+            .is_some_and(|transaction| transaction.held.is_some())
+    }
+
+    /// Begins the commit that waited for the gates, once they have written.
+    pub(super) fn begin_held_commit(&mut self) {
+        if let Some(transaction) = &mut self.transaction
+            && let Some(point) = transaction.held.take_if(|_| self.gates.is_prepared())
+        {
+            self.begin_commit(point);
+        }
+    }
+
+    fn begin_commit(&mut self, (position, skipped): ResumePoint) {
         failpoint::hit("before_commit");
         self.sink.commit(self.window.next_seq(), &position);
         self.window.sent(0, i64::MAX, std::time::Instant::now(), Fate::Position);
         self.window.boundary(position, skipped);
         self.sink_busy = true;
-    }
-
-    pub(super) fn nothing_uncommitted(&self) -> bool {
-        self.held.is_none() && self.uncommitted.as_ref().is_none_or(Uncommitted::is_empty)
     }
 }

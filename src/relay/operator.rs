@@ -1,85 +1,105 @@
-//! Shows the operator which event has waited longest, and turns events into dead letters at the operator's request.
+//! Serves the operator: pauses the relay, shows which event has waited longest, and gives up events on request.
 
+use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::policy::{Culprit, Refusal};
-use super::sent_events::{SentEvents, describe};
-use super::{Relay, RelayEnd};
 use crate::model::acks::Seq;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::EventPosition;
 use crate::model::progress::Fate;
-use crate::model::record::Record;
-use crate::model::status::{NotGivenUp, WaitingEvent};
+use crate::model::status::{NotGivenUp, PipelineStatus, WaitingEvent};
 use crate::sinks::Sink;
+
+use super::policy::{Culprit, Refusal};
+use super::sent_events::describe;
+use super::{Relay, RelayEnd};
 
 /// The status shows an event once it has been the oldest for this long. Showing every event would slow a busy pipeline
 /// down.
 const NAMED_AFTER: Duration = Duration::from_millis(250);
 
-/// Tracks the events in flight, so that the status can show the oldest.
+/// The relay's connection to the operator, which goes through the pipeline's status.
 #[derive(Debug)]
-pub(super) struct Oldest {
-    sent: SentEvents,
+pub(super) struct Operator {
+    pub(super) status: Arc<PipelineStatus>,
+    /// Whether the operator has paused the pipeline.
+    pub(super) pauses: watch::Receiver<bool>,
+    /// Whether the relay has acted on a pause: it has stopped sending and marked a position to resume from.
+    rests: bool,
     /// The first unsettled sequence number at the last check, and the time at which it became the first.
-    first: Option<(Seq, Instant)>,
+    oldest: Option<(Seq, Instant)>,
     /// Whether the status currently shows an oldest event. Starts as true, because the previous session may have left
     /// one there.
-    is_named: bool,
+    shows_oldest: bool,
 }
 
-impl Default for Oldest {
-    fn default() -> Self {
+impl Operator {
+    pub(super) fn new(status: Arc<PipelineStatus>) -> Self {
         Self {
-            sent: SentEvents::default(),
-            first: None,
-            is_named: true,
+            pauses: status.pauses(),
+            status,
+            rests: false,
+            oldest: None,
+            shows_oldest: true,
+        }
+    }
+
+    /// Ends a pause, if there was one.
+    pub(super) fn resume(&mut self) {
+        if mem::take(&mut self.rests) {
+            self.status.rests(false);
+            tracing::info!("resumed");
         }
     }
 }
 
 impl<S: Sink> Relay<S> {
-    /// Remembers the current event, whose record is offered to the sink as `seq`.
-    pub(super) fn note_offered(&mut self, seq: Seq, record: &Record) {
-        // A transaction settles as a whole, so only its first event can be the oldest waiting event.
-        if self.uncommitted.as_ref().is_some_and(|open| open.has_records()) {
-            return;
+    /// Pauses sending, and marks a boundary after the last handled event so that the progress gets saved. A
+    /// transactional sink gets that boundary with its commit. Returns true if there is more work to do at once.
+    pub(super) fn rest(&mut self) -> bool {
+        if !mem::replace(&mut self.operator.rests, true) {
+            self.operator.status.rests(true);
+            let in_flight = self.window.event_count();
+            tracing::info!(in_flight, "paused; what is in flight is waited for and saved");
+            if self.transaction.is_none()
+                && let Some(point) = self.after_handled()
+            {
+                self.boundary(point);
+            }
         }
-        if let Some(at) = self.at() {
-            self.oldest
-                .sent
-                .push(seq, at, &record.topic, self.chain.event_id(record));
+        if self.failures.has_any() || self.holds_event() || self.intake.peek().is_some() {
+            return false;
         }
-    }
-
-    pub(super) fn note_given_back(&mut self, seq: Seq) {
-        self.oldest.sent.take_back(seq);
+        // Batches without events still advance the position: an idle outbox must not make the server retain its log
+        // during a pause.
+        self.finish_batch()
     }
 
     /// Updates the oldest waiting event in the status.
-    pub(super) fn name_oldest(&mut self) {
+    pub(super) fn show_oldest(&mut self) {
         let low = self.window.low();
-        let named = match self.oldest.first {
-            Some((first, since)) if first == low => (self.seen.duration_since(since) >= NAMED_AFTER)
+        let oldest = match self.operator.oldest {
+            Some((first, since)) if first == low => (self.last_turn.duration_since(since) >= NAMED_AFTER)
                 .then(|| self.first_waiting())
                 .flatten(),
             _ => {
-                self.oldest.sent.forget_before(low);
-                self.oldest.first = Some((low, self.seen));
+                self.operator.oldest = Some((low, self.last_turn));
                 None
             }
         };
-        if std::mem::replace(&mut self.oldest.is_named, named.is_some()) || named.is_some() {
-            self.status.oldest_waits(named);
+        if mem::replace(&mut self.operator.shows_oldest, oldest.is_some()) || oldest.is_some() {
+            self.operator.status.oldest_waits(oldest);
         }
     }
 
     fn first_waiting(&self) -> Option<WaitingEvent> {
-        let in_flight = self.oldest.sent.described().next().map(|(_, event)| event);
+        let in_flight = self.sent.described().next().map(|(_, event)| event);
         in_flight.or_else(|| self.unsent().map(|(_, event)| event)).or_else(|| {
-            let event = self.chain.waiting().or(self.events.front())?;
+            let event = self.processing.chain.waiting().or(self.intake.peek())?;
             Some(WaitingEvent {
                 seq: None,
                 id: None,
@@ -91,15 +111,15 @@ impl<S: Sink> Relay<S> {
 
     /// The event whose record the sink has not taken yet.
     fn unsent(&self) -> Option<(EventPosition, WaitingEvent)> {
-        let (record, at) = (&self.unsent.as_ref()?.record, self.at()?);
-        let event = describe(None, &at, &record.topic, self.chain.event_id(record));
+        let (record, at) = (&self.unsent.as_ref()?.record, self.intake.at()?.clone());
+        let event = describe(None, &at, &record.topic, self.processing.chain.event_id(record));
         Some((at, event))
     }
 
     /// Answers an operator's requests to give up events. Returns `Some` if the session must end to get a record back
     /// from the sink.
     pub(super) fn answer_give_ups(&mut self) -> Option<RelayEnd> {
-        while let Some(request) = self.status.next_give_up() {
+        while let Some(request) = self.operator.status.next_give_up() {
             let found = self.find(&request.event);
             let done = found.and_then(|(at, event)| Ok((self.give_up(at, event.seq)?, event)));
             let (end, answer) = match done {
@@ -118,7 +138,7 @@ impl<S: Sink> Relay<S> {
     /// Finds a waiting event by its id or position. An event that is already becoming a dead letter does not count.
     fn find(&self, name: &str) -> Result<(EventPosition, WaitingEvent), NotGivenUp> {
         let waits = |seq| self.window.fate(seq) == Some(Fate::Published) && !self.window.is_settled(seq);
-        let in_flight = self.oldest.sent.described().filter(|(sent, _)| waits(sent.seq));
+        let in_flight = self.sent.described().filter(|(sent, _)| waits(sent.seq));
         let is_record = self
             .unsent
             .as_ref()
@@ -131,7 +151,7 @@ impl<S: Sink> Relay<S> {
     }
 
     fn give_up(&mut self, at: EventPosition, seq: Option<Seq>) -> Result<Option<RelayEnd>, NotGivenUp> {
-        if self.dead_letters.is_none() {
+        if self.policy.dead_letters.is_none() {
             return Err(NotGivenUp::NoDeadLetters);
         }
         let refusal = Refusal {
@@ -147,7 +167,7 @@ impl<S: Sink> Relay<S> {
             return Ok(None);
         }
         // A restart would lose events, because the next session does not resend them to a sink that is not required.
-        if !self.status.required {
+        if !self.operator.status.required {
             return Err(NotGivenUp::NotRequired);
         }
         let text = format!("an operator gave up the event at {at}; the sink starts again without it");

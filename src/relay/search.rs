@@ -10,13 +10,14 @@ use std::collections::HashMap;
 use crate::config::ErrorPolicy;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::{EventPosition, LogHistory, Position};
+use crate::model::progress::Fate;
 use crate::sinks::Sink;
 
-use super::account::Account;
-use super::policy::{Culprit, HaltError, Refusal};
+use super::halt::HaltError;
+use super::policy::{Culprit, Refusal};
+use super::sending::UnsentRecord;
 use super::window::InFlightWindow;
-use super::{Relay, RelayEnd, UnsentRecord};
-use crate::model::progress::Fate;
+use super::{Relay, RelayEnd};
 
 /// Up to this many suspect events are sent one by one, which is faster than narrowing them down in another session.
 const FEW: u64 = 64;
@@ -116,6 +117,9 @@ pub(super) struct Search {
     history: Option<LogHistory>,
     /// The search state for the next session, set when the sink fails.
     left: Option<SearchState>,
+    /// The last event before the most recently reached boundary. Tracked only if another sink can hold the checkpoint
+    /// back.
+    reached: Option<EventPosition>,
 }
 
 /// A record that was sent alone, so that a refusal can only refer to this record.
@@ -146,6 +150,7 @@ impl Search {
             history,
             met: Vec::new(),
             left: None,
+            reached: None,
         }
     }
 
@@ -187,6 +192,11 @@ impl Search {
         self.single -= 1;
         self.at_begin = false;
         self.at_end = self.single == 0;
+    }
+
+    /// Notes the last event before a boundary that the watermark has reached.
+    pub(super) fn reached(&mut self, at: &EventPosition) {
+        self.reached = Some(at.clone());
     }
 
     /// Notes that no record is in flight any more.
@@ -312,7 +322,7 @@ impl<S: Sink> Relay<S> {
             // The record was sent alone, so it is the refused record. The sink is unusable now, so the next session
             // applies the policy.
             Some(Alone { at, fate, mut refusals }) if by_record && of_event => {
-                if fate == Fate::Published && self.policies.rejected == ErrorPolicy::Halt {
+                if fate == Fate::Published && self.policy.errors.rejected == ErrorPolicy::Halt {
                     let at = at.to_string();
                     return RelayEnd::Halted(HaltError::Rejected { at, error });
                 }
@@ -338,11 +348,11 @@ impl<S: Sink> Relay<S> {
     }
 
     pub(super) fn take_reached(&mut self) -> SessionReach {
-        match self.reached.take() {
+        match self.search.reached.take() {
             // With a single sink, or a sink that commits the position with its records, the next session starts at the
             // boundary.
-            _ if self.leads || self.uncommitted.is_some() => SessionReach::Boundary {
-                unwritten: self.account.as_ref().map_or(0, Account::unwritten),
+            _ if self.settings.is_only_sink || self.transaction.is_some() => SessionReach::Boundary {
+                unwritten: self.gates.unwritten(),
             },
             Some(at) => SessionReach::Event(at),
             None => SessionReach::Start,

@@ -1,4 +1,5 @@
-//! Remembers the events in flight, so that an operator can see the oldest and give up any of them.
+//! Remembers which event each record in flight came from: for a refused record, for the status, and for an operator who
+//! gives up an event.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ pub(super) struct SentEvents {
     /// The event ids, concatenated. They are copied, because a slice of a record would keep its whole payload in
     /// memory.
     ids: VecDeque<u8>,
+    /// The newest settled event. A boundary directly after it may still be reached.
+    last_settled: Option<SentEvent>,
 }
 
 #[derive(Debug)]
@@ -53,8 +56,20 @@ impl SentEvents {
 
     pub(super) fn forget_before(&mut self, seq: Seq) {
         let count = self.events.partition_point(|event| event.seq < seq);
-        let id_bytes: usize = self.events.drain(..count).map(|event| event.id_len).sum();
+        let id_bytes: usize = self.events.range(..count).map(|event| event.id_len).sum();
+        if let Some(last) = self.events.drain(..count).next_back() {
+            self.last_settled = Some(last);
+        }
         self.ids.drain(..id_bytes);
+    }
+
+    /// The position of the event that was sent as `seq`, if it is in flight or is the newest settled event.
+    pub(super) fn position(&self, seq: Seq) -> Option<&EventPosition> {
+        let event = match self.events.binary_search_by_key(&seq, |event| event.seq) {
+            Ok(index) => self.events.get(index),
+            Err(_) => self.last_settled.as_ref().filter(|event| event.seq == seq),
+        };
+        event.map(|event| &event.at)
     }
 
     /// Iterates over the events in flight and their descriptions, oldest first.
@@ -111,6 +126,16 @@ mod tests {
         assert_eq!(ids, ["b".to_owned(), at(2).to_string(), "x".repeat(LONGEST_ID)]);
         sent.forget_before(Seq(4));
         assert!(sent.events.is_empty() && sent.ids.is_empty());
+    }
+
+    #[test]
+    fn the_position_of_the_newest_settled_event_is_kept() {
+        let mut sent = SentEvents::default();
+        (0..4).for_each(|seq| sent.push(Seq(seq), at(seq), &Arc::from("orders"), b""));
+        sent.forget_before(Seq(2));
+        sent.forget_before(Seq(2));
+        let known = [0, 1, 2, 3, 4].map(|seq| sent.position(Seq(seq)).cloned());
+        assert_eq!(known, [None, Some(at(1)), Some(at(2)), Some(at(3)), None]);
     }
 
     #[test]

@@ -603,7 +603,7 @@ impl<P: Parts> Supervisor<P> {
             let left = mem::take(&mut left[sink_index]);
             let relay = Relay::new(RelayParts {
                 counted: branch.status.snapshot().totals.in_flight(),
-                leads: !several,
+                is_only_sink: !several,
                 ..branch.relay_parts(&*self.parts, &self.journal, (sink, window), left, overtakable)
             });
             (sink_index, relay)
@@ -706,6 +706,9 @@ impl<P: Parts> Supervisor<P> {
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
             tracing::info!("the commit whose outcome was not known has gone through");
             self.status.settled(&unsettled.progress());
+            if let Some(notices) = self.status.notices() {
+                notices.add(&unsettled.settled.dead_lettered, &[]);
+            }
         }
         // Reset the status before answering, because the source can hand over batches as soon as it has the checkpoint.
         self.status.begins(from.as_ref());

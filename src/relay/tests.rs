@@ -1,11 +1,13 @@
 //! The relay against a sink whose every answer the test gives.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::path::Path;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 mod audit;
 mod search;
@@ -15,11 +17,14 @@ use super::window::WindowLimits;
 use super::*;
 use crate::config::{self, DeadLetter, DeadLetterPlace, ErrorPolicy, OversizedDeadLetter, Pipeline};
 use crate::model::acks::{Acks, Seq};
-use crate::model::delivery::RecordFault;
-use crate::model::event::{Change, LogMessage, Selection};
-use crate::model::position::{EventPosition, LogHistory, Lsn, Partial, PostgresEventPosition, PostgresPosition};
+use crate::model::batch::LogBatch;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::event::{Change, ChangeEvent, LogMessage, Selection};
+use crate::model::position::{
+    EventPosition, LogHistory, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition,
+};
 use crate::model::record::Record;
-use crate::model::skip::SkipReason;
+use crate::model::skip::{SkipCounts, SkipReason};
 use crate::sinks::{KafkaSinkError, SendError};
 use crate::stores::audit::Journal;
 
@@ -195,7 +200,7 @@ fn start_with(
     status: Arc<PipelineStatus>,
     left: SearchState,
     script: Script,
-    leads: bool,
+    is_only_sink: bool,
 ) -> Bench {
     let window = InFlightWindow::new(WindowLimits {
         events: 100,
@@ -216,7 +221,7 @@ fn start_with(
         left,
         counted: 0,
         overtakable: false,
-        leads,
+        is_only_sink,
     });
     let (sender, receiver) = mpsc::channel(4);
     let (acked_sender, acked) = watch::channel(None);

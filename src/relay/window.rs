@@ -253,6 +253,7 @@ impl InFlightWindow {
             progress.settled.merge(mem::take(&mut self.uncounted));
             progress.settled.skipped.merge(boundary.skipped);
             progress.position = Some(boundary.position);
+            progress.counted_before = Seq(boundary.upto);
             self.reached = boundary.upto;
         }
     }

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
+use crate::model::status::State;
+use crate::processors::Outcome;
 use crate::stores::audit::{AuditVerifier, Journal};
 
 /// A relay whose events have lines in a ledger.

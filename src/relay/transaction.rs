@@ -6,7 +6,9 @@ use tokio::time::Instant;
 
 use crate::model::position::Position;
 use crate::model::skip::SkipCounts;
-use crate::relay::window::unix_us;
+
+use super::intake::ResumePoint;
+use super::window::unix_us;
 
 /// Minimum time between commits that contain only a position and no records.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -15,13 +17,13 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const LULL: Duration = Duration::from_millis(10);
 /// A commit may be delayed by the event's age divided by this number, up to [`BACKLOG_INTERVAL`]. Fewer commits clear a
 /// backlog faster: nothing is sent while the brokers finish a commit, and that takes a large share of
-/// [`Uncommitted::interval`].
+/// [`OpenTransaction::interval`].
 const AGE_PART: u32 = 10;
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a transactional sink since its last commit.
 #[derive(Debug)]
-pub(super) struct Uncommitted {
+pub(super) struct OpenTransaction {
     interval: Duration,
     /// The longest time that a record may wait for its commit, even in a backlog.
     longest: Duration,
@@ -32,11 +34,13 @@ pub(super) struct Uncommitted {
     /// Database commit time of the last record's event, in microseconds since 1970.
     last_commit_us: i64,
     /// The latest position that can be committed, and the counts of the events skipped before it.
-    reached: Option<(Position, SkipCounts)>,
+    reached: Option<ResumePoint>,
     idle_at: Instant,
+    /// A commit that cannot begin until the gates have written.
+    pub(super) held: Option<ResumePoint>,
 }
 
-impl Uncommitted {
+impl OpenTransaction {
     /// `interval` is how long a transaction collects fresh records under load. `limit` caps the longer wait during a
     /// backlog.
     pub(super) fn new(interval: Duration, limit: Duration) -> Self {
@@ -48,6 +52,7 @@ impl Uncommitted {
             last_commit_us: 0,
             reached: None,
             idle_at: Instant::now(),
+            held: None,
         }
     }
 
@@ -83,7 +88,7 @@ impl Uncommitted {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.due.is_none() && self.reached.is_none()
+        self.due.is_none() && self.reached.is_none() && self.held.is_none()
     }
 
     /// When to commit if no events are waiting. Fresh events are committed at once. Events older than the commit
@@ -111,7 +116,7 @@ impl Uncommitted {
 
     /// Takes the position and skip counts to commit: `inside` (a position within the current batch) if given, otherwise
     /// the last boundary.
-    pub(super) fn take(&mut self, inside: Option<(Position, SkipCounts)>) -> Option<(Position, SkipCounts)> {
+    pub(super) fn take(&mut self, inside: Option<ResumePoint>) -> Option<ResumePoint> {
         if let Some((position, skipped)) = inside {
             self.boundary(position, skipped);
         }
@@ -130,10 +135,10 @@ mod tests {
 
     /// How long a transaction lasts whose first event is as old as this.
     fn lasts(interval: Duration, limit: Duration, age: Duration) -> Duration {
-        let mut uncommitted = Uncommitted::new(interval, limit);
+        let mut transaction = OpenTransaction::new(interval, limit);
         let age_us = i64::try_from(age.as_micros()).unwrap();
-        uncommitted.taken(unix_us() - age_us);
-        uncommitted.due_at().unwrap() - Instant::now()
+        transaction.taken(unix_us() - age_us);
+        transaction.due_at().unwrap() - Instant::now()
     }
 
     #[tokio::test(start_paused = true)]
@@ -159,7 +164,7 @@ mod tests {
             500 * MS,
             "nor more than the sink lets them wait"
         );
-        let mut ahead = Uncommitted::new(100 * MS, wide);
+        let mut ahead = OpenTransaction::new(100 * MS, wide);
         ahead.taken(i64::MAX);
         assert_eq!(
             ahead.due_at(),

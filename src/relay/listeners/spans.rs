@@ -1,32 +1,30 @@
-//! Tracing spans for batches, and for events that carry a trace context. Does nothing if tracing is off.
+//! Tracing spans for batches, and for events that carry a trace context.
 
 use std::collections::VecDeque;
 use std::mem;
 use std::time::SystemTime;
 
+use crate::model::acks::Seq;
 use crate::model::batch::LogBatch;
-use crate::model::record::Record;
+use crate::model::progress::Fate;
 use crate::model::trace::span::{Span, SpanContext};
 use crate::model::trace::tracer::Tracer;
+use crate::relay::news::{News, SentRecord};
+use crate::relay::window::InFlightWindow;
 
-use super::window::InFlightWindow;
-use crate::model::acks::Seq;
-use crate::model::progress::Fate;
+use super::Listener;
 
 /// The error label for spans that are still open when the relay ends. The next session sends their events again.
 const ABANDONED: &str = "not_acknowledged";
 
-/// The open tracing spans of one relay; `None` inside if tracing is off.
+/// The open tracing spans of one relay.
 #[derive(Debug)]
-pub(super) struct Spans(Option<Box<OpenSpans>>);
-
-#[derive(Debug)]
-struct OpenSpans {
+pub(super) struct Spans {
     tracer: Tracer,
     /// Whether later events can be acknowledged long before earlier ones.
     in_any_order: bool,
     /// Span context of the current batch; `None` if the batch is not sampled.
-    at_hand: Option<SpanContext>,
+    current: Option<SpanContext>,
     /// Open batch spans, in log order.
     batches: VecDeque<OpenBatch>,
     /// Open spans of sent records, ordered by sequence number.
@@ -47,100 +45,103 @@ struct OpenSend {
     span: Span,
 }
 
+impl Listener for Spans {
+    fn hear(&mut self, news: &News<'_>) {
+        match news {
+            News::Taken(batch) => self.taken(batch),
+            News::BatchHandled { next } => self.batch_handled(*next),
+            News::Sent(sent) => self.sent(sent),
+            News::GivenBack(seq) => self.given_back(*seq),
+            News::Refused(refused) => self.set_fate(refused.seq, refused.fate),
+            News::Reached(reached) => self.settle(reached.window),
+            News::Ended => self.abandon(),
+            News::Skipped(_) | News::Rejected | News::Failed(_) => {}
+        }
+    }
+}
+
 impl Spans {
-    pub(super) fn new(tracer: Option<Tracer>, in_any_order: bool) -> Self {
-        Self(tracer.map(|tracer| {
-            Box::new(OpenSpans {
-                tracer,
-                in_any_order,
-                at_hand: None,
-                batches: VecDeque::new(),
-                sends: VecDeque::new(),
-            })
-        }))
+    pub(super) fn new(tracer: Tracer, in_any_order: bool) -> Self {
+        Self {
+            tracer,
+            in_any_order,
+            current: None,
+            batches: VecDeque::new(),
+            sends: VecDeque::new(),
+        }
     }
 
     /// Starts the span for a new batch, unless the batch is empty or not sampled.
-    pub(super) fn batch(&mut self, batch: &LogBatch) {
-        let Some(open) = self.0.as_mut().filter(|_| !batch.events.is_empty()) else {
+    fn taken(&mut self, batch: &LogBatch) {
+        if batch.events.is_empty() {
             return;
-        };
-        let span = open.tracer.batch(batch.events.len(), || batch.end.to_string());
-        open.at_hand = span.as_ref().map(|span| span.context);
-        open.batches.extend(span.map(|span| OpenBatch { span, upto: None }));
+        }
+        let span = self.tracer.batch(batch.events.len(), || batch.end.to_string());
+        self.current = span.as_ref().map(|span| span.context);
+        self.batches.extend(span.map(|span| OpenBatch { span, upto: None }));
     }
 
-    /// Notes that the current batch is fully handled, and that all its records have sequence numbers below `next`.
-    pub(super) fn batch_handled(&mut self, next: Seq) {
-        if let Some(open) = &mut self.0
-            && open.at_hand.take().is_some()
-            && let Some(batch) = open.batches.back_mut()
+    fn batch_handled(&mut self, next: Seq) {
+        if self.current.take().is_some()
+            && let Some(batch) = self.batches.back_mut()
         {
             batch.upto = Some(next);
         }
     }
 
-    /// Starts the span for a record that is about to be sent; `None` if its event carries no sampled trace context.
-    pub(super) fn of(&self, record: &Record, commit_time_us: i64) -> Option<Box<Span>> {
-        let open = self.0.as_ref()?;
-        Span::send(open.tracer.origin(), record, commit_time_us, open.at_hand).map(Box::new)
+    /// Starts the span for a record, if its event carries a sampled trace context.
+    fn sent(&mut self, sent: &SentRecord<'_>) {
+        let SentRecord { seq, fate, .. } = *sent;
+        let span = Span::send(self.tracer.origin(), sent.record, sent.commit_time_us, self.current);
+        self.sends.extend(span.map(|span| OpenSend { seq, fate, span }));
     }
 
-    /// Keeps a record's span open after the sink has taken the record.
-    pub(super) fn sent(&mut self, seq: Seq, fate: Fate, span: Option<Box<Span>>) {
-        if let (Some(open), Some(span)) = (&mut self.0, span) {
-            let span = *span;
-            open.sends.push_back(OpenSend { seq, fate, span });
+    /// Drops the span of a record that the sink did not take. The next attempt starts a new span.
+    fn given_back(&mut self, seq: Seq) {
+        if self.sends.back().is_some_and(|send| send.seq == seq) {
+            self.sends.pop_back();
         }
     }
 
     /// Changes the outcome that a record's span will report, after the target refused the record.
-    pub(super) fn set_fate(&mut self, seq: Seq, fate: Fate) {
-        if let Some(open) = &mut self.0
-            && let Ok(at) = open.sends.binary_search_by_key(&seq, |send| send.seq)
-            && let Some(send) = open.sends.get_mut(at)
+    fn set_fate(&mut self, seq: Seq, fate: Fate) {
+        if let Ok(at) = self.sends.binary_search_by_key(&seq, |send| send.seq)
+            && let Some(send) = self.sends.get_mut(at)
         {
             send.fate = fate;
         }
     }
 
     /// Ends the spans of settled records and batches.
-    pub(super) fn settle(&mut self, window: &InFlightWindow) {
-        let Some(open) = &mut self.0 else { return };
-        while open.sends.front().is_some_and(|send| window.is_settled(send.seq)) {
-            open.sends
-                .pop_front()
-                .into_iter()
-                .for_each(|send| end(&open.tracer, send));
+    fn settle(&mut self, window: &InFlightWindow) {
+        while self.sends.front().is_some_and(|send| window.is_settled(send.seq)) {
+            let Some(send) = self.sends.pop_front() else { break };
+            end(&self.tracer, send);
         }
-        if open.in_any_order && !open.sends.is_empty() {
-            let (settled, rest): (Vec<_>, Vec<_>) = mem::take(&mut open.sends)
+        if self.in_any_order && !self.sends.is_empty() {
+            let (settled, rest): (Vec<_>, Vec<_>) = mem::take(&mut self.sends)
                 .into_iter()
                 .partition(|send| window.is_settled(send.seq));
-            open.sends = VecDeque::from(rest);
-            settled.into_iter().for_each(|send| end(&open.tracer, send));
+            self.sends = VecDeque::from(rest);
+            settled.into_iter().for_each(|send| end(&self.tracer, send));
         }
         let is_done = |batch: &OpenBatch| batch.upto.is_some_and(|upto| upto <= window.low());
-        while open.batches.front().is_some_and(is_done) {
-            let Some(OpenBatch { mut span, .. }) = open.batches.pop_front() else {
+        while self.batches.front().is_some_and(is_done) {
+            let Some(OpenBatch { mut span, .. }) = self.batches.pop_front() else {
                 break;
             };
             span.end = SystemTime::now();
-            open.tracer.ended(span);
+            self.tracer.ended(span);
         }
     }
 
     /// Ends all open spans with an error, because the relay is ending.
-    pub(super) fn abandon(&mut self) {
-        let Some(open) = self.0.take() else { return };
-        let OpenSpans {
-            tracer, batches, sends, ..
-        } = *open;
-        let batches = batches.into_iter().map(|batch| batch.span);
-        for mut span in sends.into_iter().map(|send| send.span).chain(batches) {
+    fn abandon(&mut self) {
+        let batches = self.batches.drain(..).map(|batch| batch.span);
+        for mut span in self.sends.drain(..).map(|send| send.span).chain(batches) {
             span.end = SystemTime::now();
             span.error = Some(ABANDONED);
-            tracer.ended(span);
+            self.tracer.ended(span);
         }
     }
 }
@@ -166,11 +167,11 @@ mod tests {
     use crate::clients::otlp::tests::tracer;
     use crate::model::dead_letter::DeadLetterReason;
     use crate::model::progress::Progress;
-    use crate::model::record::Header;
+    use crate::model::record::{Header, Record};
     use crate::model::trace::span::SpanKind;
     use crate::relay::window::WindowLimits;
 
-    /// Of the span with this number.
+    /// A record whose event was written in the span with this number.
     fn record(parent: u8) -> Record {
         let value = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00000000000000{parent:02x}-01");
         Record {
@@ -194,7 +195,7 @@ mod tests {
     }
 
     impl Fixture {
-        /// Three records were sent, of spans 1 to 3.
+        /// Sends three records, with the parent spans 1 to 3.
         fn new(in_any_order: bool, uncommitted: Option<usize>) -> Self {
             let (tracer, ended) = tracer(100);
             let limits = WindowLimits {
@@ -204,19 +205,24 @@ mod tests {
             };
             let mut fixture = Self {
                 window: InFlightWindow::new(limits),
-                spans: Spans::new(Some(tracer), in_any_order),
+                spans: Spans::new(tracer, in_any_order),
                 ended,
             };
             for parent in 1..=3 {
                 let (seq, fate) = (fixture.window.next_seq(), Fate::Published);
-                let span = fixture.spans.of(&record(parent), 0);
+                fixture.spans.sent(&SentRecord {
+                    seq,
+                    record: &record(parent),
+                    fate,
+                    at: None,
+                    commit_time_us: 0,
+                });
                 fixture.window.sent(0, 0, std::time::Instant::now(), fate);
-                fixture.spans.sent(seq, fate, span);
             }
             fixture
         }
 
-        /// Parents and errors of what has ended since the last look.
+        /// The parent and the error of each span that has ended since the last call.
         fn settle(&mut self) -> Vec<(u8, Option<&'static str>)> {
             self.window.advance(&mut Progress::default());
             self.spans.settle(&self.window);

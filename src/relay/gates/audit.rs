@@ -5,18 +5,14 @@
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::model::acks::{Failure, Seq, Tried};
 use crate::model::dead_letter::letter_headers;
 use crate::model::position::{EventPosition, Position};
-use crate::model::record::{About, Record};
-use crate::model::skip::SkipReason;
-use crate::model::trace::span::{Parent, SpanContext};
-use crate::sinks::Sink;
-use crate::stores::audit::{AuditEntry, AuditOutcome, Port};
-
-use super::Relay;
-use super::told::PendingNotices;
-use crate::model::acks::{Seq, Tried};
 use crate::model::progress::{Fate, Progress};
+use crate::model::record::{About, Record};
+use crate::model::trace::span::{Parent, SpanContext};
+use crate::relay::news::{News, RefusedRecord, SentRecord, SkippedEvent};
+use crate::stores::audit::{AuditEntry, AuditOutcome, Port};
 
 /// The watermark stops once this many entries are waiting to be written. The in-flight limits then bound the memory
 /// use.
@@ -24,7 +20,7 @@ const MOST_UNWRITTEN: u64 = 4096;
 
 /// One relay's pending audit entries, and the progress that waits for them to be written.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct AuditGate {
     port: Port,
     /// Entries of the events in flight, in the order in which the events settle.
     drafts: VecDeque<Draft>,
@@ -59,44 +55,7 @@ impl Draft {
     }
 }
 
-/// The details that the audit log needs about a sent or skipped event.
-pub(super) struct AuditedEvent {
-    pub(super) about: Option<Box<About>>,
-    pub(super) at: EventPosition,
-    pub(super) commit_time_us: i64,
-    pub(super) attempts: u32,
-    pub(super) last_error: Option<String>,
-    /// Context of the span in which the application wrote the event. Set only if the dispatch records need it.
-    pub(super) context: Option<SpanContext>,
-}
-
-impl AuditedEvent {
-    /// Describes a record that is about to be sent.
-    pub(super) fn of_record(record: &Record, fate: Fate, at: EventPosition, commit_time_us: i64) -> Self {
-        // A dead letter carries its event's attempt count and last error in its headers.
-        let of_letter = |name: &str| {
-            let header = record.headers.iter().rev().find(|header| &*header.name == name)?;
-            String::from_utf8(header.value.as_ref()?.to_vec()).ok()
-        };
-        let (attempts, last_error) = match fate {
-            Fate::DeadLettered(_) => {
-                let attempts = of_letter(letter_headers::ATTEMPTS).and_then(|text| text.parse().ok());
-                (attempts.unwrap_or(0), of_letter(letter_headers::ERROR))
-            }
-            Fate::Published | Fate::Skipped(_) | Fate::Position => (1, None),
-        };
-        Self {
-            about: record.about.clone(),
-            at,
-            commit_time_us,
-            attempts,
-            last_error,
-            context: None,
-        }
-    }
-}
-
-impl Account {
+impl AuditGate {
     pub(super) fn new(port: Port) -> Self {
         Self {
             port,
@@ -109,49 +68,99 @@ impl Account {
         }
     }
 
-    /// Notes the end position of the batch that the relay has just taken.
-    pub(super) fn taken(&mut self, end: &Position) {
-        self.end = Some(end.clone());
-    }
-
-    /// Starts an audit entry for a record that the sink has taken.
-    pub(super) fn sent(&mut self, seq: Seq, event: AuditedEvent, fate: Fate) {
-        if let Some(outcome) = outcome(fate) {
-            self.push(seq, true, event, outcome);
+    pub(super) fn hear(&mut self, news: &News<'_>) {
+        match news {
+            News::Taken(batch) => self.end = Some(batch.end.clone()),
+            News::Sent(sent) => self.sent(sent),
+            News::GivenBack(seq) => self.given_back(*seq),
+            News::Skipped(skipped) => self.skipped(skipped),
+            News::Refused(refused) => self.refused(refused),
+            News::Failed(failures) => self.tried(failures.iter().filter_map(only_attempt).collect()),
+            News::BatchHandled { .. } | News::Rejected | News::Reached(_) | News::Ended => {}
         }
     }
 
-    /// Starts an audit entry for an event that an error policy skips. `next` is the sequence number of the next record.
-    pub(super) fn skipped(&mut self, next: Seq, event: AuditedEvent, reason: SkipReason) {
-        self.push(next, false, event, AuditOutcome::Skipped(reason));
-    }
-
-    fn push(&mut self, seq: Seq, is_sent: bool, event: AuditedEvent, outcome: AuditOutcome) {
-        let AuditedEvent {
-            about,
-            at,
-            commit_time_us,
+    fn sent(&mut self, sent: &SentRecord<'_>) {
+        let SentRecord { record, fate, .. } = *sent;
+        let (Some(outcome), Some(at)) = (outcome(fate), sent.at) else {
+            return;
+        };
+        // A dead letter carries its event's attempt count and last error in its headers.
+        let of_letter = |name: &str| {
+            let header = record.headers.iter().rev().find(|header| &*header.name == name)?;
+            String::from_utf8(header.value.as_ref()?.to_vec()).ok()
+        };
+        let (attempts, last_error) = match fate {
+            Fate::DeadLettered(_) => {
+                let attempts = of_letter(letter_headers::ATTEMPTS).and_then(|text| text.parse().ok());
+                (attempts.unwrap_or(0), of_letter(letter_headers::ERROR))
+            }
+            Fate::Published | Fate::Skipped(_) | Fate::Position => (1, None),
+        };
+        let entry = AuditEntry {
             attempts,
             last_error,
-            context,
-        } = event;
-        let about = about.map_or_else(|| About::of_position(&at), |about| *about);
+            context: self.context_of(record),
+            ..self.entry(at, record.about.as_deref(), sent.commit_time_us, outcome)
+        };
         self.drafts.push_back(Draft {
-            seq: seq.0,
-            is_sent,
-            entry: AuditEntry {
-                about,
-                repeated: self.port.is_repeated(&at),
-                position: at.to_string(),
-                commit_time_us,
-                outcome,
-                attempts,
-                last_error,
-                time: UNIX_EPOCH,
-                context,
-            },
-            at,
+            seq: sent.seq.0,
+            is_sent: true,
+            at: at.clone(),
+            entry,
         });
+    }
+
+    fn given_back(&mut self, seq: Seq) {
+        if self
+            .drafts
+            .back()
+            .is_some_and(|draft| draft.is_sent && draft.seq == seq.0)
+        {
+            self.drafts.pop_back();
+        }
+    }
+
+    fn skipped(&mut self, skipped: &SkippedEvent<'_>) {
+        let outcome = AuditOutcome::Skipped(skipped.reason);
+        let entry = AuditEntry {
+            attempts: skipped.attempts,
+            last_error: Some(skipped.error.to_string()),
+            context: skipped.record.and_then(|record| self.context_of(record)),
+            ..self.entry(skipped.at, skipped.about, skipped.commit_time_us, outcome)
+        };
+        self.drafts.push_back(Draft {
+            seq: skipped.next.0,
+            is_sent: false,
+            at: skipped.at.clone(),
+            entry,
+        });
+    }
+
+    fn entry(
+        &self,
+        at: &EventPosition,
+        about: Option<&About>,
+        commit_time_us: i64,
+        outcome: AuditOutcome,
+    ) -> AuditEntry {
+        AuditEntry {
+            about: about.map_or_else(|| About::of_position(at), About::clone),
+            repeated: self.port.is_repeated(at),
+            position: at.to_string(),
+            commit_time_us,
+            outcome,
+            attempts: 0,
+            last_error: None,
+            time: UNIX_EPOCH,
+            context: None,
+        }
+    }
+
+    /// The context of the span in which the application wrote the event; `None` unless the dispatch records need it.
+    fn context_of(&self, record: &Record) -> Option<SpanContext> {
+        let parent = self.port.takes_context().then(|| Parent::of(record));
+        parent.flatten().map(|parent| parent.context)
     }
 
     fn draft(&mut self, seq: Seq) -> Option<&mut AuditEntry> {
@@ -163,11 +172,11 @@ impl Account {
     }
 
     /// Updates the audit entry of a sent record that the target refused.
-    pub(super) fn refused(&mut self, seq: Seq, fate: Fate, attempts: u32, error: String) {
-        if let (Some(outcome), Some(entry)) = (outcome(fate), self.draft(seq)) {
+    fn refused(&mut self, refused: &RefusedRecord<'_>) {
+        if let (Some(outcome), Some(entry)) = (outcome(refused.fate), self.draft(refused.seq)) {
             entry.outcome = outcome;
-            entry.attempts = attempts;
-            entry.last_error = Some(error);
+            entry.attempts = refused.attempts;
+            entry.last_error = Some(refused.error.to_string());
         }
     }
 
@@ -277,49 +286,13 @@ impl Account {
     }
 }
 
-impl<S: Sink> Relay<S> {
-    /// Moves the watermark and returns the progress whose audit entries, if any, are written.
-    pub(super) fn advance(&mut self) -> Progress {
-        let mut progress = Progress::default();
-        let told = |told: &mut Option<PendingNotices>, reached| match told {
-            Some(told) => told.take_before(reached),
-            None => Vec::new(),
-        };
-        let Some(account) = &mut self.account else {
-            self.window.advance(&mut progress);
-            progress.letters = told(&mut self.told, self.window.reached());
-            return progress;
-        };
-        if account.has_room() {
-            self.window.advance(&mut progress);
-            progress.letters = told(&mut self.told, self.window.reached());
-            // Take the failed attempts after advancing: a sink reports them before the acknowledgement, so none is
-            // missed.
-            account.tried(self.window.take_tried());
-            account.settle(self.window.low(), progress);
-        }
-        account.take_written()
-    }
-
-    /// Describes a record for the audit log before it is sent; `None` if no entries are written.
-    pub(super) fn described(&self, record: &Record, fate: Fate, commit_time_us: i64) -> Option<AuditedEvent> {
-        let account = self.account.as_ref()?;
-        let mut described = AuditedEvent::of_record(record, fate, self.at()?, commit_time_us);
-        if account.port.takes_context() {
-            described.context = Parent::of(record).map(|parent| parent.context);
-        }
-        Some(described)
-    }
-
-    /// Begins the delayed commit once its audit log lines are prepared on disk.
-    pub(super) fn begin_held(&mut self) {
-        if self.held.is_some()
-            && self.account.as_ref().is_none_or(Account::is_prepared)
-            && let Some((position, skipped)) = self.held.take()
-        {
-            self.begin_commit(position, skipped);
-        }
-    }
+/// Describes a failed delivery as the one attempt of its record; `None` for a failure of the whole sink.
+fn only_attempt(failure: &Failure) -> Option<Tried> {
+    failure.seq.map(|seq| Tried {
+        seq,
+        attempts: 1,
+        error: failure.error.to_string(),
+    })
 }
 
 /// Sets the entry's time, once only. A committed event keeps the time at which its commit began, because a line that is

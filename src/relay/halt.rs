@@ -1,0 +1,27 @@
+//! The errors with which an event halts its pipeline.
+
+use crate::clients::schema_registry::RegistryError;
+use crate::model::delivery::DeliveryError;
+use crate::processors::{ProcessError, Unparkable};
+
+/// An event that stops the pipeline because it must not be skipped.
+#[derive(Debug, thiserror::Error)]
+pub enum HaltError {
+    #[error("{error}; policy {}: halt", error.policy_key())]
+    Process { error: ProcessError },
+    #[error("event at {at}: {error}; policy errors.rejected: halt")]
+    Rejected { at: String, error: DeliveryError },
+    #[error("{error}; it cannot be parked: {reason}")]
+    ProcessUnparkable { error: ProcessError, reason: Unparkable },
+    #[error("event at {at} cannot be parked: {reason}")]
+    Unparkable { at: String, reason: Unparkable },
+    #[error("{error}")]
+    Schemas { error: RegistryError },
+    #[error("the event at {at} waits for its schema: {error}")]
+    Schema { at: String, error: RegistryError },
+    #[error("dead letter of the event at {at}: {error}; the pipeline stops, since the event would be lost")]
+    DeadLetter { at: String, error: DeliveryError },
+    /// Adds the sink's id to the error, in a pipeline with several sinks.
+    #[error("sink `{id}`")]
+    Of { id: String, source: Box<Self> },
+}

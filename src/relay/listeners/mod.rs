@@ -1,0 +1,57 @@
+//! Listeners follow the relay's loop without changing it: status and metrics, traces, and webhook notices.
+//!
+//! A feature that only needs to know what happens to events is a new [`Listener`] here. The loop stays as it is.
+
+mod notices;
+mod spans;
+mod status;
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::model::status::PipelineStatus;
+
+use super::news::News;
+use notices::PendingNotices;
+use spans::Spans;
+use status::StatusUpdater;
+
+pub(super) trait Listener: fmt::Debug + Send {
+    /// Runs on the relay's task, for some kinds of news once per event. It must be quick and must not block.
+    fn hear(&mut self, news: &News<'_>);
+}
+
+/// The listeners of one relay. A feature that is off has no listener.
+#[derive(Debug)]
+pub(super) struct Listeners(Vec<Box<dyn Listener>>);
+
+/// The facts about a relay that its listeners need.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ListenerSettings {
+    /// Number of events that an earlier session already counted as received and that the source will deliver again.
+    pub(super) counted: u64,
+    pub(super) is_only_sink: bool,
+    /// Whether later records can be acknowledged long before earlier ones.
+    pub(super) acks_in_any_order: bool,
+}
+
+impl Listeners {
+    pub(super) fn new(status: &Arc<PipelineStatus>, settings: ListenerSettings) -> Self {
+        let mut all: Vec<Box<dyn Listener>> = Vec::new();
+        if let Some(tracer) = status.tracer() {
+            all.push(Box::new(Spans::new(tracer, settings.acks_in_any_order)));
+        }
+        all.push(Box::new(StatusUpdater::new(status, settings)));
+        // After the status, so that a dead letter is already counted when the webhook is notified.
+        if let Some(notices) = status.notices() {
+            all.push(Box::new(PendingNotices::new(notices)));
+        }
+        Self(all)
+    }
+
+    pub(super) fn hear(&mut self, news: &News<'_>) {
+        for listener in &mut self.0 {
+            listener.hear(news);
+        }
+    }
+}

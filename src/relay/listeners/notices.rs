@@ -1,0 +1,61 @@
+//! Tracks dead letters in flight, so that the webhook can be notified once they are settled.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use crate::model::acks::Seq;
+use crate::model::notices::{self, Notice, Notices};
+use crate::model::progress::{Fate, Progress};
+use crate::model::record::Record;
+use crate::relay::news::News;
+
+use super::Listener;
+
+/// The pending webhook notifications for dead letters in flight.
+#[derive(Debug)]
+pub(super) struct PendingNotices {
+    notices: Arc<Notices>,
+    /// Details of the first few dead letters in flight, by sequence number. Further dead letters are only counted.
+    pending: BTreeMap<Seq, Notice>,
+}
+
+impl PendingNotices {
+    pub(super) fn new(notices: &Arc<Notices>) -> Self {
+        Self {
+            notices: Arc::clone(notices),
+            pending: BTreeMap::new(),
+        }
+    }
+
+    fn note(&mut self, seq: Seq, dead_letter: &Record) {
+        if self.pending.len() < notices::MOST {
+            self.pending.insert(seq, self.notices.of_record(dead_letter));
+        }
+    }
+
+    fn reached(&mut self, progress: &Progress) {
+        if progress.settled.dead_lettered.is_empty() {
+            return;
+        }
+        let later = self.pending.split_off(&progress.counted_before);
+        let settled: Vec<_> = mem::replace(&mut self.pending, later).into_values().collect();
+        self.notices.add(&progress.settled.dead_lettered, &settled);
+    }
+}
+
+impl Listener for PendingNotices {
+    fn hear(&mut self, news: &News<'_>) {
+        match news {
+            News::Sent(sent) if matches!(sent.fate, Fate::DeadLettered(_)) => self.note(sent.seq, sent.record),
+            News::GivenBack(seq) => drop(self.pending.remove(seq)),
+            News::Refused(refused) => {
+                if let Some(dead_letter) = refused.dead_letter {
+                    self.note(refused.seq, dead_letter);
+                }
+            }
+            News::Reached(reached) => self.reached(reached.progress),
+            _ => {}
+        }
+    }
+}

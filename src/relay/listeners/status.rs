@@ -1,0 +1,63 @@
+//! Keeps the pipeline's status up to date. `/status`, the status page and the metrics are all read from it.
+
+use std::sync::Arc;
+
+use crate::model::batch::LogBatch;
+use crate::model::status::PipelineStatus;
+use crate::relay::news::{News, ReachedPoint};
+
+use super::{Listener, ListenerSettings};
+
+#[derive(Debug)]
+pub(super) struct StatusUpdater {
+    status: Arc<PipelineStatus>,
+    /// Number of coming events that an earlier session already counted as received.
+    counted: u64,
+    /// With several sinks, the fan-out shows the pipeline's position instead.
+    is_only_sink: bool,
+}
+
+impl StatusUpdater {
+    pub(super) fn new(status: &Arc<PipelineStatus>, settings: ListenerSettings) -> Self {
+        Self {
+            status: Arc::clone(status),
+            counted: settings.counted,
+            is_only_sink: settings.is_only_sink,
+        }
+    }
+
+    fn taken(&mut self, batch: &LogBatch) {
+        let received = batch.events.len() as u64 + batch.skipped.total();
+        let again = received.min(self.counted);
+        self.counted -= again;
+        self.status.count(|totals| totals.received += received - again);
+        self.status.taken(&batch.end);
+    }
+
+    fn reached(&self, reached: &ReachedPoint<'_>) {
+        let ReachedPoint { progress, window, .. } = reached;
+        self.status.settled(progress);
+        if let (true, Some(position)) = (self.is_only_sink, &progress.position) {
+            self.status.acked(position);
+        }
+        let records = window.event_count() as u64 + reached.unwritten;
+        let oldest_us = window.oldest_us().or(reached.waiting_us);
+        self.status.in_flight(records, window.byte_count(), oldest_us);
+    }
+}
+
+impl Listener for StatusUpdater {
+    fn hear(&mut self, news: &News<'_>) {
+        match news {
+            News::Taken(batch) => self.taken(batch),
+            News::Rejected => self.status.count(|totals| totals.failed += 1),
+            News::Failed(failures) => {
+                let deliveries = failures.iter().filter(|failure| failure.seq.is_some()).count();
+                self.status.count(|totals| totals.failed += deliveries as u64);
+            }
+            News::Reached(reached) => self.reached(reached),
+            News::Ended => self.status.rests(true),
+            News::BatchHandled { .. } | News::Sent(_) | News::GivenBack(_) | News::Skipped(_) | News::Refused(_) => {}
+        }
+    }
+}

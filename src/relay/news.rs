@@ -1,0 +1,74 @@
+//! What the relay's loop tells its [listeners](super::listeners) and [gates](super::gates).
+
+use crate::model::acks::{Failure, Seq};
+use crate::model::batch::LogBatch;
+use crate::model::position::EventPosition;
+use crate::model::progress::{Fate, Progress};
+use crate::model::record::{About, Record};
+use crate::model::skip::SkipReason;
+
+use super::window::InFlightWindow;
+
+/// One step on the way of an event: taken, sent, reported or reached.
+pub(super) enum News<'a> {
+    /// The relay took a batch from the source.
+    Taken(&'a LogBatch),
+    /// Every event of the current batch is sent or skipped. Its records have sequence numbers below `next`.
+    BatchHandled { next: Seq },
+    /// The relay hands a record to the sink.
+    Sent(SentRecord<'a>),
+    /// The sink did not take the last record. The same sequence number is used again.
+    GivenBack(Seq),
+    /// An error policy skipped an event that has no record in flight.
+    Skipped(SkippedEvent<'a>),
+    /// The sink refused a record before sending it.
+    Rejected,
+    /// The target refused a record in flight, and the error policy replaced or skipped it.
+    Refused(RefusedRecord<'a>),
+    /// Deliveries failed, or the whole sink did. The session will end.
+    Failed(&'a [Failure]),
+    /// The relay has looked at the acknowledgements. Told in every iteration of the loop, also without progress.
+    Reached(ReachedPoint<'a>),
+    /// The relay ends. The next session sends the unsettled events again.
+    Ended,
+}
+
+pub(super) struct SentRecord<'a> {
+    pub(super) seq: Seq,
+    pub(super) record: &'a Record,
+    pub(super) fate: Fate,
+    pub(super) at: Option<&'a EventPosition>,
+    pub(super) commit_time_us: i64,
+}
+
+pub(super) struct SkippedEvent<'a> {
+    /// The sequence number that the next record will get.
+    pub(super) next: Seq,
+    pub(super) reason: SkipReason,
+    pub(super) at: &'a EventPosition,
+    pub(super) commit_time_us: i64,
+    pub(super) about: Option<&'a About>,
+    /// The record that the sink rejected; `None` if the event never became a record.
+    pub(super) record: Option<&'a Record>,
+    pub(super) attempts: u32,
+    pub(super) error: &'a dyn std::fmt::Display,
+}
+
+pub(super) struct RefusedRecord<'a> {
+    pub(super) seq: Seq,
+    pub(super) fate: Fate,
+    /// The dead letter that replaces the record; `None` if the event is skipped.
+    pub(super) dead_letter: Option<&'a Record>,
+    pub(super) attempts: u32,
+    pub(super) error: &'a dyn std::fmt::Display,
+}
+
+pub(super) struct ReachedPoint<'a> {
+    /// The progress that has passed the gates since the last news of this kind.
+    pub(super) progress: &'a Progress,
+    pub(super) window: &'a InFlightWindow,
+    /// Number of entries that the gates have not written yet.
+    pub(super) unwritten: u64,
+    /// Database commit time of the next event to send, in microseconds since 1970; `None` if no event waits.
+    pub(super) waiting_us: Option<i64>,
+}

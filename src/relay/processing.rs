@@ -1,0 +1,111 @@
+//! Runs the processors inside the relay: fetches the schemas that they need, and reports what they have noticed.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::clients::schema_registry::{RegistryError, SchemaLookups};
+use crate::model::status::PipelineStatus;
+use crate::processors::{Chain, UnknownColumn};
+
+use super::repeats::Repeats;
+
+#[derive(Debug)]
+pub(super) struct Processing {
+    pub(super) chain: Chain,
+    lookups: SchemaLookups,
+    repeats: Repeats,
+    status: Arc<PipelineStatus>,
+}
+
+impl Processing {
+    pub(super) fn new(chain: Chain, status: &Arc<PipelineStatus>) -> Self {
+        Self {
+            lookups: SchemaLookups::new(chain.schema_registries()),
+            chain,
+            repeats: Repeats::default(),
+            status: Arc::clone(status),
+        }
+    }
+
+    /// Marks the cached schemas as stale once they are old enough.
+    pub(super) fn age_schemas(&mut self) {
+        if self.lookups.have_aged() {
+            self.chain.age_schemas();
+        }
+    }
+
+    pub(super) fn needs_schema(&self) -> bool {
+        self.chain.question().is_some() || self.lookups.are_curious()
+    }
+
+    /// Fetches the next schema that the processors need, and gives it to them. Cancel safe.
+    pub(super) async fn fetch_schema(&mut self) -> Result<(), RegistryError> {
+        let waiting_us = self.chain.waiting().map_or(0, |event| event.commit_time_us);
+        let answer = self
+            .lookups
+            .answer(self.chain.question(), waiting_us, &self.status)
+            .await?;
+        self.chain.answer(answer);
+        Ok(())
+    }
+
+    /// Adds the number of events that each processor has acted on to the metrics.
+    pub(super) fn report_counts(&mut self) {
+        let counts = self.chain.take_counts().filter(|(_, count)| *count > 0);
+        self.status.count(|totals| {
+            for (processor, count) in counts {
+                *totals.processed.entry(processor).or_default() += count;
+            }
+        });
+    }
+
+    /// Counts and logs the faults that the processors have noticed since the last call.
+    pub(super) fn report_findings(&mut self) {
+        self.report_sequence_faults();
+        self.report_key_conflicts();
+        self.report_unknown_columns();
+    }
+
+    /// Counts events whose sequence number is out of order, and logs those that are let through with a warning.
+    fn report_sequence_faults(&mut self) {
+        for (processor, faults) in self.chain.take_sequence_faults() {
+            self.status.count(|totals| {
+                for (fault, count) in &faults.counts {
+                    *totals.sequence_faults.entry(*fault).or_default() += count;
+                }
+            });
+            let Some((text, at)) = faults.warned else { continue };
+            if let Some(spared) = self.repeats.due(&format!("sequence of {processor}"), Instant::now()) {
+                let spared = (spared > 0).then_some(spared);
+                tracing::warn!(%processor, at, error = text, spared, "out of sequence");
+            }
+        }
+    }
+
+    /// Counts reused idempotency keys, and logs the events that are let through with a warning.
+    fn report_key_conflicts(&mut self) {
+        for (processor, conflicts) in self.chain.take_key_conflicts() {
+            self.status.count(|totals| totals.key_conflicts += conflicts.count);
+            let Some((text, at)) = conflicts.warned else { continue };
+            if let Some(spared) = self.repeats.due(&format!("keys of {processor}"), Instant::now()) {
+                let spared = (spared > 0).then_some(spared);
+                tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
+            }
+        }
+    }
+
+    /// Logs processor rules that name columns which the table does not have. A misspelt mask would leak data, and a
+    /// misspelt filter would drop events.
+    fn report_unknown_columns(&mut self) {
+        for (processor, text, columns) in self.chain.take_unknown_columns() {
+            for UnknownColumn { table, path, is_meant } in columns {
+                match is_meant {
+                    true => tracing::warn!(%processor, table, path, "{text}"),
+                    // No warning here, because the rule may be meant for another table.
+                    false => tracing::info!(%processor, table, path, "{text}"),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Limits log lines that would repeat for every event.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// For each subject, the time of its last log line and the number of lines suppressed since.
+#[derive(Debug, Default)]
+pub(super) struct Repeats(HashMap<String, (Instant, u64)>);
+
+impl Repeats {
+    const EVERY: Duration = Duration::from_secs(60);
+
+    /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
+    pub(super) fn due(&mut self, subject: &str, now: Instant) -> Option<u64> {
+        let Some((last, suppressed)) = self.0.get_mut(subject) else {
+            self.0.insert(subject.to_owned(), (now, 0));
+            return Some(0);
+        };
+        if now.duration_since(*last) < Self::EVERY {
+            *suppressed += 1;
+            return None;
+        }
+        *last = now;
+        Some(std::mem::take(suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_that_repeat_themselves_are_one_a_minute_of_each_table() {
+        let mut repeats = Repeats::default();
+        let start = Instant::now();
+        let after = |seconds| start + Duration::from_secs(seconds);
+        let asked = [
+            ("a", 0),
+            ("a", 1),
+            ("b", 1),
+            ("a", 59),
+            ("a", 60),
+            ("a", 61),
+            ("b", 121),
+            ("a", 200),
+        ];
+        let due = asked.map(|(table, seconds)| repeats.due(table, after(seconds)));
+        assert_eq!(due, [Some(0), None, Some(0), None, Some(2), None, Some(0), Some(1)]);
+    }
+}

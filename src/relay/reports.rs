@@ -1,0 +1,149 @@
+//! Acts on the sink's reports: acknowledged, refused or failed.
+//!
+//! Acknowledgements move the watermark. A refused record gets its error policy under its original sequence number, and
+//! the watermark waits until then. A failure ends the session.
+
+use std::time::SystemTime;
+
+use tokio::sync::watch;
+
+use crate::config::ErrorPolicy;
+use crate::model::acks::{Failure, Refused, Seq};
+use crate::model::dead_letter::DeadLetterReason;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::failpoint;
+use crate::model::position::{EventPosition, Position};
+use crate::model::progress::{Fate, Progress};
+use crate::model::record::Record;
+use crate::model::skip::SkipReason;
+use crate::sinks::{SendError, Sink};
+
+use super::halt::HaltError;
+use super::news::{News, ReachedPoint, RefusedRecord};
+use super::{Relay, RelayEnd};
+
+impl<S: Sink> Relay<S> {
+    /// Acts on all reports since the last call. Returns `Some` if the relay must end.
+    pub(super) fn settle(&mut self, acked: &watch::Sender<Option<Position>>) -> Option<RelayEnd> {
+        self.sink.take_reports();
+        self.move_watermark(acked);
+        self.begin_held_commit();
+        for refused in self.window.take_refused() {
+            if let Some(halt) = self.settle_refused(refused) {
+                return Some(RelayEnd::Halted(halt));
+            }
+        }
+        if self.window.event_count() == 0 {
+            self.search.nothing_travels();
+        }
+        self.sent.forget_before(self.window.low());
+        self.show_oldest();
+        let failures = self.window.take_failures();
+        if !failures.is_empty() {
+            self.tell(&News::Failed(&failures));
+            self.failures.add(failures);
+        }
+        if !self.failures.has_any() {
+            return self.answer_give_ups();
+        }
+        let Failure { seq, error } = self.failures.take_worst(self.window.unacked_count())?;
+        let of_event = seq.is_some_and(|seq| self.window.fate(seq) != Some(Fate::Position));
+        Some(self.end_with(error, of_event))
+    }
+
+    /// Moves the watermark past the settled events and publishes the position that it reached.
+    fn move_watermark(&mut self, acked: &watch::Sender<Option<Position>>) {
+        let progress = self.gates.advance(&mut self.window);
+        // Only another sink can hold the checkpoint further back than this relay's last boundary.
+        if let (false, Some(last)) = (self.settings.is_only_sink, self.window.reached().0.checked_sub(1))
+            && let Some(at) = self.sent.position(Seq(last))
+        {
+            self.search.reached(at);
+        }
+        self.tell_reached(&progress);
+        if let Some(position) = progress.position {
+            failpoint::hit("ack");
+            acked.send_replace(Some(position));
+        }
+    }
+
+    pub(super) fn tell_reached(&mut self, progress: &Progress) {
+        let waiting = self.processing.chain.waiting().or(self.intake.peek());
+        let unsent_us = self.unsent.as_ref().map(|unsent| unsent.commit_time_us);
+        self.listeners.hear(&News::Reached(ReachedPoint {
+            progress,
+            window: &self.window,
+            unwritten: self.gates.unwritten(),
+            waiting_us: unsent_us.or(waiting.map(|event| event.commit_time_us)),
+        }));
+    }
+
+    /// Applies the error policy to a record that the target refused while the sink continues with other records.
+    /// Returns `Some` if the pipeline must halt.
+    fn settle_refused(&mut self, refused: Refused) -> Option<HaltError> {
+        let Refused {
+            seq,
+            record,
+            error,
+            attempts,
+            said,
+        } = refused;
+        let position = self.sent.position(seq).cloned();
+        let at = position.as_ref().map(EventPosition::to_string).unwrap_or_default();
+        if let Some(Fate::DeadLettered(_)) = self.window.fate(seq) {
+            return Some(HaltError::DeadLetter { at, error });
+        }
+        match (self.policy.for_refusal(&error), &self.policy.dead_letters, position) {
+            (ErrorPolicy::DeadLetter, Some(dead_letters), Some(at)) => {
+                let reason = DeadLetterReason::of_delivery(&error);
+                self.policy.log_dead_letter(&at, reason, Some(attempts), &error);
+                // The target's answer may contain event data, so only the dead letter gets it.
+                let mut with_answer = error.clone();
+                if !said.is_empty() {
+                    with_answer.text = format!("{error} ({said})");
+                }
+                let dead_letter = dead_letters.of_record(record, &with_answer, &at, attempts, SystemTime::now());
+                self.change_fate(RefusedRecord {
+                    seq,
+                    fate: Fate::DeadLettered(reason),
+                    dead_letter: Some(&dead_letter),
+                    attempts,
+                    error: &error,
+                });
+                self.send_in_place(seq, dead_letter);
+            }
+            (ErrorPolicy::Skip, ..) => {
+                let reason = SkipReason::Rejected;
+                tracing::warn!(at, reason = reason.label(), attempts, error = %error, "event skipped");
+                self.change_fate(RefusedRecord {
+                    seq,
+                    fate: Fate::Skipped(reason),
+                    dead_letter: None,
+                    attempts,
+                    error: &error,
+                });
+                self.sink.pass_over(seq);
+                self.window.acks().acked(seq);
+            }
+            (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, ..) => return Some(HaltError::Rejected { at, error }),
+        }
+        None
+    }
+
+    fn change_fate(&mut self, refused: RefusedRecord<'_>) {
+        self.window.set_fate(refused.seq, refused.fate);
+        self.tell(&News::Refused(refused));
+    }
+
+    /// Sends a dead letter under the sequence number of its refused record. The session ends if the sink has no room.
+    fn send_in_place(&mut self, seq: Seq, dead_letter: Record) {
+        if let Err(given_back) = self.sink.park(seq, dead_letter) {
+            let text = match given_back {
+                SendError::Rejected(_, error) => error.text,
+                SendError::NotReady(_) | SendError::CommitFirst(_) => "no room for a dead letter".to_owned(),
+            };
+            let kind = DeliveryErrorKind::Unavailable;
+            self.window.acks().broken(DeliveryError { kind, text });
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! The relay's loop. Each turn acts on the sink's reports, sends what it can, and then waits for something to change.
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::model::batch::LogBatch;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::error_text::error_chain;
+use crate::model::position::Position;
+use crate::model::status::State;
+use crate::model::timer::until;
+use crate::sinks::{Sink, SinkError};
+
+use super::news::News;
+use super::transaction::OpenTransaction;
+use super::window::GATHER;
+use super::{Ended, Relay, RelayEnd};
+
+/// With this many records in flight, the sink may linger to fill its batches even while the relay waits for room.
+const LINGERING: usize = 1024;
+/// The relay's loop runs at least this often, even when idle.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// A gap this long between two loop iterations means that the process was suspended. The value is half the time for
+/// which database servers let a silent client keep the source's lock.
+const SUSPENSION: Duration = Duration::from_secs(5);
+
+/// The relay's channels to the rest of its session, and the progress of a stop.
+struct Surroundings<'a> {
+    batches: &'a mut mpsc::Receiver<LogBatch>,
+    stop: &'a CancellationToken,
+    abandon: &'a CancellationToken,
+    source_ended: bool,
+    /// When the drain timeout expires; `None` until the relay stops or halts.
+    drain_until: Option<Instant>,
+}
+
+impl<S: Sink> Relay<S> {
+    /// Relays events until the source ends, the sink fails or an event halts the pipeline.
+    ///
+    /// `acked` receives each position that is reached, and is closed at the end. `stop` starts the drain timeout.
+    /// `abandon` ends the relay at once.
+    pub async fn run(
+        self,
+        mut batches: mpsc::Receiver<LogBatch>,
+        acked: watch::Sender<Option<Position>>,
+        stop: CancellationToken,
+        abandon: CancellationToken,
+    ) -> Ended {
+        self.relay(&mut batches, &acked, &stop, &abandon).await
+    }
+
+    /// Like `run`, but only borrows the channels, so that a new relay can continue with them afterwards.
+    pub(super) async fn relay(
+        mut self,
+        batches: &mut mpsc::Receiver<LogBatch>,
+        acked: &watch::Sender<Option<Position>>,
+        stop: &CancellationToken,
+        abandon: &CancellationToken,
+    ) -> Ended {
+        self.last_turn = Instant::now();
+        self.operator.status.rests(false);
+        let mut around = Surroundings {
+            batches,
+            stop,
+            abandon,
+            source_ended: false,
+            drain_until: None,
+        };
+        let end = loop {
+            if let Some(end) = self.settle(acked).or_else(|| self.lost_pipeline(abandon)) {
+                break end;
+            }
+            self.processing.age_schemas();
+            let paused = *self.operator.pauses.borrow_and_update();
+            if !paused {
+                self.operator.resume();
+            }
+            let has_more = if paused { self.rest() } else { self.work() };
+            if has_more {
+                // Yield, so that acknowledgements and a stop request are handled between rounds of work.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            if paused || !self.may_linger() {
+                self.sink.hurry();
+            }
+            let ending = around.source_ended || around.drain_until.is_some();
+            let commit_at = self.commit_at(ending, paused, around.batches.is_empty());
+            if commit_at.is_some_and(|at| at <= Instant::now()) && self.commit() {
+                continue;
+            }
+            if self.is_drained(&around, paused) {
+                break RelayEnd::Drained;
+            }
+            self.start_draining(&mut around);
+            if let Some(end) = self.wait(&mut around, commit_at).await {
+                break end;
+            }
+        };
+        self.finish(end).await
+    }
+
+    /// Returns `Some` if another instance has taken over, or may have. Nothing more may be sent then.
+    fn lost_pipeline(&mut self, abandon: &CancellationToken) -> Option<RelayEnd> {
+        let gap = self.last_turn.elapsed();
+        if self.settings.overtakable && gap >= SUSPENSION {
+            return Some(RelayEnd::Suspended { seconds: gap.as_secs() });
+        }
+        self.last_turn = Instant::now();
+        abandon.is_cancelled().then_some(RelayEnd::Abandoned)
+    }
+
+    /// Whether the sink may delay the records it holds, to batch them with the records that follow.
+    fn may_linger(&self) -> bool {
+        // If the relay is blocked mid-batch with few records in flight, it sends nothing more until they are
+        // acknowledged.
+        let continues = !self.intake.has_batch() || self.window.event_count() >= LINGERING;
+        self.intake.more_follows() && continues
+    }
+
+    /// Whether everything that was sent is settled, and nothing more will be sent.
+    fn is_drained(&self, around: &Surroundings<'_>, paused: bool) -> bool {
+        let is_committed = self.transaction.as_ref().is_none_or(OpenTransaction::is_empty);
+        let is_settled = self.window.is_empty() && is_committed && self.gates.is_empty();
+        // A paused pipeline may stop with unsent events: the next start reads them again.
+        let stops_in_pause = paused && around.stop.is_cancelled();
+        let has_no_more = !self.intake.has_batch() && (around.source_ended || self.policy.halted.is_some());
+        is_settled && (stops_in_pause || has_no_more)
+    }
+
+    /// Starts the drain timeout after a stop request or a halt.
+    fn start_draining(&self, around: &mut Surroundings<'_>) {
+        if around.drain_until.is_some() || !(around.stop.is_cancelled() || self.policy.halted.is_some()) {
+            return;
+        }
+        // With several sinks, one halted sink does not mean that the pipeline drains: it may continue without that
+        // sink.
+        if self.settings.is_only_sink || around.stop.is_cancelled() {
+            self.operator.status.enter(State::Draining);
+        }
+        around.drain_until = Some(Instant::now() + self.settings.drain_timeout);
+    }
+
+    /// Waits for a report, a batch, a schema, the operator or a deadline. Returns `Some` if the relay must end.
+    async fn wait(&mut self, around: &mut Surroundings<'_>, commit_at: Option<Instant>) -> Option<RelayEnd> {
+        let (drain_until, decide_at) = (around.drain_until, self.failures.decide_at());
+        let is_halted = self.policy.halted.is_some();
+        let wants_batch = !self.intake.has_batch() && !is_halted && !around.source_ended;
+        let needs_schema = !is_halted && self.processing.needs_schema();
+        tokio::select! {
+            biased; // handle acknowledgements first, because they make room for the next batch
+            () = self.window.changed() => {}
+            batch = around.batches.recv(), if wants_batch => match batch {
+                Some(batch) => self.take(batch),
+                None => around.source_ended = true,
+            },
+            ready = ready_or_reported(&mut self.sink, self.sink_busy, self.window.gathers()) => {
+                self.sink_busy = false;
+                return ready.err().and_then(|error| self.sink_not_ready(error));
+            }
+            fetched = self.processing.fetch_schema(), if needs_schema => {
+                if let Err(error) = fetched {
+                    self.halt_for_schema(error);
+                }
+            }
+            () = around.stop.cancelled(), if drain_until.is_none() => {}
+            Ok(()) = self.operator.pauses.changed() => {}
+            () = around.abandon.cancelled() => {}
+            () = until(commit_at), if commit_at.is_some() => {}
+            () = sleep_until(self.last_turn + HEARTBEAT) => {}
+            () = until(decide_at), if decide_at.is_some() => {}
+            () = until(drain_until), if drain_until.is_some() => {
+                tracing::warn!(
+                    in_flight = self.window.event_count(),
+                    "drain_timeout is over; what was not acknowledged is sent again at the next start"
+                );
+                return Some(RelayEnd::Drained);
+            }
+        }
+        None
+    }
+
+    fn take(&mut self, batch: LogBatch) {
+        self.tell(&News::Taken(&batch));
+        self.search.enter(&batch.end);
+        self.intake.take(batch);
+    }
+
+    /// Handles an error of [`Sink::ready`]. Returns `Some` if the relay must end at once.
+    fn sink_not_ready(&mut self, error: SinkError) -> Option<RelayEnd> {
+        match error {
+            // The error is caused by the record that is waiting to be sent.
+            SinkError::Delivery(error) if error.kind.is_record() => {
+                if let Some(unsent) = self.unsent.take() {
+                    self.reject_unsent(unsent, error);
+                }
+            }
+            // Wait for the sink's reports on the records in flight: the failed record may not be reported yet, and it
+            // decides how to continue. A fenced sink needs no wait, because no record is at fault.
+            error if error.can_heal() && !error.is_fenced() && self.window.event_count() > 0 => {
+                self.window.acks().broken(DeliveryError {
+                    kind: DeliveryErrorKind::Unavailable,
+                    text: error_chain(&error),
+                });
+            }
+            error => return Some(RelayEnd::SinkFailed(error)),
+        }
+        None
+    }
+
+    /// Closes the sink, and collects what the next session must know.
+    async fn finish(mut self, end: RelayEnd) -> Ended {
+        let mut unsettled = None;
+        if self.transaction.is_some() {
+            if let Some(mut committed) = self.gates.take_committed() {
+                // Only count these events. The next session reads the position from the target.
+                committed.position = None;
+                self.tell_reached(&committed);
+            }
+            if matches!(end, RelayEnd::SinkFailed(_) | RelayEnd::Abandoned) {
+                unsettled = self.window.unsettled();
+            }
+        }
+        let reached = self.take_reached();
+        let left = self.search.take_left(&self.window, reached);
+        self.tell(&News::Ended);
+        // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
+        // record.
+        if let Err(error) = self.sink.close(Instant::now()).await {
+            tracing::debug!(error = %error_chain(&error), "sink closed");
+        }
+        let end = match (self.policy.halted.take(), end) {
+            (Some(halt), RelayEnd::Drained) => RelayEnd::Halted(halt),
+            (_, end) => end,
+        };
+        Ended { end, left, unsettled }
+    }
+}
+
+/// Waits until a busy sink accepts records again, or until a sink that is not busy has delivery reports. With `gather`,
+/// the wait for reports is slightly longer, so that they accumulate. Cancel safe.
+async fn ready_or_reported(sink: &mut impl Sink, busy: bool, gather: bool) -> Result<(), SinkError> {
+    if busy {
+        return sink.ready().await;
+    }
+    if gather {
+        sleep(GATHER).await;
+    }
+    sink.reported().await;
+    Ok(())
+}
