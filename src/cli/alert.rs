@@ -123,7 +123,7 @@ pub(super) fn run(arguments: AlertArguments) -> ExitCode {
         None => None,
         Some(Ok(url)) => Some(url),
         Some(Err(expected)) => {
-            complain!("error: the webhook: {expected}");
+            complain!("error: the webhook URL is invalid: {expected}");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
@@ -176,7 +176,7 @@ async fn find(client: &ProcessClient, thresholds: &Thresholds) -> Vec<Alert> {
 enum AlertWebhookError {
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("send the alerts to the webhook")]
+    #[error("cannot send the alerts to the webhook")]
     Send(#[source] reqwest::Error),
     #[error("the webhook answered {code}")]
     Answer { code: u16 },

@@ -66,21 +66,28 @@ impl ProcessUrl {
 /// Why a request to a running tailpost process failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
-    #[error("set up the HTTP client")]
+    #[error("cannot create the HTTP client")]
     SetUp(#[source] reqwest::Error),
     #[error(
-        "no answer from {url}. Remedy: see whether tailpost run is up, and give its --http address with --http ({cause})"
+        "no answer from {url}. Remedy: check that `tailpost run` is running, and pass its address with --http \
+         ({cause})"
     )]
     Unreachable { url: Url, cause: String },
     #[error("{url} answered {code}: {text}")]
     Refused { url: Url, code: u16, text: String },
-    #[error("what answers at {url} is no tailpost of this version. Remedy: give another address with --http")]
+    #[error(
+        "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
+         with --http"
+    )]
     Answer {
         url: Url,
         #[source]
         source: reqwest::Error,
     },
-    #[error("what answers at {url} is no tailpost of this version. Remedy: give another address with --http")]
+    #[error(
+        "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
+         with --http"
+    )]
     Report {
         url: Url,
         #[source]
@@ -182,7 +189,7 @@ pub(super) fn parse_token(text: &str) -> Result<SecretString, &'static str> {
     let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     is_plain
         .then(|| SecretString::from(text))
-        .ok_or("expected a token of visible ASCII characters without blanks")
+        .ok_or("expected a token of visible ASCII characters without spaces")
 }
 
 #[cfg(test)]

@@ -63,19 +63,24 @@ enum CommandError {
         #[source]
         error: debezium::ConvertError,
     },
-    #[error("{file}: no YAML that can be compared")]
+    #[error("{file}: cannot read the file as YAML for the comparison")]
     Compare {
         file: String,
         #[source]
         error: serde_yaml::Error,
     },
-    #[error("write to stdout")]
+    #[error("cannot write to stdout")]
     Output(#[source] io::Error),
-    #[error("write {file}: it is there already, and stays: remove it first, or name another")]
+    #[error(
+        "cannot write {file}: the file already exists and is not overwritten: delete it first, or choose another name"
+    )]
     Occupied { file: String },
-    #[error("{file} has more than {MAX_BYTES} bytes: expected the configuration of one connector, or of its worker")]
+    #[error(
+        "{file} is larger than {MAX_BYTES} bytes: expected the configuration of one connector or of its Kafka \
+         Connect worker"
+    )]
     TooLarge { file: String },
-    #[error("write {file}")]
+    #[error("cannot write {file}")]
     Write {
         file: String,
         #[source]
@@ -129,7 +134,7 @@ fn check(conversion: &Conversion, path: &Path) -> Result<bool, CommandError> {
             error,
         })?;
     match differences.is_empty() {
-        true => output::say(format!("{file}: as the connector's configuration says\n")),
+        true => output::say(format!("{file}: matches the connector's configuration\n")),
         false => differences
             .iter()
             .for_each(|line| output::say(format!("{file}: {line}\n"))),

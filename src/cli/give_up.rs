@@ -45,7 +45,7 @@ pub(super) fn run(arguments: GiveUpArguments) -> ExitCode {
         Ok(Ok(given_up)) => {
             for event in given_up {
                 output::say(format!(
-                    "{pipeline}: the event at {} is given up for sink {}, and becomes a dead letter\n",
+                    "{pipeline}: gave up the event at {} for sink {}; the event becomes a dead letter\n",
                     event.position, event.sink
                 ));
             }

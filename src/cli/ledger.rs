@@ -43,7 +43,7 @@ struct VerifyArguments {
 
 /// The error for an audit log file that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("read `{}`", path.display())]
+#[error("cannot read the audit log file `{}`", path.display())]
 struct AuditReadError {
     path: PathBuf,
     source: io::Error,
@@ -66,7 +66,10 @@ fn verify_all(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
     let is_of_another = |path: &Path| arguments.paths.iter().any(|ledger| is_full_file_of(path, ledger));
     let ledgers: Vec<&PathBuf> = arguments.paths.iter().filter(|path| !is_of_another(path)).collect();
     if arguments.expect_last.is_some() && ledgers.len() > 1 {
-        complain!("--expect-last is of one ledger: found {}", ledgers.len());
+        complain!(
+            "--expect-last needs exactly one audit log, but {} were given",
+            ledgers.len()
+        );
         return Ok(ExitCode::from(super::BAD_CONFIG));
     }
     let mut looks = Vec::new();
@@ -162,7 +165,8 @@ impl Look {
             Some(Expected { hash, seq: None }) => {
                 let last = self.verifier.last();
                 Some(format!(
-                    "{}: cut off, or another ledger: no line has the hash {hash}; found line {} as the last, with {}",
+                    "{}: the audit log is truncated, or is a different audit log: no line has the hash {hash}; the \
+                     last line is number {}, with the hash {}",
                     self.path.display(),
                     last.seq,
                     last.hash
@@ -184,7 +188,7 @@ impl Look {
             self.file_count,
         );
         if let Some(first) = verifier.first().filter(|first| first.seq > 1) {
-            let line = format!("begins behind line {}, whose hash was {}\n", first.seq - 1, first.hash);
+            let line = format!("begins after line {}, whose hash was {}\n", first.seq - 1, first.hash);
             text.push_str(&line);
         }
         text.push_str(&format!("last hash: {}\n", last.hash));

@@ -154,7 +154,7 @@ pub fn main() -> ExitCode {
 /// Creates the Tokio runtime for a command, and reports a failure on standard error.
 fn runtime() -> Result<Runtime, ExitCode> {
     Runtime::new().map_err(|error| {
-        complain!("start the runtime: {error}");
+        complain!("cannot start the async runtime: {error}");
         ExitCode::from(FAILURE)
     })
 }
@@ -183,7 +183,10 @@ fn load_one(path: &Path) -> Result<Pipeline, ExitCode> {
     match (loaded.pop(), loaded.is_empty()) {
         (Some(file), true) => Ok(file.pipeline),
         _ => {
-            complain!("{}: a folder of several pipelines: expected one file", path.display());
+            complain!(
+                "{}: the folder has several pipeline files: expected one pipeline file",
+                path.display()
+            );
             Err(ExitCode::from(BAD_CONFIG))
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn print(text: impl AsRef<[u8]>) -> io::Result<()> {
 /// the result.
 pub(super) fn say(text: impl AsRef<[u8]>) {
     if let Err(error) = print(text) {
-        complain!("error: write to stdout: {error}");
+        complain!("error: cannot write to stdout: {error}");
     }
 }
 

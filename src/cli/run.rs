@@ -99,7 +99,7 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(error = %error, "start the runtime");
+            tracing::error!(error = %error, "cannot start the async runtime");
             return ExitCode::from(super::FAILURE);
         }
     };
@@ -114,14 +114,14 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     let signals = match stop_on_signals(stop.clone()) {
         Ok(task) => task,
         Err(error) => {
-            tracing::error!(error = %error, "listen for signals");
+            tracing::error!(error = %error, "cannot listen for signals");
             return ExitCode::from(super::FAILURE);
         }
     };
     let exporter = match exporter(arguments.otlp.as_deref()) {
         Ok(exporter) => exporter,
         Err(error) => {
-            tracing::error!(error = %error_chain(&error), "start the export of spans");
+            tracing::error!(error = %error_chain(&error), "cannot start the export of trace spans");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
@@ -142,7 +142,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     let dispatches = match export_dispatches(&loaded, &statuses, arguments.otlp.as_deref()) {
         Ok(exporters) => exporters,
         Err(error) => {
-            tracing::error!(error = %error_chain(&error), "start the export of dispatch records");
+            tracing::error!(error = %error_chain(&error), "cannot start the export of dispatch records");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
@@ -164,7 +164,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
                 endpoints = Some(tokio::spawn(http::serve(listener, shown, stop_http.clone())));
             }
             Err(error) => {
-                tracing::error!(error = %error_chain(&error), "start the HTTP endpoints");
+                tracing::error!(error = %error_chain(&error), "cannot start the HTTP endpoints");
                 return ExitCode::from(super::FAILURE);
             }
         }
@@ -188,7 +188,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
             Ok(result) => failed |= result.is_err(),
             Err(error) => {
                 failed = true;
-                tracing::error!(error = %error, "a pipeline's task failed; this is a fault of tailpost");
+                tracing::error!(error = %error, "a pipeline's task failed; this is a bug in tailpost");
             }
         }
     }
@@ -223,7 +223,7 @@ fn exporter(url: Option<&str>) -> Result<Option<Exporter>, OtlpError> {
     match Exporter::start(&collector) {
         Ok(exporter) => Ok(Some(exporter)),
         Err(error) => {
-            tracing::warn!(error = %error_chain(&error), "OTEL_EXPORTER_OTLP_ENDPOINT has no effect");
+            tracing::warn!(error = %error_chain(&error), "cannot export trace spans to the collector in OTEL_EXPORTER_OTLP_ENDPOINT; continuing without traces");
             Ok(None)
         }
     }
@@ -263,10 +263,12 @@ pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<JoinHa
             }
             first = Some(Instant::now());
             if stop.is_cancelled() {
-                tracing::warn!("stopped at once; what was not acknowledged is sent again at the next start");
+                tracing::warn!(
+                    "stopped at once by a second signal; unacknowledged events are sent again at the next start"
+                );
                 std::process::exit(i32::from(super::FAILURE));
             }
-            tracing::info!("draining; a second signal stops at once");
+            tracing::info!("stopping: waiting for the events in flight; a second signal stops the process at once");
             stop.cancel();
         }
     }))

@@ -9,7 +9,7 @@ pub(super) fn run() -> ExitCode {
     match super::output::print(text) {
         Ok(()) => super::SUCCESS,
         Err(err) => {
-            complain!("error: write to stdout: {err}");
+            complain!("error: cannot write to stdout: {err}");
             ExitCode::from(super::FAILURE)
         }
     }

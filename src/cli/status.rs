@@ -37,7 +37,7 @@ pub(super) fn run(arguments: StatusArguments) -> ExitCode {
         false => text::render(&report),
     };
     if let Err(error) = output::print(text) {
-        complain!("error: write to stdout: {error}");
+        complain!("error: cannot write to stdout: {error}");
         return ExitCode::from(super::FAILURE);
     }
     if report.is_ready() {

@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     let ended = runtime.block_on(async {
         let stop = CancellationToken::new();
         let signals =
-            super::run::stop_on_signals(stop.clone()).map_err(|error| format!("listen for signals: {error}"))?;
+            super::run::stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;
         let tailed = tail::tail(pipeline, stop, closed.clone()).await;
         signals.abort();
         tailed.map_err(|error| error_chain(&error))

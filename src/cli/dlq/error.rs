@@ -11,55 +11,56 @@ use crate::stores::dead_letters::{LetterId, LetterStoreError, LetterTopicError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DlqError {
-    #[error("pipeline `{pipeline}` has no dead letters: its file has no `spec.dead_letter`")]
+    #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
     NoPlace { pipeline: String },
-    #[error("{place} has no letter {id}")]
+    #[error("{place} has no dead letter {id}")]
     Unknown { id: LetterId, place: String },
-    #[error("letter {id} cannot be sent again: {why}")]
+    #[error("cannot replay dead letter {id}: {why}")]
     NotToBeSent { id: LetterId, why: String },
-    #[error("letter {id} was sent again at {at} and is published: pass --again to send it once more")]
+    #[error("dead letter {id} was already replayed and published at {at}: pass --again to send it once more")]
     Replayed { id: LetterId, at: String },
-    #[error("nothing says which letters are meant: expected an ID, a filter such as --reason, or --all")]
+    #[error("no dead letters are selected: pass an ID, a filter such as --reason, or --all")]
     NothingChosen,
-    #[error("an ID names one letter: expected no filter with it")]
+    #[error("an ID already selects one dead letter: pass no filter together with an ID")]
     IdAndFilter,
-    #[error("`--to {to}` is no URL of http or https, which the sink of type http sends to")]
+    #[error("`--to {to}` is not a URL: a sink of type http needs an http:// or https:// URL")]
     NoUrl { to: String },
     #[error(
-        "single records of a Kafka topic cannot be deleted: pass --all, or --until alone, to delete everything before it; or let \
-         the topic's retention.ms do it"
+        "Kafka cannot delete single records of a topic: pass --all to delete all dead letters, or --until without \
+         other filters to delete all that are older; or wait until the topic's retention.ms deletes them"
     )]
     SingleRecords,
-    #[error("letters are taken away for good: pass --yes if that is meant")]
+    #[error("a purge deletes dead letters permanently: pass --yes to confirm")]
     WithoutWord,
-    #[error("nothing was purged")]
+    #[error("the purge was cancelled; no dead letters were deleted")]
     Declined,
     #[error(
-        "letter {id} had no answer from its target within {} s (--timeout): it may have it all the same; letters behind it were not sent",
+        "the target did not answer within {} s (--timeout) for dead letter {id}, but may have received it; the \
+         remaining dead letters were not sent",
         patience.as_secs()
     )]
     NoAnswer { id: LetterId, patience: Duration },
-    #[error("fetch the schema of letter {id}: {why}")]
+    #[error("cannot fetch the schema for dead letter {id}: {why}")]
     Schema { id: LetterId, why: String },
-    #[error("send letter {id} again")]
+    #[error("cannot replay dead letter {id}")]
     Sink { id: LetterId, source: SinkError },
-    #[error("letter {id} was replayed, but the outcome cannot be noted in topic `{topic}`: {why}")]
+    #[error("dead letter {id} was replayed, but the outcome cannot be recorded in topic `{topic}`: {why}")]
     Mark { id: LetterId, topic: String, why: String },
-    #[error("start the export of dispatch records")]
+    #[error("cannot start the export of dispatch records")]
     Dispatches(#[from] OtlpError),
     #[error(transparent)]
     Store(#[from] LetterStoreError),
     #[error(transparent)]
     Topic(#[from] LetterTopicError),
-    #[error("delete records of topic `{topic}`")]
+    #[error("cannot delete records of topic `{topic}`")]
     Delete { topic: String, source: KafkaError },
-    #[error("read the dead letters: {reason}")]
+    #[error("cannot read the dead letters: {reason}")]
     Task { reason: String },
-    #[error("make JSON")]
+    #[error("cannot format the output as JSON")]
     Json(#[source] serde_json::Error),
-    #[error("read the answer")]
+    #[error("cannot read the confirmation from stdin")]
     Input(#[source] io::Error),
-    #[error("write to stdout")]
+    #[error("cannot write to stdout")]
     Output(#[source] io::Error),
 }
 

@@ -114,7 +114,7 @@ impl FilterArguments {
 
 /// The error for a text that is neither a timestamp nor a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("expected a time such as 2026-11-28T05:17:01Z, or {DURATION} ago")]
+#[error("expected a time such as 2026-11-28T05:17:01Z, or an age, which is {DURATION}")]
 pub(super) struct ParseMomentError;
 
 fn moment(text: &str) -> Result<SystemTime, ParseMomentError> {

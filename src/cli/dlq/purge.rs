@@ -124,7 +124,7 @@ fn confirmed(count: usize, place: &str, arguments: &PurgeArguments) -> Result<bo
     if !io::stdin().is_terminal() {
         return Err(DlqError::WithoutWord);
     }
-    eprint!("purge {count} dead letters of {place}? [y/N] ");
+    eprint!("permanently delete {count} dead letters from {place}? [y/N] ");
     io::stderr().flush().map_err(DlqError::Output)?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(DlqError::Input)?;

@@ -45,7 +45,7 @@ pub(super) async fn remake(letter: &Letter, pipeline: &Pipeline, options: Remake
         Ok(revived) => revived,
         Err(error) => {
             return Ok(Remade::LeftOut(format!(
-                "{error}; `--as-is --to TARGET` sends its stored value"
+                "{error}; pass `--as-is --to TARGET` to send the stored value unchanged"
             )));
         }
     };
@@ -89,9 +89,11 @@ pub(super) async fn remake(letter: &Letter, pipeline: &Pipeline, options: Remake
 
 fn stored_record(letter: &Letter, to: Option<&str>) -> Remade {
     match to.or(letter.target.as_deref()) {
-        _ if letter.is_stub() => Remade::LeftOut("it is a stub, whose bytes were not kept".to_owned()),
+        _ if letter.is_stub() => {
+            Remade::LeftOut("the dead letter is only a stub: the event's content was not stored".to_owned())
+        }
         Some(target) => Remade::Record(Box::new(letter.record(Arc::from(target)))),
-        None => Remade::LeftOut("where it should have gone is not known; --to says where".to_owned()),
+        None => Remade::LeftOut("the target of the dead letter is not known; pass --to with a topic or URL".to_owned()),
     }
 }
 
@@ -111,12 +113,14 @@ async fn with_schema(
         )
     })?;
     chain.answer(answer.map_err(|error| error_chain(&error))?);
-    chain.go_on().ok_or_else(|| "no event waits for a schema".to_owned())
+    chain.go_on().ok_or_else(|| {
+        "the schema registry answered, but no event is waiting for a schema; this is a bug in tailpost".to_owned()
+    })
 }
 
 /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
 fn route_everything(pipeline: &mut Pipeline) {
-    let anywhere = Template::parse("replay").expect("a text without fields is a template");
+    let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
     for processor in &mut pipeline.processors {
         if let Processor::Outbox(outbox) = processor {
             outbox.topic = Some(TopicRule::Template(anywhere.clone()));

@@ -78,7 +78,7 @@ pub(super) struct ReplayArguments {
 enum ParseValueError {
     #[error("expected NAME=VALUE")]
     Header,
-    #[error("expected {DURATION}, and not 0")]
+    #[error("expected {DURATION}, greater than 0")]
     Duration,
 }
 
@@ -191,7 +191,7 @@ impl<'a> Replayer<'a> {
         let is_its_sink =
             |(pipeline, _): &(Pipeline, Sender)| letter.sink.is_empty() || pipeline.sink.id() == letter.sink;
         let Some(sink) = self.sinks.iter().position(is_its_sink) else {
-            return self.leave_out(id, "the sink that it was for is none of the file's");
+            return self.leave_out(id, "the dead letter's sink is not in the pipeline file");
         };
         let options = RemakeOptions {
             to: arguments.to.as_deref(),
@@ -240,7 +240,7 @@ impl<'a> Replayer<'a> {
         if let Some(dispatches) = &mut self.dispatches
             && let Err(error) = dispatches.write(&letter.sink, entry(letter, &record, why.clone()))
         {
-            complain!("the dispatch record of {id} cannot be written: {error}");
+            complain!("cannot write the dispatch record of dead letter {id}: {error}");
         }
         if let Some(why) = why {
             return self.fail(id, &why);
@@ -275,7 +275,7 @@ impl<'a> Replayer<'a> {
         if let Some(dispatches) = self.dispatches.take() {
             let lost = dispatches.close().await;
             if lost > 0 {
-                complain!("the collector did not take {lost} dispatch records");
+                complain!("{lost} dispatch records are lost: the OpenTelemetry collector did not accept them");
             }
         }
     }
@@ -370,7 +370,10 @@ async fn mark(
     match sender.deliver(&marker(name, partition, offset, now, &outcome)).await {
         Ok(ReplayDelivery::Acked) => Ok(()),
         Ok(ReplayDelivery::Refused(error)) => Err(unmarked(error.text)),
-        Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!("no answer within {} s", patience.as_secs()))),
+        Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!(
+            "Kafka did not answer within {} s",
+            patience.as_secs()
+        ))),
         Err(error) => Err(unmarked(crate::model::error_text::error_chain(&error))),
     }
 }

@@ -129,7 +129,7 @@ impl Session {
     /// Closes the sink at once. The caller knows that an unacknowledged record is given up.
     async fn close(self) {
         if let Err(error) = self.sink.close(tokio::time::Instant::now()).await {
-            tracing::debug!(error = %error, "the sink was closed before it had done");
+            tracing::debug!(error = %error, "the sink was closed before it had finished sending");
         }
     }
 }

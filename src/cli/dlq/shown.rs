@@ -21,7 +21,7 @@ const DUMP: usize = 16;
 pub(super) fn table(letters: &[ListedLetter]) -> String {
     let head = [
         "ID",
-        "PARKED AT",
+        "STORED AT",
         "REASON",
         "EVENT TYPE",
         "AGGREGATE",
@@ -102,7 +102,7 @@ pub(super) fn whole(parked: &ListedLetter) -> String {
         ("source", letter.source.clone()),
         ("sink", letter.sink.clone()),
         ("position", letter.position.clone()),
-        ("parked at", letter.parked_at.clone()),
+        ("stored at", letter.parked_at.clone()),
         ("reason", format!("{} ({})", letter.reason, letter.detail)),
         ("error", letter.error.clone()),
         ("attempts", letter.attempts.to_string()),

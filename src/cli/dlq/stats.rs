@@ -57,7 +57,7 @@ impl<'a> Stats<'a> {
         // Writing to a string cannot fail.
         let _ = writeln!(
             out,
-            "letters      {}\nreplayed     {}\nnot replayed {}",
+            "dead letters {}\nreplayed     {}\nnot replayed {}",
             self.letters, self.replayed, self.not_replayed
         );
         let _ = writeln!(

@@ -16,32 +16,38 @@ use crate::config::{GtidStart, MysqlStart};
 #[derive(Debug, Error)]
 pub(super) enum OffsetError {
     #[error(
-        "stdin is no offset of Debezium: expected the JSON value of the connector's record in the offsets topic, what Connect \
-         answers to GET /connectors/NAME/offsets, or the file of Debezium Server's offsets"
+        "stdin has no offset in a format of Debezium: expected the JSON value of the connector's record in the \
+         offsets topic, Kafka Connect's response to GET /connectors/NAME/offsets, or Debezium Server's offsets file"
     )]
     Json(#[source] serde_json::Error),
     #[error(
-        "stdin has no offset: expected the JSON value of the connector's record in the offsets topic, what Connect answers to GET \
-         /connectors/NAME/offsets, or the file of Debezium Server's offsets"
+        "stdin has no offset: expected the JSON value of the connector's record in the offsets topic, Kafka \
+         Connect's response to GET /connectors/NAME/offsets, or Debezium Server's offsets file"
     )]
     Nothing,
-    #[error("stdin has {count} offsets, and none says whose it is: expected one, of this pipeline's server")]
+    #[error(
+        "stdin has {count} offsets, and not all of them name their server: expected one offset, for this pipeline's \
+         server"
+    )]
     Several { count: usize },
     #[error(
-        "stdin has offsets of {found}, expected one of `{expected}`, which is the source's `id`: the connector's topic.prefix is to \
-         be the same, or pass --as-this with the one offset that is meant"
+        "stdin has offsets for {found}, expected an offset for `{expected}`: the source's `id` must equal the \
+         connector's topic.prefix; or give only the correct offset and pass --as-this"
     )]
     Foreign { found: String, expected: String },
     #[error(
-        "the offset is of PostgreSQL, where the slot has it: name the connector's slot in the pipeline file, and it goes on where \
-         that stands"
+        "a Debezium offset cannot be imported for PostgreSQL, because the replication slot holds the position: set \
+         the connector's slot in the pipeline file, and the pipeline continues at the slot's position"
     )]
     Postgres,
-    #[error("the connector was making a snapshot: let it end first, or begin with `start` in the pipeline file")]
+    #[error(
+        "the Debezium connector was still taking a snapshot at this offset: let the snapshot finish first, or set \
+         `start` in the pipeline file"
+    )]
     Snapshot,
-    #[error("the offset has neither gtids nor file and pos")]
+    #[error("the Debezium offset has neither `gtids` nor `file` and `pos`")]
     NoPlace,
-    #[error("the offset's gtids `{gtids}` are no set of MySQL's or MariaDB's")]
+    #[error("`gtids` in the Debezium offset is `{gtids}`, expected a GTID set of MySQL or MariaDB")]
     Gtids { gtids: String },
 }
 

@@ -14,43 +14,48 @@ pub(super) enum PositionError {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(
-        "pipeline `{pipeline}` has no position in {place}: it has not run yet, or keeps it elsewhere (see --store and --state-dir)"
+        "pipeline `{pipeline}` has no position in {place}: the pipeline has not run yet, or its checkpoint is stored \
+         elsewhere (see --store and --state-dir)"
     )]
     NothingSaved { pipeline: String, place: String },
-    #[error("{place} has another position of this pipeline, {saved}: pass --replace to do without it")]
+    #[error("{place} already has another position of this pipeline, {saved}: pass --replace to discard that position")]
     Occupied { place: String, saved: String },
     #[error(transparent)]
     Offset(#[from] super::debezium::OffsetError),
-    #[error("the pipeline's sink has no cluster that could keep positions: expected `--store file`")]
+    #[error(
+        "cannot keep the checkpoint in Kafka, because the pipeline's sink is not a Kafka sink: pass `--store file`"
+    )]
     NoCluster,
-    #[error("stdin is no position")]
+    #[error("stdin does not contain an exported position")]
     Document(#[source] DocumentError),
     #[error(
-        "the position is of {found}, expected {expected}: pass --as-this to take it all the same, where the database is the same"
+        "the imported position belongs to {found}, expected {expected}: if both read the same database, pass \
+         --as-this to import the position anyway"
     )]
     Foreign { found: String, expected: String },
-    #[error("the position is of {found}, expected one of {expected}")]
+    #[error("the imported position is for {found}, but the pipeline's source is {expected}")]
     OtherDatabase {
         found: &'static str,
         expected: &'static str,
     },
     #[error(
-        "events between the saved position and the new one are not published, or once more: pass --accept-gap if that is meant"
+        "setting the position skips or repeats the events between the saved position and the new position: pass \
+         --accept-gap to confirm"
     )]
     WithoutWord,
-    #[error("{found} is no place in the log of {database}: expected {expected}")]
+    #[error("{found} is not a position in the log of {database}: expected {expected}")]
     OtherLog {
         found: &'static str,
         database: &'static str,
         expected: &'static str,
     },
-    #[error("{lsn} lies beyond the end of the server's log at {end}: expected a place in it")]
+    #[error("LSN {lsn} is after the end of the server's WAL: expected {end} or an earlier LSN")]
     BeyondLog { lsn: Lsn, end: Lsn },
-    #[error("make JSON")]
+    #[error("cannot format the position as JSON")]
     Json(#[source] serde_json::Error),
-    #[error("read stdin")]
+    #[error("cannot read stdin")]
     Input(#[source] io::Error),
-    #[error("write to stdout")]
+    #[error("cannot write to stdout")]
     Output(#[source] io::Error),
 }
 

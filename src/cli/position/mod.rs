@@ -198,7 +198,7 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
         .transpose()
         .map_err(CheckpointError::from)?
     {
-        let said = format!("the checkpoint file is now {}\n", path.display());
+        let said = format!("the old checkpoint file was renamed to {}\n", path.display());
         output::print(said).map_err(PositionError::Output)?;
     }
     Ok(())

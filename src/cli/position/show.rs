@@ -73,10 +73,10 @@ fn of_postgres(position: &PostgresPosition) -> Vec<(&'static str, String)> {
 fn of_mysql(position: &MysqlPosition) -> Vec<(&'static str, String)> {
     let (nothing, place) = ("nothing".to_owned(), position.place.to_string());
     let mut lines = match &position.base {
-        MysqlBase::Gtids(set) if set.is_empty() => vec![("done", nothing), ("place", place)],
-        MysqlBase::Gtids(set) => vec![("done", set.to_string()), ("place", place)],
-        MysqlBase::Mariadb(gtids) if gtids.is_empty() => vec![("done", nothing), ("place", place)],
-        MysqlBase::Mariadb(gtids) => vec![("done", format!("up to {gtids}")), ("place", place)],
+        MysqlBase::Gtids(set) if set.is_empty() => vec![("done", nothing), ("location", place)],
+        MysqlBase::Gtids(set) => vec![("done", set.to_string()), ("location", place)],
+        MysqlBase::Mariadb(gtids) if gtids.is_empty() => vec![("done", nothing), ("location", place)],
+        MysqlBase::Mariadb(gtids) => vec![("done", format!("up to {gtids}")), ("location", place)],
         MysqlBase::File(_) => vec![("done up to", place)],
     };
     for partial in &position.partial {
@@ -85,7 +85,7 @@ fn of_mysql(position: &MysqlPosition) -> Vec<(&'static str, String)> {
     }
     if let Some(from) = &position.reread {
         let text = format!(
-            "from {}, for XA transactions that were prepared and undecided",
+            "from {}, because XA transactions were prepared but not yet committed or rolled back",
             from.place
         );
         lines.push(("read again", text));
@@ -148,7 +148,7 @@ mod tests {
         let gtids = "0-1-100,1-2-5".parse().unwrap();
         assert_eq!(
             text(of_mysql(&position(MysqlBase::Mariadb(gtids)))),
-            "done: up to 0-1-100,1-2-5\nplace: binlog.000002:157\nserver: server_id 5"
+            "done: up to 0-1-100,1-2-5\nlocation: binlog.000002:157\nserver: server_id 5"
         );
         assert_eq!(
             text(of_mysql(&position(MysqlBase::File(ByFile)))),

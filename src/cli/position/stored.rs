@@ -185,7 +185,7 @@ impl fmt::Display for Saved {
         match self {
             Self::Nothing => f.write_str("none"),
             Self::Position(position) => position.fmt(f),
-            Self::Unreadable(reason) => write!(f, "none that can be read ({reason})"),
+            Self::Unreadable(reason) => write!(f, "an unreadable checkpoint ({reason})"),
         }
     }
 }
