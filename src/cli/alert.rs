@@ -31,9 +31,14 @@ pub(super) struct AlertArguments {
 
 #[derive(Debug, Subcommand)]
 enum AlertCommand {
-    /// Ask a running process, and print one line for each alert.
+    /// Compare the status of a running process with limits, and print one line for each alert.
     #[command(
-        after_help = "Example:\n  tailpost alert check --oldest-unpublished 5m --webhook https://hooks.example/tailpost --fail-on-alert\n\nA limit is reached at its value; `off` is never. Counts are since the process started. A flag comes before its variable, that before the file.\n\nExit code 0: asked, whatever was found; 1: the webhook did not take the alerts; 2: bad usage or file; 3: alerts, with --fail-on-alert."
+        after_help = "Example:\n  tailpost alert check --oldest-unpublished 5m --webhook https://hooks.example/tailpost \
+             --fail-on-alert\n\nAn alert fires when a value reaches its limit. The limit `off` disables the alert. \
+             Counts begin at the start of the process.\nA flag overrides its environment variable, and the variable \
+             overrides the --config file.\n\nExit codes: 0 the check ran, with or without alerts; 1 the webhook did \
+             not accept the alerts; 2 invalid arguments or --config file; 3 there are alerts and --fail-on-alert is \
+             set."
     )]
     Check(AlertCheckArguments),
 }
@@ -42,31 +47,31 @@ enum AlertCommand {
 struct AlertCheckArguments {
     #[command(flatten)]
     server: ServerArguments,
-    /// File with limits: the flags' names with `_`, and `webhook`.
+    /// YAML file with limits. Its keys are `webhook` and the names of the limit flags, with `_` in place of `-`.
     #[arg(long, value_name = "FILE", env = "TAILPOST_ALERT_CONFIG")]
     config: Option<PathBuf>,
-    /// Dead letters [default: 1]
+    /// Alert at this number of dead letters [default: 1]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = count)]
     dead_letters: Option<Limit<u64>>,
-    /// Restarts of a source or sink [default: 50]
+    /// Alert at this number of restarts of a source or sink [default: 50]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = count)]
     restarts: Option<Limit<u64>>,
-    /// Events that are read and wait [default: 200]
+    /// Alert at this number of events that were read and are waiting to be published [default: 200]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = count)]
     pending_events: Option<Limit<u64>>,
-    /// Age of the oldest event that is read and not published [default: 15m]
+    /// Alert when the oldest event that was read but not published is this old [default: 15m]
     #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = duration)]
     oldest_unpublished: Option<Limit<Duration>>,
-    /// No progress though there is something to do, or no stream, for so long [default: 10m]
+    /// Alert when events have waited this long without progress, or the source has not streamed for this long [default: 10m]
     #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = duration)]
     stalled: Option<Limit<Duration>>,
-    /// Log that is not acknowledged [default: 1GiB]
+    /// Alert when this much of the database's log is not acknowledged [default: 1GiB]
     #[arg(long, value_name = "SIZE", env = "TAILPOST_ALERT_LAG", value_parser = bytes)]
     lag: Option<Limit<u64>>,
-    /// URL to which all alerts are sent in one POST, as JSON.
+    /// Send all alerts to this URL, as JSON in one POST request.
     #[arg(long, value_name = "URL", env = "TAILPOST_ALERT_WEBHOOK", hide_env_values = true)]
     webhook: Option<SecretString>,
-    /// End with 3 where there is an alert.
+    /// Exit with code 3 if there is an alert.
     #[arg(long)]
     fail_on_alert: bool,
 }

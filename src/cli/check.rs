@@ -20,10 +20,10 @@ use crate::stores::{audit, checkpoints, dead_letters, sequences};
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {
-    /// Pipeline files, or folders of them.
+    /// Pipeline files, or folders with pipeline files.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Where checkpoints are kept, and what the files name by relative paths.
+    /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
 }

@@ -17,10 +17,10 @@ use crate::observe::report::Report;
 /// The timeout of an HTTP request to a running tailpost process.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Which process is asked.
+/// The address of the running process that a command calls.
 #[derive(Debug, Args)]
 pub(super) struct ServerArguments {
-    /// Address at which a running tailpost answers, as its --http says, or a URL in front of it.
+    /// Address of the running process (the value of `tailpost run --http`), or the URL of a proxy in front of the process.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
     pub(super) http: ProcessUrl,
 }
@@ -28,7 +28,7 @@ pub(super) struct ServerArguments {
 /// The token for commands that change a running process.
 #[derive(Debug, Args)]
 pub(super) struct TokenArgument {
-    /// The token of `tailpost run --http-token`; needed from another machine.
+    /// The token that was given to `tailpost run --http-token`. Requests from another machine always need a token.
     #[arg(long, value_name = "TOKEN", env = "TAILPOST_HTTP_TOKEN", hide_env_values = true, value_parser = parse_token)]
     pub(super) http_token: Option<SecretString>,
 }

@@ -26,25 +26,28 @@ pub(super) struct ConvertArguments {
 
 #[derive(Debug, Subcommand)]
 enum From {
-    /// A Debezium connector with an event router: JSON of Kafka Connect, Strimzi's YAML, properties, or Debezium Server's.
+    /// Convert a Debezium connector with an outbox event router, from Kafka Connect JSON, Strimzi YAML, a properties
+    /// file or a Debezium Server configuration.
     #[command(
-        after_help = "Example:\n  tailpost convert debezium connector.json --worker connect-distributed.properties > orders.yaml\n\nExit code 0: the pipeline file is complete; 1: something is left to do by hand, or with --check something differs; 2: no connector that can be taken over."
+        after_help = "Example:\n  tailpost convert debezium connector.json --worker connect-distributed.properties > \
+             orders.yaml\n\nExit codes: 0 the pipeline file is complete; 1 manual work remains, or --check found \
+             differences; 2 the connector cannot be converted."
     )]
     Debezium(DebeziumArguments),
 }
 
 #[derive(Debug, Args)]
 struct DebeziumArguments {
-    /// The connector's configuration; `-` for stdin.
+    /// The connector's configuration file, or `-` for stdin.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The properties of the Connect worker: they have its converters and its Kafka.
+    /// The properties file of the Kafka Connect worker, which sets the converters and the Kafka connection.
     #[arg(long, value_name = "FILE")]
     worker: Option<PathBuf>,
-    /// Write the pipeline file here, where none is yet, in place of stdout.
+    /// Write the pipeline to this file instead of stdout. The file must not exist yet.
     #[arg(long, value_name = "FILE", conflicts_with = "check")]
     output: Option<PathBuf>,
-    /// Write nothing: tell what this pipeline file says differently.
+    /// Write nothing, and list the differences between this pipeline file and the converted configuration.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
 }

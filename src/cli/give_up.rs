@@ -16,7 +16,7 @@ pub(super) struct GiveUpArguments {
     server: ServerArguments,
     #[command(flatten)]
     token: TokenArgument,
-    /// Give the event up at this sink only. By default: at every sink that it waits for.
+    /// Give up the event only for the sink with this id. The default is every sink that the event is waiting for.
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
     /// The pipeline's name.

@@ -21,22 +21,25 @@ pub(super) struct LedgerArguments {
 
 #[derive(Debug, Subcommand)]
 enum LedgerCommand {
-    /// Find the first line that was changed, is missing, or is not in its place.
+    /// Verify an audit log, and report the first line that is changed, missing or out of order.
     #[command(
-        after_help = "Example:\n  tailpost ledger verify data/audit/orders.jsonl\n\nThe full files beside it, PATH.000001 and so on, are looked at before it. Lines that were cut off at the end leave no trace in the file: keep the last hash that this prints elsewhere, and give it to --expect-last at the next time.\n\nExit code 0: all is in order; 1: it is not, or a file cannot be read."
+        after_help = "Example:\n  tailpost ledger verify data/audit/orders.jsonl\n\nThe rotated files (PATH.000001 and so on) \
+             are verified first.\nThe file alone cannot show that its last lines were removed. Store the printed \
+             last hash elsewhere, and pass it to --expect-last next time.\n\nExit codes: 0 the audit log is intact; \
+             1 the audit log is damaged, or a file cannot be read."
     )]
     Verify(VerifyArguments),
 }
 
 #[derive(Debug, Args)]
 struct VerifyArguments {
-    /// Ledgers, as `spec.audit.path` names them; or one of their full files, to look at that alone.
+    /// Audit log files, as set in `spec.audit.path`. Name a rotated file to verify only that file.
     #[arg(value_name = "FILE", required = true)]
     paths: Vec<PathBuf>,
-    /// The hash of a line that the ledger must have, such as its last one at another time.
+    /// Fail unless the audit log has a line with this hash, such as the last hash from an earlier run.
     #[arg(long, value_name = "HASH")]
     expect_last: Option<Hash>,
-    /// JSON in place of lines.
+    /// Print JSON instead of text.
     #[arg(long)]
     json: bool,
 }

@@ -46,7 +46,8 @@ const BAD_CONFIG: u8 = 2;
     name = "tailpost",
     version,
     about = "Relays transactional outbox events from the log of PostgreSQL, MySQL or MariaDB to Kafka",
-    after_help = "Example:\n  tailpost run pipelines/orders-postgres.yaml --state-dir /var/lib/tailpost\n\nTAILPOST_LOG sets the log's filter, such as debug or tailpost::sources=trace."
+    after_help = "Example:\n  tailpost run pipelines/orders-postgres.yaml --state-dir /var/lib/tailpost\n\nThe environment \
+         variable TAILPOST_LOG sets the log filter, such as debug or tailpost::sources=trace."
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -55,61 +56,72 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run pipelines until stopped.
+    /// Run pipelines until the process is stopped.
     #[command(
-        after_help = "Example:\n  tailpost run pipelines/ --state-dir /var/lib/tailpost --http 0.0.0.0:9095 --log-format json\n\nSIGTERM and SIGINT drain: what was sent is waited for and saved. A second one stops at once."
+        after_help = "Example:\n  tailpost run pipelines/ --state-dir /var/lib/tailpost --http 0.0.0.0:9095 --log-format \
+             json\n\nOn SIGTERM or SIGINT, tailpost waits for the events in flight, saves the checkpoint and exits. \
+             A second signal stops it at once."
     )]
     Run(run::RunArguments),
-    /// Check pipeline files without any server: every violation, with its line.
+    /// Report every error in pipeline files with its line number, without connecting to a server.
     #[command(
-        after_help = "Example:\n  tailpost validate pipelines/\n\nExit code 0: no violation; 2: violations, one a line on stderr."
+        after_help = "Example:\n  tailpost validate pipelines/\n\nExit codes: 0 the files are valid; 2 the files have errors, \
+             which are printed on stderr, one per line."
     )]
     Validate(validate::ValidateArguments),
-    /// Check servers, rights, settings and places on disk that pipelines need, each with its remedy.
+    /// Check the servers, privileges, settings and local paths that pipelines need, and show how to fix each problem.
     #[command(
-        after_help = "Example:\n  tailpost check pipelines/orders-postgres.yaml\n\nExit code 0: the pipelines can run; 1: something is in the way; 2: bad configuration."
+        after_help = "Example:\n  tailpost check pipelines/orders-postgres.yaml\n\nExit codes: 0 the pipelines can run; 1 a \
+             check failed; 2 the configuration is invalid."
     )]
     Check(check::CheckArguments),
-    /// Show how the pipelines of a running process stand.
+    /// Show the status of the pipelines in a running process.
     #[command(
-        after_help = "Example:\n  tailpost status --http 10.0.0.5:9095\n\nExit code 0: each pipeline is ready; 1: one is not, or nothing answers."
+        after_help = "Example:\n  tailpost status --http 10.0.0.5:9095\n\nExit codes: 0 all pipelines are ready; 1 a pipeline \
+             is not ready, or the process does not answer."
     )]
     Status(status::StatusArguments),
-    /// Hold pipelines of a running process back: they keep their place in the log, and publish nothing.
+    /// Pause pipelines of a running process. They keep their position in the database's log, and publish nothing.
     #[command(
-        after_help = "Example:\n  tailpost pause order-events\n\nWhat is in flight is settled and saved. A pause ends with `tailpost resume`, or with the process."
+        after_help = "Example:\n  tailpost pause order-events\n\nThe pipeline finishes the events in flight and saves its \
+             checkpoint. The pause lasts until `tailpost resume`, or until the process ends."
     )]
     Pause(pause::PauseArguments),
-    /// Let pipelines that are held back go on.
+    /// Resume paused pipelines.
     Resume(pause::PauseArguments),
-    /// Turn one waiting event of a running pipeline into a dead letter, so that the events behind it go on.
+    /// Turn one waiting event of a running pipeline into a dead letter, so that the events after it can continue.
     #[command(
-        after_help = "Example:\n  tailpost give-up order-events 7f3a9c\n\n`tailpost status` names the oldest event. `tailpost dlq replay` sends it again."
+        after_help = "Example:\n  tailpost give-up order-events 7f3a9c\n\n`tailpost status` shows the oldest waiting event. \
+             `tailpost dlq replay` can send the dead letter later."
     )]
     GiveUp(give_up::GiveUpArguments),
-    /// Show what a pipeline would publish now, as lines of JSON: without its sinks, and without moving its checkpoint.
+    /// Print the records that a pipeline would publish, as JSON lines, without sending them or moving the checkpoint.
     #[command(
-        after_help = "Example:\n  tailpost tail pipelines/orders-postgres.yaml | jq .value\n\nBegins at the log's end, beside the running pipeline, and ends with SIGINT or when nobody reads it. PostgreSQL is read by a temporary slot."
+        after_help = "Example:\n  tailpost tail pipelines/orders-postgres.yaml | jq .value\n\nThe command starts at the \
+             current end of the database's log, and can run while the pipeline runs. It ends on SIGINT, or when its \
+             output is closed.\nOn PostgreSQL, it uses a temporary replication slot."
     )]
     Tail(tail::TailArguments),
-    /// Find out what somebody should be told of, for cron and CI.
+    /// Check a running process for alerts, for example from cron or CI.
     Alert(alert::AlertArguments),
-    /// Print the JSON Schema of pipeline files, with which editors complete and check them.
+    /// Print the JSON Schema of pipeline files, for completion and validation in editors.
     #[command(
-        after_help = "Example:\n  tailpost schema > tailpost.schema.json\n\nThen, as the first line of a pipeline file:\n  # yaml-language-server: $schema=tailpost.schema.json"
+        after_help = "Example:\n  tailpost schema > tailpost.schema.json\n\nThen add this as the first line of a pipeline \
+             file:\n  # yaml-language-server: $schema=tailpost.schema.json"
     )]
     Schema,
-    /// Show, move or set the position that a pipeline goes on from.
+    /// Show, export, import or set a pipeline's checkpoint: the saved position from which it continues.
     Position(position::PositionArguments),
     /// List, show, replay, purge, count or export a pipeline's dead letters.
     Dlq(dlq::DlqArguments),
-    /// Verify the audit ledger of a pipeline.
+    /// Verify the audit log of a pipeline.
     Ledger(ledger::LedgerArguments),
-    /// Make a pipeline file of another connector's configuration.
+    /// Convert the configuration of a Debezium connector to a pipeline file.
     Convert(convert::ConvertArguments),
-    /// Show the whole way on this machine, with a private database server and an in-process Kafka broker.
+    /// Run a demo on this machine, with a temporary database server and an in-process Kafka broker.
     #[command(
-        after_help = "Example:\n  tailpost demo --db mysql\n\nNeeds the programs of that database server; nothing is left behind."
+        after_help = "Example:\n  tailpost demo --db mysql\n\nThe programs of the database server must be installed. The demo \
+             deletes its files when it ends."
     )]
     Demo(demo::DemoArguments),
 }

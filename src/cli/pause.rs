@@ -15,7 +15,7 @@ pub(super) struct PauseArguments {
     server: ServerArguments,
     #[command(flatten)]
     token: TokenArgument,
-    /// Names of pipelines; all of them where none is named.
+    /// Pipeline names. The default is all pipelines.
     #[arg(value_name = "PIPELINE")]
     pipelines: Vec<String>,
 }

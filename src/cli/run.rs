@@ -29,46 +29,50 @@ use super::client::parse_token;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {
-    /// Pipeline files, or folders of them.
+    /// Pipeline files, or folders with pipeline files.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Where checkpoints are kept.
+    /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
-    /// Address of the page, /status, /metrics, /healthz and /readyz, or off.
+    /// Address on which to serve the status page, /status, /metrics, /healthz and /readyz, or `off`.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
     http: HttpAddress,
-    /// Whoever sends it may pause and resume pipelines, from any machine; without one, only this machine may.
+    /// Token that pause, resume and give-up requests must send, from any machine. Without a token, these requests are
+    /// accepted only from this machine.
     #[arg(long, value_name = "TOKEN", env = "TAILPOST_HTTP_TOKEN", hide_env_values = true, value_parser = parse_token)]
     http_token: Option<SecretString>,
-    /// What the names of all metrics begin with.
+    /// Prefix of all metric names.
     #[arg(long, value_name = "NAME", default_value = "tailpost")]
     metrics_prefix: MetricPrefix,
-    /// How far behind a pipeline may be and be ready: a size of log, such as 64MiB, or an age of its oldest unpublished event,
-    /// such as 5m; by default as far as it likes.
+    /// Report a pipeline as not ready above this lag: a size of the database's log, such as 64MiB, or an age of the
+    /// oldest unpublished event, such as 5m. The default is no limit.
     #[arg(long, value_name = "LAG")]
     ready_max_lag: Option<MaxLag>,
-    /// How often a sink may have tried a delivery in vain while its pipeline is ready, as long as its target can be connected to;
-    /// by default not once, but as often as it likes where nothing waits for the sink.
+    /// Keep a pipeline ready for up to this many failed attempts of a delivery, if the sink can connect to its target.
+    /// The default is 0, or no limit for a sink that the checkpoint does not wait for.
     #[arg(long, value_name = "COUNT")]
     ready_max_attempts: Option<u32>,
-    /// How many dead letters a pipeline may park within a time and be ready, such as 10/15m; by default as many as it likes.
+    /// Report a pipeline as not ready above this number of dead letters in a period, such as 10/15m. The default is no
+    /// limit.
     #[arg(long, value_name = "COUNT/TIME")]
     ready_max_dead_letters: Option<MaxDeadLetters>,
-    /// Stop when the log's end, as it is at the start, is reached.
+    /// Read the database's log up to the end that it had at startup, then exit.
     #[arg(long)]
     once: bool,
+    /// Format of the log lines on stderr.
     #[arg(long, value_enum, default_value = "text")]
     log_format: LogFormat,
-    /// Send spans of batches, and of events that carry the context of a trace, to the OpenTelemetry collector at this URL, by OTLP
-    /// over HTTP, and dispatch records of type otlp; by default to that of OTEL_EXPORTER_OTLP_ENDPOINT, if it is set.
+    /// URL of an OpenTelemetry collector (OTLP over HTTP). It receives spans for batches and for events with a trace
+    /// context, and dispatch records of type otlp. The default is OTEL_EXPORTER_OTLP_ENDPOINT, if that is set.
     #[arg(long, value_name = "URL")]
     otlp: Option<String>,
-    /// Go on though events may be missing, for this one start; the log says between which positions. Of a binlog, also pass
-    /// over what cannot be read up to its end at this start, such as rows that were written as statements.
+    /// For this start only: continue although events may be missing, and log the positions of the gap. In a binlog, also
+    /// skip unreadable changes up to the binlog's current end, such as rows that were logged as statements.
     #[arg(long, conflicts_with = "from_slot")]
     accept_gap: bool,
-    /// Set the checkpoint aside, for this one start: go on where the slot stands, or begin a binlog as `start` says.
+    /// For this start only: ignore the checkpoint. Continue at the position of the PostgreSQL slot, or begin in the
+    /// binlog where `start` in the pipeline file says.
     #[arg(long)]
     from_slot: bool,
 }

@@ -14,7 +14,7 @@ use super::output;
 pub(super) struct StatusArguments {
     #[command(flatten)]
     server: ServerArguments,
-    /// Print what /status says, as JSON.
+    /// Print the JSON of the /status endpoint instead of text.
     #[arg(long)]
     json: bool,
 }

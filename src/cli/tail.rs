@@ -17,7 +17,7 @@ pub(super) struct TailArguments {
     /// The pipeline file.
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// As this sink of it makes records, by its id; by default as the leading one does.
+    /// Show the records for the sink with this id. The default is the pipeline's leading sink.
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
 }

@@ -9,7 +9,7 @@ use super::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArguments {
-    /// Pipeline files, or folders of them.
+    /// Pipeline files, or folders with pipeline files.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 }

@@ -9,41 +9,41 @@ use crate::config::quantity::{DURATION, parse_duration};
 use crate::model::calendar::rfc3339;
 use crate::stores::dead_letters::{Letter, ListedLetter};
 
-/// All of them must hold.
+/// The filters that select dead letters. A dead letter must match all of them.
 #[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Which letters")]
+#[command(next_help_heading = "Filters")]
 pub(super) struct FilterArguments {
-    /// Parked at this time or later: RFC 3339, or so long ago (2h).
+    /// Select dead letters stored at this time or later: an RFC 3339 time, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(super) since: Option<SystemTime>,
-    /// Parked before this time.
+    /// Select dead letters stored before this time.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(super) until: Option<SystemTime>,
-    /// Parked for this reason, such as permanent_failure.
+    /// Select dead letters with this reason, such as permanent_failure.
     #[arg(long)]
     pub(super) reason: Option<String>,
     /// Select the dead letters of the event with this id.
     #[arg(long, value_name = "ID")]
     pub(super) event_id: Option<String>,
-    /// Of an event with this aggregate type.
+    /// Select dead letters with this aggregate type.
     #[arg(long, value_name = "TYPE")]
     pub(super) aggregate_type: Option<String>,
-    /// Of an event with this aggregate id.
+    /// Select dead letters with this aggregate id.
     #[arg(long, value_name = "ID")]
     pub(super) aggregate_id: Option<String>,
-    /// Of an event of this type.
+    /// Select dead letters with this event type.
     #[arg(long, value_name = "TYPE")]
     pub(super) event_type: Option<String>,
-    /// Parked by this pipeline; `replay` and `purge` take those of the file's own unless this says another.
+    /// Select the dead letters of this pipeline. For `replay` and `purge`, the default is the pipeline in FILE.
     #[arg(long, value_name = "NAME")]
     pub(super) pipeline: Option<String>,
-    /// For this sink of it, by its id.
+    /// Select the dead letters for the sink with this id.
     #[arg(long, value_name = "ID")]
     pub(super) sink: Option<String>,
-    /// Whether the target has it by a replay.
+    /// Select dead letters that a replay has delivered (yes), or has not delivered (no).
     #[arg(long, value_enum)]
     pub(super) replayed: Option<YesNo>,
-    /// The first so many of them.
+    /// Select only the first COUNT matching dead letters.
     #[arg(long, value_name = "COUNT")]
     pub(super) limit: Option<usize>,
 }

@@ -38,41 +38,45 @@ pub(super) struct DlqArguments {
 
 #[derive(Debug, Subcommand)]
 enum DlqCommand {
-    /// One line a letter, in the order of their being parked.
+    /// List dead letters, one per line, in the order in which they were stored.
     #[command(after_help = "Example:\n  tailpost dlq list pipelines/orders.yaml --since 2h --replayed no")]
     List(ListArguments),
-    /// Everything of one letter, with its headers and its value.
+    /// Show one dead letter in full, with its headers and its value.
     #[command(
-        after_help = "Example:\n  tailpost dlq show pipelines/orders.yaml 17\n\nA letter of a Kafka topic is named by partition:offset."
+        after_help = "Example:\n  tailpost dlq show pipelines/orders.yaml 17\n\nIn a Kafka topic, the ID of a dead letter is \
+             partition:offset."
     )]
     Show(DlqShowArguments),
-    /// Send letters to where they should have gone, in the order of their being parked.
+    /// Send dead letters to their original target, in the order in which they were stored.
     ///
     /// An event that never became a record goes through the processors of the pipeline file again.
     #[command(
-        after_help = "Example:\n  tailpost dlq replay pipelines/orders.yaml --reason max_retries_exceeded --since 2h --rate 50\n\nExit code 1: at least one failed. What is replayed already is left out, but for --again."
+        after_help = "Example:\n  tailpost dlq replay pipelines/orders.yaml --reason max_retries_exceeded --since 2h --rate \
+             50\n\nDead letters that were already replayed are skipped, unless you pass --again. The exit code is 1 \
+             if at least one dead letter failed."
     )]
     Replay(ReplayArguments),
-    /// Take letters away for good.
+    /// Delete dead letters permanently.
     #[command(
-        after_help = "Example:\n  tailpost dlq purge pipelines/orders.yaml --replayed yes --until 7d\n\nOf a Kafka topic, only everything (--all) or everything before a time (--until) can be deleted."
+        after_help = "Example:\n  tailpost dlq purge pipelines/orders.yaml --replayed yes --until 7d\n\nIn a Kafka topic, you \
+             can delete only all dead letters (--all), or all that were stored before a given time (--until)."
     )]
     Purge(PurgeArguments),
-    /// Counts by reason, event type and target.
+    /// Count dead letters by reason, event type and target.
     #[command(after_help = "Example:\n  tailpost dlq stats pipelines/orders.yaml --json")]
     Stats(ListArguments),
-    /// Letters with all that they have, one line of JSON each.
-    #[command(after_help = "Example:\n  tailpost dlq export pipelines/orders.yaml > letters.ndjson")]
+    /// Print dead letters in full, each as one line of JSON.
+    #[command(after_help = "Example:\n  tailpost dlq export pipelines/orders.yaml > dead-letters.ndjson")]
     Export(DlqExportArguments),
 }
 
-/// Whose dead letters.
+/// The arguments that locate a pipeline's dead letters.
 #[derive(Debug, Args)]
 struct DlqTarget {
     /// The pipeline file.
     #[arg(value_name = "FILE")]
     path: PathBuf,
-    /// The pipeline's state directory, which a file of dead letters is seen from.
+    /// The pipeline's state directory. A relative path of the dead-letter file starts here.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
 }
@@ -81,7 +85,7 @@ struct DlqTarget {
 struct ListArguments {
     #[command(flatten)]
     target: DlqTarget,
-    /// JSON in place of lines.
+    /// Print JSON instead of text.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -100,10 +104,10 @@ struct DlqExportArguments {
 struct DlqShowArguments {
     #[command(flatten)]
     target: DlqTarget,
-    /// The letter's, as `list` shows it.
+    /// The ID of the dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID")]
     id: LetterId,
-    /// One JSON object in place of lines.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }

@@ -20,13 +20,13 @@ use super::{DlqTarget, print};
 pub(super) struct PurgeArguments {
     #[command(flatten)]
     pub(super) target: DlqTarget,
-    /// All letters: of the pipeline where they are in a file, of the topic where they are in one.
+    /// Delete all dead letters of the pipeline. In a Kafka topic, this also deletes those of other pipelines.
     #[arg(long)]
     all: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Say what would be taken away, and take nothing away.
+    /// Only count the dead letters that would be deleted.
     #[arg(long)]
     dry_run: bool,
     // Keep this field last: its help heading would also apply to any options after it.

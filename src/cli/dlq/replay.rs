@@ -34,38 +34,39 @@ const REPLAYED_AT: &str = "tailpost-replayed-at";
 pub(super) struct ReplayArguments {
     #[command(flatten)]
     pub(super) target: DlqTarget,
-    /// One letter's, as `list` shows it.
+    /// The ID of one dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID", conflicts_with = "all")]
     id: Option<LetterId>,
-    /// All letters of the pipeline.
+    /// Replay all dead letters of the pipeline.
     #[arg(long)]
     all: bool,
-    /// Another topic, or URL for a sink of type http, than the letters' own.
+    /// Send to this topic instead of the original target. For a sink of type http, give a URL.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
-    /// Send the stored value of an event that never became a record, without the processors: the whole message or row.
+    /// For an event that never became a record, send the whole stored message or row, without running the processors.
     #[arg(long, requires = "to")]
     as_is: bool,
-    /// Whether the file's masks were applied to letters of an earlier version, which do not say so themselves.
+    /// Whether the mask rules of the pipeline file were already applied. Only for dead letters from earlier versions of
+    /// tailpost, which do not record this.
     #[arg(long, value_name = "YES|NO", hide_possible_values = true, conflicts_with = "as_is")]
     masked: Option<YesNo>,
-    /// A header more, or in place of the one of this name. Can be given more than once.
+    /// Add a header, or replace the header with this name. Can be given more than once.
     #[arg(long, value_name = "NAME=VALUE", value_parser = set_header)]
     set_header: Vec<(String, String)>,
-    /// The most letters a second.
+    /// Send at most this many dead letters per second.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// How long each is tried.
+    /// Time limit for the delivery of each dead letter.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = patience)]
     timeout: Duration,
-    /// The OpenTelemetry collector that dispatch records go to, where `spec.dispatches` is of type otlp and has no endpoint; by
-    /// default that of OTEL_EXPORTER_OTLP_ENDPOINT.
+    /// URL of the OpenTelemetry collector for dispatch records, if `spec.dispatches` has type otlp and no endpoint. The
+    /// default is OTEL_EXPORTER_OTLP_ENDPOINT.
     #[arg(long, value_name = "URL")]
     otlp: Option<String>,
-    /// Also those that were sent again and are published.
+    /// Also send dead letters that an earlier replay has already published.
     #[arg(long)]
     again: bool,
-    /// Say what would be sent, and send nothing.
+    /// Only show which dead letters would be sent.
     #[arg(long)]
     dry_run: bool,
     // Keep this field last: its help heading would also apply to any options after it.

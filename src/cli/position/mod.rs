@@ -43,7 +43,7 @@ pub(super) struct PositionArguments {
 
 #[derive(Debug, Subcommand)]
 enum PositionCommand {
-    /// Show what is saved, also while the pipeline runs.
+    /// Show the saved position. The pipeline may be running.
     #[command(
         after_help = "Example:\n  tailpost position show pipelines/orders-postgres.yaml --state-dir /var/lib/tailpost"
     )]
@@ -53,28 +53,35 @@ enum PositionCommand {
         after_help = "Example:\n  tailpost position export pipelines/orders-postgres.yaml --store file > position.json"
     )]
     Export(PositionExportArguments),
-    /// Save the position that stdin has, as `export` wrote it. The pipeline must not run.
+    /// Read a position that `export` wrote from stdin, and save it as the checkpoint. Stop the pipeline first.
     #[command(
-        after_help = "Example:\n  tailpost position import pipelines/orders-postgres.yaml --store kafka < position.json\n  tailpost position import pipelines/shop-mysql.yaml --debezium < offset.json\n\nWith a position in Kafka, a checkpoint file of the pipeline in the state folder is set aside (.moved): `run` refuses two."
+        after_help = "Example:\n  tailpost position import pipelines/orders-postgres.yaml --store kafka < position.json\n  \
+             tailpost position import pipelines/shop-mysql.yaml --debezium < offset.json\n\nAn import into Kafka \
+             renames the pipeline's checkpoint file in the state directory (suffix .moved), because `tailpost run` \
+             refuses to start with two checkpoints."
     )]
     Import(ImportArguments),
-    /// Save a position of your own. Events between it and the old one are not published, or once more. The pipeline must not run.
+    /// Set the position by hand, which skips or repeats the events between the old and the new position. Stop the
+    /// pipeline first.
     #[command(
-        after_help = "Example:\n  tailpost position set pipelines/orders-postgres.yaml --lsn 16/B374D848 --accept-gap\n  tailpost position set pipelines/shop-mysql.yaml --gtid 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5 --accept-gap\n\nThe server is asked whether its log has the position, and whose log it is."
+        after_help = "Example:\n  tailpost position set pipelines/orders-postgres.yaml --lsn 16/B374D848 --accept-gap\n  \
+             tailpost position set pipelines/shop-mysql.yaml --gtid 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5 \
+             --accept-gap\n\nThe command connects to the database server, to check that its log contains the \
+             position and to read the server's identity."
     )]
     Set(SetArguments),
 }
 
-/// Whose position, and where it is kept.
+/// The arguments that select a pipeline and its checkpoint store.
 #[derive(Debug, Args)]
 struct PositionOwner {
     /// The pipeline file.
     #[arg(value_name = "FILE")]
     path: PathBuf,
-    /// Another store than the one that the file names.
+    /// Use this checkpoint store instead of the store in the pipeline file.
     #[arg(long, value_enum)]
     store: Option<StoreKind>,
-    /// Where checkpoint files are kept.
+    /// Directory for checkpoint files.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
 }
@@ -89,7 +96,7 @@ enum StoreKind {
 struct PositionShowArguments {
     #[command(flatten)]
     target: PositionOwner,
-    /// One JSON object in place of lines.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -104,13 +111,13 @@ struct PositionExportArguments {
 struct ImportArguments {
     #[command(flatten)]
     target: PositionOwner,
-    /// Take the position though it is of another pipeline or source, as after a change of name.
+    /// Import the position even if it belongs to another pipeline or source, for example after a rename.
     #[arg(long)]
     as_this: bool,
-    /// stdin has the offset of a Debezium connector for MySQL or MariaDB. The server is asked whether its log has it.
+    /// Read the offset of a Debezium connector for MySQL or MariaDB from stdin. The server's binlog must contain it.
     #[arg(long)]
     debezium: bool,
-    /// Do without a position that is saved and differs: in the store, or in a checkpoint file that is set aside.
+    /// Discard a different saved position: in the store, or in the checkpoint file that an import into Kafka renames.
     #[arg(long)]
     replace: bool,
 }

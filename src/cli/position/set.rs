@@ -17,7 +17,7 @@ pub(super) struct SetArguments {
     pub(super) target: PositionOwner,
     #[command(flatten)]
     place: NamedPlace,
-    /// Your word that events between the old position and this one may be missing, or come once more.
+    /// Confirm that the events between the old and the new position may be skipped or sent again. Required.
     #[arg(long)]
     accept_gap: bool,
 }
@@ -25,16 +25,17 @@ pub(super) struct SetArguments {
 #[derive(Debug, Args)]
 #[group(required = true)]
 struct NamedPlace {
-    /// Of PostgreSQL: the end of the last transaction that is done, such as 16/B374D848.
+    /// For PostgreSQL: the end LSN of the last transaction that counts as published, such as 16/B374D848.
     #[arg(long, conflicts_with_all = ["gtid", "file"])]
     lsn: Option<Lsn>,
-    /// Of MySQL: all transactions that are done, as a GTID set. Of MariaDB: the last one of each domain.
+    /// For MySQL: the GTID set of all transactions that count as published. For MariaDB: the last such GTID of each
+    /// domain.
     #[arg(long, value_name = "SET", conflicts_with = "file")]
     gtid: Option<GtidStart>,
-    /// Of MySQL and MariaDB: a binlog file.
+    /// For MySQL and MariaDB: the name of a binlog file. Needs --pos.
     #[arg(long, requires = "pos")]
     file: Option<String>,
-    /// Where in the file an event begins.
+    /// The byte position in the binlog file. A binlog event must begin there.
     #[arg(long, value_name = "N", requires = "file")]
     pos: Option<u64>,
 }
