@@ -18,7 +18,7 @@ fn main() -> ExitCode {
 
 /// Makes mimalloc return freed memory to the system after 1 ms. With the default of 10 ms, the process keeps more
 /// memory after a backlog. `MIMALLOC_PURGE_DELAY` in the environment overrides this value.
-#[expect(unsafe_code, reason = "the allocator's crate has no other way to set an option")]
+#[expect(unsafe_code, reason = "the mimalloc crate has no safe function to set an option")]
 fn give_memory_back_soon() {
     // SAFETY: the call only sets an integer option in mimalloc, which ignores option numbers that it does not know.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 1) }

@@ -80,10 +80,11 @@ impl DeadLetterReason {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::PoisonMessage | Self::SchemaValidationFailed => {
-                "mend what writes such events, or mend the pipeline file and run `tailpost dlq replay`; `tailpost dlq show` has it"
+                "inspect the event with `tailpost dlq show`; fix the application that writes such events, or fix the \
+                 pipeline file and run `tailpost dlq replay`"
             }
             Self::PermanentFailure | Self::MaxRetriesExceeded | Self::ProcessingTimeout => {
-                "mend the target or the pipeline file, then send it again by `tailpost dlq replay`"
+                "fix the target or the pipeline file, then send the event again with `tailpost dlq replay`"
             }
         }
     }

@@ -13,7 +13,7 @@ impl DeliveryError {
     pub fn given_up() -> Self {
         Self {
             kind: DeliveryErrorKind::Record(RecordFault::GivenUp),
-            text: "an operator gave it up".to_owned(),
+            text: "an operator gave up this event".to_owned(),
         }
     }
 

@@ -40,10 +40,14 @@ mod armed {
         let text = std::env::var(VARIABLE).ok()?;
         let armed = parse(&text);
         match &armed {
-            Some(Failpoint { point, at, .. }) => tracing::warn!(point, at, "the process will be killed"),
+            Some(Failpoint { point, at, .. }) => tracing::warn!(
+                point,
+                at,
+                "a failpoint is set: the process will kill itself at this point"
+            ),
             None => tracing::error!(
                 found = text,
-                "{VARIABLE} is not of the form point:number, such as after_save:2"
+                "{VARIABLE} is invalid: expected point:number, such as after_save:2"
             ),
         }
         armed
@@ -67,7 +71,7 @@ mod armed {
         if armed.hits.fetch_add(1, Ordering::Relaxed) + 1 == armed.at
             && let Err(error) = kill_process(getpid(), Signal::KILL)
         {
-            tracing::error!(point, error = %error, "the process could not be killed");
+            tracing::error!(point, error = %error, "cannot kill the process at the failpoint");
         }
     }
 

@@ -25,7 +25,7 @@ pub(crate) struct Pause {
 impl Pause {
     /// # Errors
     /// The kernel cannot create the timer, for example because no file descriptor is free.
-    #[expect(unsafe_code, reason = "a file is registered by its number")]
+    #[expect(unsafe_code, reason = "the timer is registered by its raw file descriptor")]
     pub(crate) fn new() -> io::Result<Self> {
         use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
         let timer = timerfd_create(

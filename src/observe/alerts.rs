@@ -142,8 +142,11 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         State::Failed { reason } => alert(AlertKind::Failed, reason.clone()),
         State::Starting | State::Waiting { .. } => {
             if t.stalled.reached_by(Duration::from_secs(for_seconds)).is_some() {
-                let reason = p.not_ready_because.as_deref().unwrap_or("not known");
-                alert(AlertKind::Down, format!("no stream for {}: {reason}", age(for_seconds)));
+                let reason = p.not_ready_because.as_deref().unwrap_or("the reason is not known");
+                alert(
+                    AlertKind::Down,
+                    format!("not streaming for {}: {reason}", age(for_seconds)),
+                );
             }
         }
         State::Streaming | State::Paused | State::StandBy { .. } | State::Draining | State::Stopped => {}
@@ -170,7 +173,7 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     };
     let waiting = p.states.pending.events_read + overdue;
     if let Some(limit) = t.pending_events.reached_by(waiting) {
-        let text = counted(waiting, "events are read and wait", limit);
+        let text = counted(waiting, "events were read and are waiting to be published", limit);
         alert(AlertKind::PendingEvents, text);
     }
     let aged = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
@@ -185,15 +188,16 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         let (age, limit) = (age(stalled.as_secs()), show_duration(limit));
         let because = p.not_ready_because.as_deref();
         let because = because.map(|because| format!(": {because}")).unwrap_or_default();
-        let text =
-            format!("nothing was acknowledged for {age} though there is something to do, limit {limit}{because}");
+        let text = format!(
+            "nothing was acknowledged for {age} although events are pending or in flight, limit {limit}{because}"
+        );
         alert(AlertKind::Stalled, text);
     }
     if let Some(bytes) = p.lag_bytes
         && let Some(limit) = t.lag.reached_by(bytes)
     {
         let text = format!(
-            "{} of log are not acknowledged, limit {}",
+            "{} of the database's log are not acknowledged, limit {}",
             size(bytes),
             show_size(limit)
         );

@@ -42,10 +42,11 @@ impl Access {
             return match &self.token {
                 Some(token) if is_same(token.expose_secret().as_bytes(), given) => Ok(()),
                 Some(_) => Err(unauthorized(
-                    "the bearer token is not the one of tailpost run --http-token\n",
+                    "the bearer token does not match the token of `tailpost run --http-token`\n",
                 )),
                 None => Err(forbidden(
-                    "there is no token to compare with: give tailpost run one with --http-token or TAILPOST_HTTP_TOKEN\n",
+                    "the request has a token, but this process has none: start `tailpost run` with --http-token or \
+                     TAILPOST_HTTP_TOKEN\n",
                 )),
             };
         }
@@ -54,24 +55,26 @@ impl Access {
         if self.token.is_some() || !peer.ip().to_canonical().is_loopback() || is_passed_on {
             return Err(match self.token {
                 Some(_) => unauthorized(
-                    "this takes the header `Authorization: Bearer TOKEN`: tailpost pause and resume send it with --http-token or \
-                     TAILPOST_HTTP_TOKEN\n",
+                    "this request needs the header `Authorization: Bearer TOKEN`: give the token to `tailpost \
+                     pause`, `resume` or `give-up` with --http-token or TAILPOST_HTTP_TOKEN\n",
                 ),
                 None => forbidden(
-                    "from another machine, or through a proxy, this takes a token: give tailpost run one with --http-token or \
-                     TAILPOST_HTTP_TOKEN, and send it as `Authorization: Bearer TOKEN`\n",
+                    "a request from another machine or through a proxy needs a token: start `tailpost run` with \
+                     --http-token or TAILPOST_HTTP_TOKEN, and send the token as `Authorization: Bearer TOKEN`\n",
                 ),
             });
         }
         if !headers.contains_key(REQUEST_HEADER) {
             return Err(forbidden(
-                "this takes the header `Tailpost-Request: 1`, which no form of a web page can send\n",
+                "this request needs the header `Tailpost-Request: 1`, which protects against requests from web \
+                 forms\n",
             ));
         }
         match host(headers) {
             Some(host) if is_of_this_machine(&host) => Ok(()),
             _ => Err(forbidden(
-                "`Host` is not an address of this machine or localhost; with a token any other name will do\n",
+                "the `Host` header must be localhost or an IP address; other host names are accepted only with a \
+                 token (--http-token)\n",
             )),
         }
     }

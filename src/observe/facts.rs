@@ -45,7 +45,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     );
     say("pending", Some(pending(p)));
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, size(p.in_flight_bytes));
-    let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
+    let claimed = format!("{claimed} in flight; sent to the sink: {records}, {bytes}");
     say("claimed", Some(claimed));
     say("dead", Some(dead(p)));
     let oldest = match p.oldest_unpublished_seconds {
@@ -59,7 +59,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
         .map_or("not known yet".to_owned(), |bytes| format!("{} of log", size(bytes)));
     let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", seconds_text(p.lag_seconds)));
     say("lag", Some(bytes + &seconds.unwrap_or_default()));
-    let stalled = (p.stalled_seconds >= 1.0).then(|| format!("nothing done for {}", seconds_text(p.stalled_seconds)));
+    let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", seconds_text(p.stalled_seconds)));
     say("stalled", stalled);
     for (about, place) in [
         ("read", &p.positions.read),
@@ -105,10 +105,10 @@ fn sink(sink: &SinkReport) -> String {
     let mut add = |more: String| text.push_str(&more);
     match (sink.required, sink.lost) {
         (true, _) => {}
-        (false, lost) => add(format!(", not waited for, lost {lost}")),
+        (false, lost) => add(format!(", not required, lost {lost}")),
     }
     if sink.dead > 0 {
-        add(format!(", dead {}", sink.dead));
+        add(format!(", dead letters {}", sink.dead));
     }
     if sink.oldest_unpublished_seconds > 0.0 {
         add(format!(
@@ -128,7 +128,7 @@ fn sink(sink: &SinkReport) -> String {
 fn next_retry(p: &PipelineReport) -> Option<String> {
     let of_sink = || {
         let waits = p.not_ready.iter().any(|found| found.part == PipelinePart::Sink);
-        waits.then(|| "the sink's client connects again by itself, every few seconds".to_owned())
+        waits.then(|| "the sink's client reconnects automatically every few seconds".to_owned())
     };
     let Some(retry) = &p.retry else { return of_sink() };
     let Some(id) = &retry.sink else {
@@ -153,9 +153,9 @@ fn tried(retry: &SinkRetryReport) -> String {
     let at = clock(retry.next_at);
     let next = match retry.next_in_seconds {
         seconds if seconds > 0.0 => format!("in {}, at {at}", seconds_text(seconds)),
-        _ => format!("since {at}"),
+        _ => format!("due since {at}"),
     };
-    format!("tried {times}, again {next}; keys that wait for it: {}", retry.keys)
+    format!("tried {times}, next attempt {next}; blocked keys: {}", retry.keys)
 }
 
 fn last_error(p: &PipelineReport) -> Option<String> {
@@ -198,7 +198,7 @@ fn kept(kept: &RetainedLog) -> String {
             oldest_file,
             files,
             bytes,
-        } => format!("binlog from {oldest_file} on, files: {files}, {}", size(*bytes)),
+        } => format!("binlog from {oldest_file} onwards, files: {files}, {}", size(*bytes)),
     }
 }
 
@@ -289,11 +289,11 @@ mod tests {
         };
         let soon = retry(3, true).at;
         let text = told(3, soon);
-        assert!(text.starts_with("sink k1: tried 3 times, again in "), "{text}");
-        assert!(text.ends_with(" UTC; keys that wait for it: 2"), "{text}");
+        assert!(text.starts_with("sink k1: tried 3 times, next attempt in "), "{text}");
+        assert!(text.ends_with(" UTC; blocked keys: 2"), "{text}");
         assert_eq!(
             told(1, UNIX_EPOCH),
-            "sink k1: tried once, again since 1970-01-01 00:00:00 UTC; keys that wait for it: 2"
+            "sink k1: tried once, next attempt due since 1970-01-01 00:00:00 UTC; blocked keys: 2"
         );
     }
 

@@ -43,7 +43,10 @@ pub(super) async fn ask(pipeline: &PipelineStatus, request: &GiveUp) -> Result<V
         let ids: Vec<&str> = pipeline.all().map(|status| status.sink.as_str()).collect();
         return Err((
             StatusCode::NOT_FOUND,
-            format!("there is no sink `{id}`; there are: {}\n", ids.join(", ")),
+            format!(
+                "there is no sink `{id}`; the pipeline's sinks are: {}\n",
+                ids.join(", ")
+            ),
         ));
     }
     let deadline = Instant::now() + PATIENCE;
@@ -59,7 +62,7 @@ pub(super) async fn ask(pipeline: &PipelineStatus, request: &GiveUp) -> Result<V
             Ok(Ok(Err(reason))) => failure = (StatusCode::CONFLICT, format!("sink `{sink}`: {reason}\n")),
             Ok(Err(_)) | Err(_) => {
                 let text =
-                    format!("sink `{sink}` is not running now: ask again when `tailpost status` says `streaming`\n");
+                    format!("sink `{sink}` is not running now: try again when `tailpost status` shows `streaming`\n");
                 failure = (StatusCode::CONFLICT, text);
             }
         }

@@ -36,7 +36,7 @@ type SharedEndpoints = Shared<Arc<Endpoints>>;
 
 /// The HTTP server cannot listen on its address.
 #[derive(Debug, thiserror::Error)]
-#[error("listen for HTTP on {address}: choose another with --http, or --http off")]
+#[error("cannot listen for HTTP on {address}: choose another address with --http, or pass --http off")]
 pub struct HttpError {
     address: SocketAddr,
     source: io::Error,
@@ -71,7 +71,7 @@ pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: Cancellati
     let serving = axum::serve(listener, service).with_graceful_shutdown(stop.clone().cancelled_owned());
     let (served, _) = tokio::join!(serving, stop.run_until_cancelled(history.record()));
     if let Err(error) = served {
-        tracing::error!(error = %error, "HTTP endpoints ended");
+        tracing::error!(error = %error, "the HTTP server for status and metrics stopped with an error");
     }
 }
 
@@ -185,14 +185,17 @@ async fn give_up_event(
     };
     let given_up = give_up::ask(pipeline, &request).await;
     for event in given_up.iter().flatten() {
-        tracing::info!(name, sink = event.sink, at = event.position, peer = %peer, "an operator gives up an event");
+        tracing::info!(name, sink = event.sink, at = event.position, peer = %peer, "an operator gave up an event, which becomes a dead letter");
     }
     given_up.map(Json).into_response()
 }
 
 fn no_such_pipeline(endpoints: &Endpoints, name: &str) -> Response {
     let names: Vec<&str> = endpoints.pipelines.iter().map(|status| status.name.as_str()).collect();
-    let text = format!("there is no pipeline `{name}`; there are: {}\n", names.join(", "));
+    let text = format!(
+        "there is no pipeline `{name}`; the pipelines are: {}\n",
+        names.join(", ")
+    );
     (StatusCode::NOT_FOUND, text).into_response()
 }
 
@@ -210,13 +213,13 @@ fn hold(endpoints: &Endpoints, peer: SocketAddr, headers: &HeaderMap, name: Opti
     }
     let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.state().is_end());
     if let (Some(name), Some(_)) = (name, ended.first()) {
-        let text = format!("pipeline `{name}` has ended: nothing of it can be paused or go on\n");
+        let text = format!("pipeline `{name}` has ended, so it cannot be paused or resumed\n");
         return (StatusCode::CONFLICT, text).into_response();
     }
     for status in &running {
         match (status.pause(paused), paused) {
-            (true, true) => tracing::info!(name = status.name, peer = %peer, "an operator pauses the pipeline"),
-            (true, false) => tracing::info!(name = status.name, peer = %peer, "an operator resumes the pipeline"),
+            (true, true) => tracing::info!(name = status.name, peer = %peer, "an operator paused the pipeline"),
+            (true, false) => tracing::info!(name = status.name, peer = %peer, "an operator resumed the pipeline"),
             (false, _) => {}
         }
     }

@@ -43,7 +43,8 @@ impl FromStr for MetricPrefix {
         match is_name {
             true => Ok(Self(text.to_owned())),
             false => Err(
-                "expected a name of a-z, A-Z, 0-9 and `_` that begins with no digit and ends with no `_`, 64 at most",
+                "expected a name of at most 64 characters (a-z, A-Z, 0-9 and `_`) that does not begin with a digit \
+                 or end with `_`",
             ),
         }
     }

@@ -162,7 +162,7 @@ impl PipelineStatus {
         let troubles: Vec<String> = sinks.iter().filter_map(told).collect();
         let well = sinks.len() - troubles.len();
         let troubles = troubles.join("; ");
-        (well < size).then(|| format!("{well} of {size} sinks that `commit_policy` asks for take events: {troubles}"))
+        (well < size).then(|| format!("`commit_policy` needs {size} working sinks, but has only {well}: {troubles}"))
     }
 
     /// Takes a snapshot in which any problem of a sink that the checkpoint waits for makes the pipeline not ready.

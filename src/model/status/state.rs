@@ -80,7 +80,7 @@ impl PipelinePart {
             Self::Source => "source",
             Self::Sink => "sink",
             Self::Checkpoint => "checkpoint store",
-            Self::Audit => "audit ledger",
+            Self::Audit => "audit log",
             Self::Registry => "schema registry",
             Self::Pipeline => "pipeline",
         }

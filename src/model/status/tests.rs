@@ -115,7 +115,7 @@ fn a_quorum_is_ready_and_as_old_as_the_best_so_many_sinks() {
     status.further_sinks()[1].sink_gone(Some("full".to_owned()));
     let reason = status.snapshot().ready.unwrap_err();
     assert!(
-        reason.ends_with("1 of 2 sinks that `commit_policy` asks for take events: sink `a`: gone; sink `c`: full"),
+        reason.ends_with("`commit_policy` needs 2 working sinks, but has only 1: sink `a`: gone; sink `c`: full"),
         "{reason}"
     );
     status.further_sinks()[1].in_flight(1, 10, Some(0));

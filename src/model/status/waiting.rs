@@ -51,11 +51,14 @@ pub struct GiveUpRequest {
 /// Why a relay does not give an event up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotGivenUp {
-    #[error("no event with this id or position waits for the sink: `tailpost status` names the oldest event")]
+    #[error("no event with this id or position waits for the sink: `tailpost status` shows the oldest waiting event")]
     NotWaiting,
-    #[error("the pipeline has no place for dead letters, so the event would be lost: set `spec.dead_letter`")]
+    #[error("the pipeline stores no dead letters, so the event would be lost: set `spec.dead_letter`")]
     NoDeadLetters,
-    #[error("the sink cannot take one record back, and it is not required, so its other records would be lost")]
+    #[error(
+        "cannot give up the event: this sink must restart to drop one record, and because the sink is not required, \
+         its other records would be lost"
+    )]
     NotRequired,
 }
 

@@ -98,7 +98,7 @@ impl DispatchOrigin {
     }
 
     fn tell(&self, records: u64, why: &str) {
-        tracing::warn!(pipeline = %self.pipeline, records, why, "dispatch records are lost; events are relayed all the same");
+        tracing::warn!(pipeline = %self.pipeline, records, why, "dispatch records are lost; the delivery of events is not affected");
     }
 }
 
@@ -122,8 +122,10 @@ impl DispatchQueue {
     pub fn give(&self, records: impl Iterator<Item = Dispatch>) {
         let without_room = records.filter_map(|record| self.queue.try_send(record).err()).count();
         if without_room > 0 {
-            self.origin
-                .dropped(without_room as u64, "the collector takes fewer than there are");
+            self.origin.dropped(
+                without_room as u64,
+                "the export queue is full, because the collector accepts records too slowly",
+            );
         }
     }
 

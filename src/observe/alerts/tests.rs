@@ -132,7 +132,10 @@ fn a_pipeline_that_ended_is_an_alert_at_once_and_one_that_waits_after_a_while() 
     assert_eq!(found(waiting.clone(), 1599), []);
     assert_eq!(
         found(waiting, 1600),
-        [(AlertKind::Down, "no stream for 10 min 0 s: waiting: refused".to_owned())]
+        [(
+            AlertKind::Down,
+            "not streaming for 10 min 0 s: waiting: refused".to_owned()
+        )]
     );
     // Another instance does the work, or an operator knows.
     for source in [

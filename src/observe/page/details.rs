@@ -1,4 +1,4 @@
-//! One pipeline in full: its trouble, the way of its events, its graphs, and each line of `tailpost status`.
+//! The details of one pipeline: its problems, its event flow, its graphs, and each line of `tailpost status`.
 
 use std::cmp::Reverse;
 
@@ -26,8 +26,8 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
     format!(
         "<section class=\"{class}\" aria-label=\"{name}\">\n\
          <header><h2>{name}</h2>{badge}{}<span class=\"dim since\">{}</span></header>\n\
-         {alarm}{}<h3>Way of the events</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}</div>\n\
-         <h3>All figures</h3>\n<table>\n{}</table>\n</section>\n",
+         {alarm}{}<h3>Event flow</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}</div>\n\
+         <h3>Status details</h3>\n<table>\n{}</table>\n</section>\n",
         labels(pipeline),
         Escaped(&headline),
         last_error(view, now).unwrap_or_default(),
@@ -59,7 +59,7 @@ fn last_error(view: &PipelineView<'_>, now: u64) -> Option<String> {
     ))
 }
 
-/// A bar for each reason, the most frequent first, and the remedy for that one.
+/// A bar for each reason, the most frequent first, and the remedy for the most frequent reason.
 fn dead_letters(pipeline: &PipelineReport) -> String {
     let reasons = pipeline.events.dead_lettered.iter();
     let mut reasons: Vec<(&String, &u64)> = reasons.filter(|(_, number)| **number > 0).collect();

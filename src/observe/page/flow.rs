@@ -1,4 +1,4 @@
-//! The way of a pipeline's events from the database's log to its sinks, with what waits where and where it is blocked.
+//! Draws the flow of a pipeline's events from the database's log to its sinks, and marks where they wait or are blocked.
 
 use super::PipelineView;
 use super::figures::{bytes, count, counted, duration};
@@ -35,7 +35,7 @@ impl FlowBox {
 pub(super) fn render(view: &PipelineView<'_>) -> String {
     let pipeline = view.report;
     let fault = |part, words| view.health.faulty.contains(&part).then_some(words);
-    let log = log(pipeline, fault(PipelinePart::Source, "not read in full"));
+    let log = log(pipeline, fault(PipelinePart::Source, "source problem"));
     let window = window(pipeline, fault(PipelinePart::Registry, "schema registry"));
     let sinks: String = pipeline.sinks.iter().map(|one| sink(one).render()).collect();
     let streams = pipeline.source == State::Streaming;
@@ -90,7 +90,7 @@ fn queue(pipeline: &PipelineReport) -> FlowBox {
     FlowBox {
         title: "Read".to_owned(),
         figure: count(pipeline.states.pending.events_read),
-        unit: "wait to be sent",
+        unit: "waiting to be sent",
         notes,
         fault: None,
     }
@@ -102,7 +102,7 @@ fn window(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
     FlowBox {
         title: "In flight".to_owned(),
         figure: count(pipeline.states.claimed),
-        unit: "not done yet",
+        unit: "not finished yet",
         notes,
         fault,
     }
@@ -110,7 +110,7 @@ fn window(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
 
 fn sink(sink: &SinkReport) -> FlowBox {
     let notes = [
-        Some(format!("{} with the sink", count(sink.in_flight_records))),
+        Some(format!("{} in flight", count(sink.in_flight_records))),
         (sink.retry.as_ref()).map(|retry| format!("tried {}", counted(retry.attempt.into(), "time"))),
         (sink.dead > 0).then(|| counted(sink.dead, "dead letter")),
         (sink.lost > 0).then(|| format!("{} lost", count(sink.lost))),
@@ -125,7 +125,7 @@ fn sink(sink: &SinkReport) -> FlowBox {
     }
 }
 
-/// The position's way from the sinks back to the database.
+/// Shows the acknowledged, saved and confirmed positions, which flow from the sinks back to the database.
 fn way_back(pipeline: &PipelineReport, fault: Option<&str>) -> String {
     let positions = &pipeline.positions;
     let steps = [

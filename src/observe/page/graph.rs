@@ -57,7 +57,7 @@ const fn area(name: &'static str, value: fn(&TrendPoint) -> Option<f32>) -> Curv
 
 const GRAPHS: [TrendGraph; 5] = [
     TrendGraph {
-        title: "Events a second",
+        title: "Events per second",
         curves: &[area("", |point| Some(point.published_per_second))],
         show: rate,
         top: |highest| round_up(highest.max(1.0)),

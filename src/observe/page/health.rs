@@ -80,12 +80,12 @@ impl Health {
             let cause = sink.trouble.as_ref().map(|why| format!("sink `{}`: {why}", sink.id));
             warnings.extend(cause.map(|cause| ("sink fails", cause)));
         }
-        // These causes have no figure, so that the overview tells each once for all pipelines.
+        // These causes contain no number, so that the overview can show each cause once for all pipelines.
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
             warnings.push(("late", "an event has waited for more than a minute".to_owned()));
         }
         if pipeline.states.dead > trend.older_dead_letters {
-            warnings.push(("dead letters", "there were dead letters in the last hour".to_owned()));
+            warnings.push(("dead letters", "events were dead-lettered in the last hour".to_owned()));
         }
         let (level, word) = match warnings.first() {
             Some((word, _)) => (Urgency::Warning, *word),

@@ -1,4 +1,4 @@
-//! All pipelines at a glance: how many are well, the causes of those that are not, and a tile for each.
+//! All pipelines at a glance: how many are healthy, the problems of the others, and a tile for each.
 
 use super::figures::{counted, duration, rate};
 use super::health::Urgency;
@@ -17,7 +17,7 @@ pub(super) fn summary(views: &[PipelineView<'_>]) -> String {
         let level = first.health.level;
         let words = match level {
             Urgency::Trouble => "in trouble",
-            Urgency::Warning => "to look at",
+            Urgency::Warning => "with warnings",
             Urgency::Inactive => "not streaming",
             Urgency::Fine => "fine",
         };
@@ -40,7 +40,7 @@ pub(super) fn render(views: &[PipelineView<'_>], query: PageQuery<'_>) -> String
     format!("{alarms}<nav class=\"tiles {size}\" aria-label=\"Pipelines\">\n{tiles}</nav>\n")
 }
 
-/// Groups the pipelines that have the same causes: a broker that is away is told once, not a hundred times.
+/// Groups the pipelines that have the same causes: an unreachable broker is reported once, not a hundred times.
 fn by_cause<'a>(views: &'a [PipelineView<'a>]) -> Vec<Vec<&'a PipelineView<'a>>> {
     let mut groups: Vec<Vec<&PipelineView<'_>>> = Vec::new();
     for view in views.iter().filter(|view| !view.health.causes.is_empty()) {
@@ -68,7 +68,7 @@ fn alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
     let age = ages.fold(0.0, f64::max);
     let part = health.faulty.first().filter(|part| **part != PipelinePart::Pipeline);
     let notes = [
-        part.map(|part| format!("at the {}", part.name())),
+        part.map(|part| format!("problem in the {}", part.name())),
         (age >= 1.0).then(|| format!("the oldest event has waited {}", duration(age))),
     ];
     let notes = Vec::from_iter(notes.into_iter().flatten()).join(" · ");

@@ -38,7 +38,7 @@ fn split(error: &str) -> (String, Option<&str>) {
     let Some((cause, remedy)) = parts.or_else(|| after_expected(error)).or_else(|| at_opening(error)) else {
         return (error.to_owned(), None);
     };
-    // An error's source comes last in the line, behind the remedy.
+    // An error's source comes last in the line, after the remedy.
     match remedy.rsplit_once(": ") {
         Some((remedy, source)) if source.contains("(os error ") => (format!("{cause}: {source}"), Some(remedy)),
         _ => (cause.to_owned(), Some(remedy)),
@@ -86,7 +86,7 @@ mod tests {
             ("starting: no broker answers, expected at least one", ": ", "start it"),
             ("publication `p` lacks `t`", ": ", "ALTER PUBLICATION p ADD TABLE t"),
             (
-                "event parked: expected a: b",
+                "event dead-lettered: expected a: b",
                 "; ",
                 DeadLetterReason::PoisonMessage.remedy(),
             ),

@@ -89,7 +89,7 @@ fn the_details_have_each_fact_the_place_of_the_fault_and_the_dead_letters() {
         "<title>tailpost: 0 of 1 ready</title>",
         r#"<div class="box trouble"><h4>PostgreSQL log"#,
         "<b>32 KiB</b> pending",
-        "<b>3</b> not done yet",
+        "<b>3</b> not finished yet",
         r#"<div class="box trouble"><h4>Sink k1"#,
         "saved <code>0/1800</code>",
         "<code>poison_message</code><b>2</b>",
