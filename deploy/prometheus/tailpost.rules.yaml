@@ -1,5 +1,5 @@
-# Alerts on tailpost's metrics, with the limits of `tailpost alert check`: a test holds the two against each other. For another
-# --metrics-prefix, put it in the place of `tailpost_`.
+# Alerts on tailpost's metrics. A test checks that their limits equal the defaults of `tailpost alert check`.
+# If you use --metrics-prefix, replace `tailpost` in the metric names with your prefix.
 groups:
   - name: tailpost
     rules:
@@ -8,58 +8,58 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No tailpost is scraped
-          description: Nothing gives tailpost's metrics. See whether the process runs, and whether Prometheus reaches its --http address.
+          summary: Prometheus receives no metrics from tailpost
+          description: Check that the tailpost process is running, and that Prometheus can reach its --http address.
       - alert: TailpostFailed
         expr: tailpost_state{state="failed"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} ended"
-          description: "It cannot go on by itself. tailpost status and the log say why, with the remedy."
+          summary: "Pipeline {{ $labels.pipeline }} has failed"
+          description: "The pipeline has stopped and does not restart by itself. Run tailpost status, or read tailpost's log, for the cause and the remedy."
       - alert: TailpostDown
         expr: max by (pipeline) (tailpost_state{state=~"starting|waiting"}) == 1
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} does not stream"
-          description: "It waits for something to heal. /readyz says for what. Events stay in the database's log."
+          summary: "Pipeline {{ $labels.pipeline }} is not streaming"
+          description: "The pipeline is still starting, or is retrying after an error. /readyz shows the cause. Events stay in the database's log meanwhile."
       - alert: TailpostNotCaptured
         expr: tailpost_not_captured == 1
         labels: {severity: critical}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} misses changes of a selected table"
-          description: "/readyz and the log name the table and the remedy. Events may be lost until then."
+          description: "/readyz and tailpost's log name the table and the remedy. Events may be lost until the problem is fixed."
       - alert: TailpostDeadLetters
         expr: sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m])) >= 1
         labels: {severity: warning}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} parks events"
-          description: "{{ $value | humanize }} dead letters within 15 minutes."
+          summary: "Pipeline {{ $labels.pipeline }} has new dead letters"
+          description: "{{ $value | humanize }} events were dead-lettered in the last 15 minutes."
       - alert: TailpostRestarts
         expr: increase(tailpost_restarts_total[1h]) >= 50
         labels: {severity: warning}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} is started again and again"
-          description: "{{ $value | humanize }} restarts of its source or sink within an hour."
+          summary: "Pipeline {{ $labels.pipeline }} restarts repeatedly"
+          description: "The pipeline's source or sink restarted {{ $value | humanize }} times in the last hour."
       - alert: TailpostPendingEvents
         expr: tailpost_pending_events + tailpost_in_flight_events * (tailpost_oldest_unpublished_seconds >= bool 1) >= 200
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} is behind"
-          description: "{{ $value | humanize }} events are read and wait."
+          description: "{{ $value | humanize }} events were read and are waiting to be published."
       - alert: TailpostOldestUnpublished
         expr: tailpost_oldest_unpublished_seconds >= 900
         labels: {severity: warning}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} has old events"
-          description: "Its oldest unpublished event is {{ $value | humanizeDuration }} old."
+          summary: "Pipeline {{ $labels.pipeline }} has old unpublished events"
+          description: "The oldest unpublished event is {{ $value | humanizeDuration }} old."
       - alert: TailpostStalled
         expr: tailpost_stalled_seconds >= 600
         labels: {severity: critical}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} stands still"
-          description: "Nothing was acknowledged for {{ $value | humanizeDuration }} though there is something to do."
+          summary: "Pipeline {{ $labels.pipeline }} is stalled"
+          description: "Nothing was acknowledged for {{ $value | humanizeDuration }} although events are pending or in flight."
       - alert: TailpostLag
         expr: tailpost_source_lag_bytes >= 1073741824
         for: 5m

@@ -12,7 +12,8 @@ pub const METRICS: &[Metric] = &[
         name: "events_received",
         unit: "events",
         labels: &[],
-        help: "Changes that the source was sent; of a binlog the rows of the pipeline's tables, and each event of rows of others",
+        help: "Changes that the source received. In a binlog, each row of a selected table counts as one, and so does \
+             each rows event of another table",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.received)),
     },
     Metric {
@@ -26,7 +27,7 @@ pub const METRICS: &[Metric] = &[
         name: "events_skipped",
         unit: "events",
         labels: &["reason"],
-        help: "Changes that were seen and not sent",
+        help: "Changes that were received but skipped, by reason",
         reading: MetricReading::Counter(|_, s, add| {
             let mut skipped = s.totals.skipped.iter();
             skipped.try_for_each(|(reason, count)| add(&[("reason", reason.label())], count))
@@ -36,7 +37,7 @@ pub const METRICS: &[Metric] = &[
         name: "events_dead_lettered",
         unit: "events",
         labels: &["reason"],
-        help: "Events that were parked as dead letters; increase() of it is their growth",
+        help: "Events that were stored as dead letters, by reason. Use increase() to alert on new dead letters",
         // Export every reason from 0 on, because Prometheus' `increase` misses the first value of a new series.
         reading: MetricReading::Counter(|_, s, add| {
             DeadLetterReason::ALL.into_iter().try_for_each(|reason| {
@@ -49,7 +50,8 @@ pub const METRICS: &[Metric] = &[
         name: "dead_letter_notices",
         unit: "requests",
         labels: &["outcome"],
-        help: "Requests that tell the webhook of `dead_letter.notify` of dead letters: taken, or failed and told with the next",
+        help: "Notifications about dead letters to the webhook in `dead_letter.notify`: `taken` (accepted), or \
+             `failed` (repeated in the next notification)",
         reading: MetricReading::Counter(|_, s, add| {
             add(&[("outcome", "taken")], s.totals.notices_taken)?;
             add(&[("outcome", "failed")], s.totals.notices_failed)
@@ -59,7 +61,7 @@ pub const METRICS: &[Metric] = &[
         name: "events_processed",
         unit: "events",
         labels: &["processor"],
-        help: "Events that a processor took, or filtered out; those that came again included",
+        help: "Events that a processor accepted or filtered out, including events that were processed more than once",
         reading: MetricReading::Counter(|_, s, add| {
             let mut processed = s.totals.processed.iter();
             processed.try_for_each(|(processor, count)| add(&[("processor", processor)], *count))
@@ -69,7 +71,8 @@ pub const METRICS: &[Metric] = &[
         name: "sequence_faults",
         unit: "events",
         labels: &["kind"],
-        help: "Events whose number is out of sequence in their aggregate (`validate.sequence`), whatever became of them: repeat, gap, backwards",
+        help: "Events with an unexpected sequence number in their aggregate (`validate.sequence`), published or not. \
+             The kind is repeat, gap or backwards",
         reading: MetricReading::Counter(|_, s, add| {
             SequenceFault::ALL.into_iter().try_for_each(|fault| {
                 let count = s.sequence_faults.get(&fault);
@@ -81,98 +84,102 @@ pub const METRICS: &[Metric] = &[
         name: "idempotency_conflicts",
         unit: "events",
         labels: &[],
-        help: "Events that reused an idempotency key for another payload (`validate.unique`), whatever became of them",
+        help: "Events that reused an idempotency key with a different payload (`validate.unique`), published or not",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.key_conflicts)),
     },
     Metric {
         name: "events_failed",
         unit: "deliveries",
         labels: &["sink"],
-        help: "Deliveries reported failed, before retry or policy",
+        help: "Deliveries that the sink reported as failed, counted before any retry or error policy applies",
         reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.failed)),
     },
     Metric {
         name: "network_errors",
         unit: "errors",
         labels: &["sink"],
-        help: "Connections to the sink's target that could not be made, or that broke",
+        help: "Connections to the sink's target that could not be opened, or that broke",
         reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.network_errors)),
     },
     Metric {
         name: "timeouts",
         unit: "errors",
         labels: &["sink"],
-        help: "Times that the sink's target did not answer in time",
+        help: "Timeouts while waiting for an answer from the sink's target",
         reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.timeouts)),
     },
     Metric {
         name: "events_lost",
         unit: "events",
         labels: &["sink"],
-        help: "Events that a sink which is not waited for was not given, or may not have got",
+        help: "Events that were not sent to a sink, or may not have reached it, because the checkpoint does not wait \
+             for that sink",
         reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.lost)),
     },
     Metric {
         name: "restarts",
         unit: "restarts",
         labels: &[],
-        help: "Times that a source or sink was started again",
+        help: "Restarts of a source or sink",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.restarts)),
     },
     Metric {
         name: "accepted_gaps",
         unit: "gaps",
         labels: &[],
-        help: "Gaps that an operator accepted",
+        help: "Gaps in the database's log, with possibly missing events, that an operator accepted",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.accepted_gaps)),
     },
     Metric {
         name: "pending_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Bytes of log past what is in flight, as far as the log's end was seen; absent until it was",
+        help: "Bytes of the database's log after the events in flight, up to the last known end of the log. Absent \
+             until that end is known",
         reading: MetricReading::Gauge(|s| s.pending_bytes.map(|bytes| bytes as f64)),
     },
     Metric {
         name: "pending_events",
         unit: "events",
         labels: &[],
-        help: "Events of the pending log that were read already; how many more there are is not known",
+        help: "Events that were read from the database's log and are waiting to be sent. Unread events are not counted",
         reading: MetricReading::Gauge(|s| Some(s.pending_events as f64)),
     },
     Metric {
         name: "in_flight_events",
         unit: "events",
         labels: &[],
-        help: "Events claimed: received and not settled yet",
+        help: "Events in flight: received, but not yet published, skipped or dead-lettered",
         reading: MetricReading::Gauge(|s| Some(s.totals.in_flight() as f64)),
     },
     Metric {
         name: "in_flight_records",
         unit: "records",
         labels: &[],
-        help: "Records with the sink that are not settled: what a pause or a stop still waits for",
+        help: "Records that were sent to the sink and have no final result yet. A pause or a stop waits for these \
+             records",
         reading: MetricReading::Gauge(|s| Some(s.in_flight_records as f64)),
     },
     Metric {
         name: "in_flight_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Bytes of sent and unacknowledged records, with queue overhead",
+        help: "Bytes of records that were sent but not acknowledged, including queue overhead",
         reading: MetricReading::Gauge(|s| Some(s.in_flight_bytes as f64)),
     },
     Metric {
         name: "dead_letters",
         unit: "events",
         labels: &[],
-        help: "Dead letters that this process parked, for whatever reason",
+        help: "Dead letters that this process has stored since it started, for all reasons together",
         reading: MetricReading::Gauge(|s| Some(s.dead_lettered.values().sum::<u64>() as f64)),
     },
     Metric {
         name: "dead_letters_stored",
         unit: "events",
         labels: &["state"],
-        help: "The pipeline's dead letters in their file or topic now: open, or replayed with success; absent until they are counted",
+        help: "Dead letters of the pipeline that are now in its dead-letter file or topic: `open`, or successfully \
+             `replayed`. Absent until they are counted",
         reading: MetricReading::Gauges(|s, add| {
             let Some(letters) = s.stored_letters else { return Ok(()) };
             add(&[("state", "open")], letters.open as f64)?;
@@ -183,112 +190,118 @@ pub const METRICS: &[Metric] = &[
         name: "outbox_table_rows",
         unit: "rows",
         labels: &["table"],
-        help: "Rows in an outbox table, as the server's statistics estimate them; absent until they are read",
+        help: "Rows in an outbox table, estimated from the database's statistics. Absent until the statistics are read",
         reading: MetricReading::Gauges(|s, add| of_tables(s, add, |size| size.rows)),
     },
     Metric {
         name: "outbox_table_bytes",
         unit: "bytes",
         labels: &["table"],
-        help: "Size of an outbox table with its indexes and partitions; absent until it is read",
+        help: "Size of an outbox table, including its indexes and partitions. Absent until the size is read",
         reading: MetricReading::Gauges(|s, add| of_tables(s, add, |size| size.bytes)),
     },
     Metric {
         name: "oldest_unpublished_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Age of the oldest event that was read and is not settled, 0 when there is none",
+        help: "Age of the oldest event that was read but not yet published, skipped or dead-lettered; 0 if there is no \
+             such event",
         reading: MetricReading::Gauge(|s| Some(s.oldest_unpublished_seconds)),
     },
     Metric {
         name: "source_lag_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Bytes of log between the acknowledged position and the log's end, over all binlog files in between",
+        help: "Bytes between the acknowledged position and the end of the database's log, across all binlog files in \
+             between",
         reading: MetricReading::Gauge(|s| s.lag_bytes.map(|bytes| bytes as f64)),
     },
     Metric {
         name: "source_lag_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Age of the oldest event in flight, 0 when there is none",
+        help: "Age of the oldest event in flight; 0 if no event is in flight",
         reading: MetricReading::Gauge(|s| Some(s.lag_seconds)),
     },
     Metric {
         name: "stalled_seconds",
         unit: "seconds",
         labels: &[],
-        help: "How long nothing was acknowledged though something is pending or in flight, else 0",
+        help: "Time without any acknowledgement while events are pending or in flight; otherwise 0",
         reading: MetricReading::Gauge(|s| Some(s.stalled.as_secs_f64())),
     },
     Metric {
         name: "retained_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Log that the server keeps: WAL for the slot, or all binlog files; absent until it was seen",
+        help: "Size of the log that the database server retains: the WAL for the slot, or all binlog files. Absent \
+             until the size is known",
         reading: MetricReading::Gauge(|s| s.kept.as_ref().and_then(RetainedLog::bytes).map(|bytes| bytes as f64)),
     },
     Metric {
         name: "checkpoint_age_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Seconds since the last save",
+        help: "Seconds since the checkpoint was last saved",
         reading: MetricReading::Gauge(|s| s.checkpoint_age_seconds),
     },
     Metric {
         name: "confirmed_age_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Seconds since a position was last confirmed to PostgreSQL; MySQL and MariaDB are told nothing",
+        help: "Seconds since a position was last confirmed to PostgreSQL. Positions are not confirmed to MySQL and \
+             MariaDB",
         reading: MetricReading::Gauge(|s| s.confirmed_age_seconds),
     },
     Metric {
         name: "up",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while streaming",
+        help: "1 while the pipeline is streaming from the database",
         reading: MetricReading::Gauge(|s| Some(truth(s.state == State::Streaming))),
     },
     Metric {
         name: "ready",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while streaming with sink and checkpoint in order, whatever flags of --ready-max say",
+        help: "1 while the pipeline is streaming and its sink and checkpoint store work. The --ready-max flags do not \
+             affect this metric",
         reading: MetricReading::Gauge(|s| Some(truth(s.ready.is_ok()))),
     },
     Metric {
         name: "not_captured",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while changes of a selected table do not arrive as the pipeline file asks",
+        help: "1 while changes of a selected table do not reach tailpost in the way that the pipeline file requires",
         reading: MetricReading::Gauge(|s| Some(truth(!s.not_captured.is_empty()))),
     },
     Metric {
         name: "sink_up",
         unit: "0 or 1",
         labels: &["sink"],
-        help: "1 while nothing is known to keep the sink from taking events",
+        help: "1 while the sink has no known problem that keeps it from accepting events",
         reading: MetricReading::Gauges(|s, add| gauges_of_sinks(s, add, |sink| truth(sink.trouble.is_none()))),
     },
     Metric {
         name: "sink_oldest_unpublished_seconds",
         unit: "seconds",
         labels: &["sink"],
-        help: "Age of the oldest event that the sink was given and has not settled, 0 when there is none",
+        help: "Age of the oldest event that was sent to the sink and has no final result yet; 0 if there is no such \
+             event",
         reading: MetricReading::Gauges(|s, add| gauges_of_sinks(s, add, |sink| sink.oldest_unpublished_seconds)),
     },
     Metric {
         name: "paused",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while an operator holds it back",
+        help: "1 while the pipeline is paused by an operator",
         reading: MetricReading::Gauge(|s| Some(truth(s.paused))),
     },
     Metric {
         name: "state",
         unit: "0 or 1",
         labels: &["state"],
-        help: "1 for the state that the pipeline is in, 0 for the others",
+        help: "1 for the current state of the pipeline, 0 for the other states",
         reading: MetricReading::Gauges(|s, add| {
             let mut names = State::NAMES.iter();
             names.try_for_each(|name| add(&[("state", *name)], truth(*name == s.state.name())))
@@ -298,28 +311,29 @@ pub const METRICS: &[Metric] = &[
         name: "delivery_seconds",
         unit: "seconds",
         labels: &[],
-        help: "From handing a record to the sink to its acknowledgement",
+        help: "Time from sending a record to the sink until the record is acknowledged",
         reading: MetricReading::Histogram(|s| &s.delivery),
     },
     Metric {
         name: "end_to_end_seconds",
         unit: "seconds",
         labels: &[],
-        help: "From the commit to the sink's acknowledgement",
+        help: "Time from the commit in the database until the sink acknowledges the event",
         reading: MetricReading::Histogram(|s| &s.end_to_end),
     },
     Metric {
         name: "retry_delay_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Waits before an HTTP delivery is tried again, or before a source or sink is started again",
+        help: "Delays before an HTTP delivery is retried, or before a source or sink is restarted",
         reading: MetricReading::Histogram(|s| &s.retry_delays),
     },
     Metric {
         name: "spans_dropped",
         unit: "spans",
         labels: &[],
-        help: "Spans that the collector of --otlp did not take, or that found no room to wait for it",
+        help: "Trace spans that were dropped because the OpenTelemetry collector (--otlp) did not accept them, or the \
+             export queue was full",
         reading: MetricReading::Counter(|status, _, add| {
             add(&[], status.tracer().map_or(0, |tracer| tracer.dropped()))
         }),
@@ -328,7 +342,8 @@ pub const METRICS: &[Metric] = &[
         name: "dispatch_records_dropped",
         unit: "records",
         labels: &[],
-        help: "Dispatch records that the collector did not take, or that found no room to wait for it",
+        help: "Dispatch records that were dropped because the OpenTelemetry collector did not accept them, or the \
+             export queue was full",
         reading: MetricReading::Counter(|status, _, add| {
             add(&[], status.dispatch_queue().map_or(0, |queue| queue.dropped()))
         }),
@@ -337,7 +352,7 @@ pub const METRICS: &[Metric] = &[
         name: "pipeline_info",
         unit: "1",
         labels: &["tenant", "label_...", "annotation_..."],
-        help: "Always 1; tenant, labels and annotations of the file are its labels",
+        help: "Always 1. The metric's labels hold the tenant, labels and annotations from the pipeline file",
         reading: MetricReading::Info,
     },
 ];
