@@ -45,7 +45,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     );
     say("pending", Some(pending(p)));
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, size(p.in_flight_bytes));
-    let claimed = format!("{claimed} in flight; sent to the sink: {records}, {bytes}");
+    let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
     say("claimed", Some(claimed));
     say("dead", Some(dead(p)));
     let oldest = match p.oldest_unpublished_seconds {
@@ -105,10 +105,10 @@ fn sink(sink: &SinkReport) -> String {
     let mut add = |more: String| text.push_str(&more);
     match (sink.required, sink.lost) {
         (true, _) => {}
-        (false, lost) => add(format!(", not required, lost {lost}")),
+        (false, lost) => add(format!(", not waited for, lost {lost}")),
     }
     if sink.dead > 0 {
-        add(format!(", dead letters {}", sink.dead));
+        add(format!(", dead {}", sink.dead));
     }
     if sink.oldest_unpublished_seconds > 0.0 {
         add(format!(

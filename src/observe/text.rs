@@ -39,7 +39,7 @@ mod tests {
             "  next retry          attempt 2 of the source in ",
             "  published           12, ",
             "  pending             32.0 KiB of log; events read and waiting: 0",
-            "  claimed             3 in flight; sent to the sink: 2, 900 B",
+            "  claimed             3 in flight; with the sink: 2, 900 B",
             "  dead                2 (poison_message 2)",
             "  lag                 28.0 KiB of log; oldest event in flight: ",
             "  acked               0/2000",
