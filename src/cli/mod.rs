@@ -11,13 +11,13 @@ macro_rules! complain {
 }
 
 mod alert;
+mod audit;
 mod check;
 mod client;
 mod convert;
 mod demo;
 mod dlq;
 mod give_up;
-mod ledger;
 mod output;
 mod pause;
 mod position;
@@ -115,7 +115,8 @@ enum Command {
     /// List, show, replay, purge, count or export a pipeline's dead letters.
     Dlq(dlq::DlqArguments),
     /// Verify the audit log of a pipeline.
-    Ledger(ledger::LedgerArguments),
+    #[command(visible_alias = "ledger")]
+    Audit(audit::AuditArguments),
     /// Convert the configuration of a Debezium connector to a pipeline file.
     Convert(convert::ConvertArguments),
     /// Run a demo on this machine, with a temporary database server and an in-process Kafka broker.
@@ -157,7 +158,7 @@ pub fn main() -> ExitCode {
         Command::Schema => schema::run(),
         Command::Position(arguments) => position::run(arguments),
         Command::Dlq(arguments) => dlq::run(arguments),
-        Command::Ledger(arguments) => ledger::run(&arguments),
+        Command::Audit(arguments) => audit::run(&arguments),
         Command::Convert(arguments) => convert::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
     }
@@ -201,5 +202,21 @@ fn load_one(path: &Path) -> Result<Pipeline, ExitCode> {
             );
             Err(ExitCode::from(BAD_CONFIG))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn audit_and_its_alias_ledger_parse_to_the_same_command() {
+        let parse = |name: &str| {
+            let line = ["tailpost", name, "verify", "--json", "orders.jsonl"];
+            Arguments::try_parse_from(line).unwrap().command
+        };
+        let (audit, ledger) = (parse("audit"), parse("ledger"));
+        assert!(matches!(audit, Command::Audit(_)), "{audit:?}");
+        assert_eq!(format!("{audit:?}"), format!("{ledger:?}"));
     }
 }

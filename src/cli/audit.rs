@@ -1,4 +1,6 @@
-//! `tailpost ledger`: verifies that the lines of an audit log are unchanged, complete and in order.
+//! `tailpost audit`: verifies that the lines of an audit log are unchanged, complete and in order.
+//!
+//! `tailpost ledger` is an alias of this command.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -14,16 +16,16 @@ use crate::stores::audit::{AuditVerifier, Hash, LineFault, full_files, is_in_use
 use super::output;
 
 #[derive(Debug, Args)]
-pub(super) struct LedgerArguments {
+pub(super) struct AuditArguments {
     #[command(subcommand)]
-    command: LedgerCommand,
+    command: AuditCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum LedgerCommand {
+enum AuditCommand {
     /// Verify an audit log, and report the first line that is changed, missing or out of order.
     #[command(
-        after_help = "Example:\n  tailpost ledger verify data/audit/orders.jsonl\n\nThe rotated files (PATH.000001 and so on) \
+        after_help = "Example:\n  tailpost audit verify data/audit/orders.jsonl\n\nThe rotated files (PATH.000001 and so on) \
              are verified first.\nThe file alone cannot show that its last lines were removed. Store the printed \
              last hash elsewhere, and pass it to --expect-last next time.\n\nExit codes: 0 the audit log is intact; \
              1 the audit log is damaged, or a file cannot be read."
@@ -52,8 +54,8 @@ struct AuditReadError {
     source: io::Error,
 }
 
-pub(super) fn run(arguments: &LedgerArguments) -> ExitCode {
-    let LedgerCommand::Verify(arguments) = &arguments.command;
+pub(super) fn run(arguments: &AuditArguments) -> ExitCode {
+    let AuditCommand::Verify(arguments) = &arguments.command;
     match verify_all(arguments) {
         Ok(code) => code,
         Err(error) => {
@@ -66,49 +68,59 @@ pub(super) fn run(arguments: &LedgerArguments) -> ExitCode {
 fn verify_all(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
     // A shell glob also matches the rotated files. Skip them here, because they are verified together with their audit
     // log.
-    let is_of_another = |path: &Path| arguments.paths.iter().any(|ledger| is_full_file_of(path, ledger));
-    let ledgers: Vec<&PathBuf> = arguments.paths.iter().filter(|path| !is_of_another(path)).collect();
-    if arguments.expect_last.is_some() && ledgers.len() > 1 {
+    let is_rotated = |path: &Path| {
+        arguments
+            .paths
+            .iter()
+            .any(|audit_log| is_rotated_file_of(path, audit_log))
+    };
+    let audit_logs: Vec<&PathBuf> = arguments.paths.iter().filter(|path| !is_rotated(path)).collect();
+    if arguments.expect_last.is_some() && audit_logs.len() > 1 {
         complain!(
             "--expect-last needs exactly one audit log, but {} were given",
-            ledgers.len()
+            audit_logs.len()
         );
         return Ok(ExitCode::from(super::BAD_CONFIG));
     }
-    let mut looks = Vec::new();
-    for path in ledgers {
-        looks.push(Look::at(path, arguments.expect_last)?);
+    let mut verifications = Vec::new();
+    for path in audit_logs {
+        verifications.push(Verification::run(path, arguments.expect_last)?);
     }
     let text = match arguments.json {
-        true => format!("{:#}\n", Value::from_iter(looks.iter().map(Look::json))),
-        false => looks.iter().map(Look::lines).collect(),
+        true => format!("{:#}\n", Value::from_iter(verifications.iter().map(Verification::json))),
+        false => verifications.iter().map(Verification::lines).collect(),
     };
     output::say(text);
-    looks
+    verifications
         .iter()
-        .filter_map(Look::problem)
+        .filter_map(Verification::problem)
         .for_each(|problem| complain!("{problem}"));
-    Ok(match looks.iter().all(|look| look.problem().is_none()) {
-        true => super::SUCCESS,
-        false => ExitCode::from(super::FAILURE),
-    })
+    Ok(
+        match verifications
+            .iter()
+            .all(|verification| verification.problem().is_none())
+        {
+            true => super::SUCCESS,
+            false => ExitCode::from(super::FAILURE),
+        },
+    )
 }
 
-fn is_full_file_of(path: &Path, ledger: &Path) -> bool {
-    path.parent() == ledger.parent() && number_of(ledger, path).is_some()
+fn is_rotated_file_of(path: &Path, audit_log: &Path) -> bool {
+    path.parent() == audit_log.parent() && number_of(audit_log, path).is_some()
 }
 
 /// The result of verifying one audit log.
-struct Look {
+struct Verification {
     path: PathBuf,
     file_count: usize,
-    verifier: AuditVerifier<LinePlace>,
+    verifier: AuditVerifier<LineLocation>,
     expected: Option<Expected>,
 }
 
 /// The location of a line in the audit log: its file, and its line number counted from 1.
 #[derive(Debug, Clone)]
-struct LinePlace {
+struct LineLocation {
     file: PathBuf,
     line: u64,
 }
@@ -119,20 +131,21 @@ struct Expected {
     seq: Option<u64>,
 }
 
-impl Look {
-    fn at(path: &Path, expected: Option<Hash>) -> Result<Self, AuditReadError> {
+impl Verification {
+    fn run(path: &Path, expected: Option<Hash>) -> Result<Self, AuditReadError> {
         let files = open_all(path)?;
-        let mut look = Self {
+        let mut verification = Self {
             path: path.to_owned(),
             file_count: files.len(),
             verifier: AuditVerifier::default(),
             expected: expected.map(|hash| Expected { hash, seq: None }),
         };
         for (path, file) in files {
-            look.read(&path, file)
+            verification
+                .read(&path, file)
                 .map_err(|source| AuditReadError { path, source })?;
         }
-        Ok(look)
+        Ok(verification)
     }
 
     fn read(&mut self, path: &Path, file: File) -> io::Result<()> {
@@ -148,7 +161,7 @@ impl Look {
             if !line.ends_with(b"\n") && path == self.path && is_in_use(path) {
                 return Ok(());
             }
-            let place = LinePlace {
+            let place = LineLocation {
                 file: path.to_owned(),
                 line: number,
             };
@@ -161,7 +174,7 @@ impl Look {
     }
 
     fn problem(&self) -> Option<String> {
-        if let Some((LinePlace { file, line }, fault)) = self.verifier.fault() {
+        if let Some((LineLocation { file, line }, fault)) = self.verifier.fault() {
             return Some(format!("{}:{line}: {fault}", file.display()));
         }
         match &self.expected {
@@ -200,7 +213,7 @@ impl Look {
 
     fn json(&self) -> Value {
         let (verifier, last) = (&self.verifier, self.verifier.last());
-        let fault = |(place, fault): &(LinePlace, LineFault)| {
+        let fault = |(place, fault): &(LineLocation, LineFault)| {
             json!({
                 "file": place.file.display().to_string(),
                 "line": place.line,
