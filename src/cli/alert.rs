@@ -150,10 +150,7 @@ pub(super) fn run(arguments: AlertArguments) -> ExitCode {
     });
     let (alerts, told) = match checked {
         Ok(checked) => checked,
-        Err(error) => {
-            complain!("error: start the runtime: {error}");
-            return ExitCode::from(super::FAILURE);
-        }
+        Err(code) => return code,
     };
     if let Err(error) = &told {
         complain!("error: {}", error_chain(error));

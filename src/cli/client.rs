@@ -1,5 +1,6 @@
 //! The HTTP client with which commands call the endpoints of a running `tailpost run --http`.
 
+use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -179,9 +180,12 @@ async fn read<T: DeserializeOwned>(url: Url, answer: Result<Response, reqwest::E
 }
 
 /// Runs a command's HTTP requests to completion on a single-threaded runtime.
-pub(super) fn block_on<T>(work: impl Future<Output = T>) -> std::io::Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(work))
+///
+/// # Errors
+/// The runtime cannot be created. The failure is already reported, and the error is the command's exit code.
+pub(super) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    Ok(runtime.map_err(super::report_runtime_error)?.block_on(work))
 }
 
 /// Parses a bearer token, and accepts only characters that are valid in an HTTP header.

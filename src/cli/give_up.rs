@@ -49,10 +49,12 @@ pub(super) fn run(arguments: GiveUpArguments) -> ExitCode {
                     event.position, event.sink
                 ));
             }
-            return super::SUCCESS;
+            super::SUCCESS
         }
-        Ok(Err(error)) => complain!("error: {}", error_chain(&error)),
-        Err(error) => complain!("error: cannot start the runtime: {error}"),
+        Ok(Err(error)) => {
+            complain!("error: {}", error_chain(&error));
+            ExitCode::from(super::FAILURE)
+        }
+        Err(code) => code,
     }
-    ExitCode::from(super::FAILURE)
 }

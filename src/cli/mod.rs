@@ -166,10 +166,13 @@ pub fn main() -> ExitCode {
 
 /// Creates the Tokio runtime for a command, and reports a failure on standard error.
 fn runtime() -> Result<Runtime, ExitCode> {
-    Runtime::new().map_err(|error| {
-        complain!("cannot start the async runtime: {error}");
-        ExitCode::from(FAILURE)
-    })
+    Runtime::new().map_err(report_runtime_error)
+}
+
+/// Reports on standard error that a Tokio runtime cannot be created, and returns the exit code.
+fn report_runtime_error(error: std::io::Error) -> ExitCode {
+    complain!("error: cannot start the async runtime: {error}");
+    ExitCode::from(FAILURE)
 }
 
 /// Loads pipeline files, showing notes and violations on stderr.

@@ -46,10 +46,7 @@ pub(super) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
             }
             // Report the error, and continue with the remaining pipelines.
             Ok(Err(error)) => code = failed(&error),
-            Err(error) => {
-                complain!("error: start the runtime: {error}");
-                return ExitCode::from(super::FAILURE);
-            }
+            Err(code) => return code,
         }
     }
     code

@@ -27,10 +27,7 @@ pub(super) fn run(arguments: StatusArguments) -> ExitCode {
             complain!("error: {}", error_chain(&error));
             return ExitCode::from(super::FAILURE);
         }
-        Err(error) => {
-            complain!("error: start the runtime: {error}");
-            return ExitCode::from(super::FAILURE);
-        }
+        Err(code) => return code,
     };
     let text = match arguments.json {
         true => format!("{json:#}\n"),
