@@ -77,6 +77,20 @@ pub(super) struct RunArguments {
     from_slot: bool,
 }
 
+impl RunArguments {
+    fn run_options(&self) -> RunOptions {
+        RunOptions {
+            state_dir: self.state_dir.clone(),
+            once: self.once,
+            word: match (self.accept_gap, self.from_slot) {
+                (true, _) => OperatorWord::AcceptGap,
+                (_, true) => OperatorWord::FromSlot,
+                _ => OperatorWord::Nothing,
+            },
+        }
+    }
+}
+
 /// The value of `--http`: a socket address, or `None` for `off`.
 #[derive(Debug, Clone, Copy)]
 struct HttpAddress(Option<SocketAddr>);
@@ -131,18 +145,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     };
     let stop_http = CancellationToken::new();
     let mut endpoints = None;
-    let statuses: Vec<_> = loaded
-        .iter()
-        .map(|file| crate::relay::status_of(&file.pipeline))
-        .collect();
-    if let Some(max) = arguments.ready_max_dead_letters {
-        statuses.iter().for_each(|status| status.watch_dead_letters(max.within));
-    }
-    if let Some(exporter) = &exporter {
-        for (file, status) in loaded.iter().zip(&statuses) {
-            status.trace(exporter.tracer(&file.pipeline));
-        }
-    }
+    let statuses = create_statuses(&loaded, arguments.ready_max_dead_letters, exporter.as_ref());
     let dispatches = match export_dispatches(&loaded, &statuses, arguments.otlp.as_deref()) {
         Ok(exporters) => exporters,
         Err(error) => {
@@ -150,6 +153,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
+    let options = arguments.run_options();
     if let HttpAddress(Some(address)) = arguments.http {
         match http::listen(address).await {
             Ok(listener) => {
@@ -173,29 +177,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
             }
         }
     }
-    let options = RunOptions {
-        state_dir: arguments.state_dir,
-        once: arguments.once,
-        word: match (arguments.accept_gap, arguments.from_slot) {
-            (true, _) => OperatorWord::AcceptGap,
-            (_, true) => OperatorWord::FromSlot,
-            _ => OperatorWord::Nothing,
-        },
-    };
-    let mut pipelines: JoinSet<Result<(), PipelineError>> = JoinSet::new();
-    for (file, status) in loaded.into_iter().zip(statuses) {
-        pipelines.spawn(supervise::run(file.pipeline, options.clone(), status, stop.clone()));
-    }
-    let mut failed = false;
-    while let Some(ended) = pipelines.join_next().await {
-        match ended {
-            Ok(result) => failed |= result.is_err(),
-            Err(error) => {
-                failed = true;
-                tracing::error!(error = %error, "a pipeline's task failed; this is a bug in tailpost");
-            }
-        }
-    }
+    let failed = run_pipelines(loaded, statuses, options, &stop).await;
     let spans = async {
         if let Some(exporter) = exporter {
             exporter.close().await;
@@ -213,6 +195,51 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     } else {
         super::SUCCESS
     }
+}
+
+/// Creates the status of each pipeline, in the order of `loaded`.
+fn create_statuses(
+    loaded: &[Loaded],
+    max_dead_letters: Option<MaxDeadLetters>,
+    exporter: Option<&Exporter>,
+) -> Vec<Arc<PipelineStatus>> {
+    let statuses: Vec<_> = loaded
+        .iter()
+        .map(|file| crate::relay::status_of(&file.pipeline))
+        .collect();
+    if let Some(max) = max_dead_letters {
+        statuses.iter().for_each(|status| status.watch_dead_letters(max.within));
+    }
+    if let Some(exporter) = exporter {
+        for (file, status) in loaded.iter().zip(&statuses) {
+            status.trace(exporter.tracer(&file.pipeline));
+        }
+    }
+    statuses
+}
+
+/// Runs each pipeline in its own task until all have ended. Returns `true` if any pipeline failed.
+async fn run_pipelines(
+    loaded: Vec<Loaded>,
+    statuses: Vec<Arc<PipelineStatus>>,
+    options: RunOptions,
+    stop: &CancellationToken,
+) -> bool {
+    let mut pipelines: JoinSet<Result<(), PipelineError>> = JoinSet::new();
+    for (file, status) in loaded.into_iter().zip(statuses) {
+        pipelines.spawn(supervise::run(file.pipeline, options.clone(), status, stop.clone()));
+    }
+    let mut failed = false;
+    while let Some(ended) = pipelines.join_next().await {
+        match ended {
+            Ok(result) => failed |= result.is_err(),
+            Err(error) => {
+                failed = true;
+                tracing::error!(error = %error, "a pipeline's task failed; this is a bug in tailpost");
+            }
+        }
+    }
+    failed
 }
 
 /// Starts the span exporter for the `--otlp` URL, or else for the collector in OpenTelemetry's environment variables.
