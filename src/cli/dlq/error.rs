@@ -12,7 +12,7 @@ use crate::stores::dead_letters::{LetterId, LetterStoreError, LetterTopicError};
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DlqError {
     #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
-    NoPlace { pipeline: String },
+    NoDeadLetterStore { pipeline: String },
     #[error("{place} has no dead letter {id}")]
     Unknown { id: LetterId, place: String },
     #[error("cannot replay dead letter {id}: {why}")]
@@ -31,7 +31,7 @@ pub(super) enum DlqError {
     )]
     SingleRecords,
     #[error("a purge deletes dead letters permanently: pass --yes to confirm")]
-    WithoutWord,
+    NotConfirmed,
     #[error("the purge was cancelled; no dead letters were deleted")]
     Declined,
     #[error(
@@ -69,12 +69,12 @@ impl DlqError {
     pub(super) fn is_usage(&self) -> bool {
         matches!(
             self,
-            Self::NoPlace { .. }
+            Self::NoDeadLetterStore { .. }
                 | Self::NothingChosen
                 | Self::IdAndFilter
                 | Self::NoUrl { .. }
                 | Self::SingleRecords
-                | Self::WithoutWord
+                | Self::NotConfirmed
                 | Self::Dispatches(_)
         )
     }

@@ -106,7 +106,7 @@ impl FilterArguments {
     /// Applies `--replayed` and `--limit`, which need all dead letters to be read first.
     pub(super) fn choose(&self, letters: &mut Vec<ListedLetter>) {
         if let Some(replayed) = self.replayed {
-            letters.retain(|parked| parked.is_replayed() == (replayed == YesNo::Yes));
+            letters.retain(|listed| listed.is_replayed() == (replayed == YesNo::Yes));
         }
         letters.truncate(self.limit.unwrap_or(usize::MAX));
     }
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn only_what_is_published_is_replayed() {
-        let parked = |id, outcome: Option<&str>| ListedLetter {
+        let listed = |id, outcome: Option<&str>| ListedLetter {
             id: LetterId::Row(id),
             letter: letter(),
             replay: outcome.map(|outcome| Replay {
@@ -253,10 +253,10 @@ mod tests {
             }),
         };
         let all = [
-            parked(1, None),
-            parked(2, Some("published")),
-            parked(3, Some("failed: no")),
-            parked(4, None),
+            listed(1, None),
+            listed(2, Some("published")),
+            listed(3, Some("failed: no")),
+            listed(4, None),
         ];
         let chosen = |replayed, limit| {
             let mut letters = all.to_vec();
@@ -266,7 +266,7 @@ mod tests {
                 ..FilterArguments::default()
             }
             .choose(&mut letters);
-            letters.iter().map(|parked| parked.id.to_string()).collect::<String>()
+            letters.iter().map(|listed| listed.id.to_string()).collect::<String>()
         };
         assert_eq!(chosen(Some(YesNo::Yes), None), "2");
         assert_eq!(chosen(Some(YesNo::No), Some(2)), "13");

@@ -164,10 +164,10 @@ async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode
             }
         }
         DlqCommand::Show(arguments) => {
-            let parked = stored.one(arguments.id).await?;
+            let listed = stored.one(arguments.id).await?;
             match arguments.json {
-                true => print(&[shown::json_pretty(&parked)?, b"\n".to_vec()].concat())?,
-                false => print(shown::whole(&parked).as_bytes())?,
+                true => print(&[shown::json_pretty(&listed)?, b"\n".to_vec()].concat())?,
+                false => print(shown::whole(&listed).as_bytes())?,
             }
         }
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
@@ -181,8 +181,8 @@ async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode
             }
         }
         DlqCommand::Export(arguments) => {
-            for parked in stored.matching(&arguments.filter).await? {
-                print(&[shown::json_line(&parked)?, b"\n".to_vec()].concat())?;
+            for listed in stored.matching(&arguments.filter).await? {
+                print(&[shown::json_line(&listed)?, b"\n".to_vec()].concat())?;
             }
         }
     }

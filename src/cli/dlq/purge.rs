@@ -53,7 +53,7 @@ pub(super) async fn run(
         return Ok(());
     }
     if let LetterPlace::File { store, .. } = stored {
-        let row = |parked: &ListedLetter| match parked.id {
+        let row = |listed: &ListedLetter| match listed.id {
             LetterId::Row(id) => Some(id),
             LetterId::Record { .. } => None,
         };
@@ -96,8 +96,8 @@ fn cuts(
 ) -> (usize, BTreeMap<i32, i64>) {
     let until = until.map(rfc3339);
     let places = || {
-        letters.iter().filter_map(|parked| match parked.id {
-            LetterId::Record { partition, offset } => Some((partition, offset, &parked.letter.parked_at)),
+        letters.iter().filter_map(|listed| match listed.id {
+            LetterId::Record { partition, offset } => Some((partition, offset, &listed.letter.parked_at)),
             LetterId::Row(_) => None,
         })
     };
@@ -122,7 +122,7 @@ fn confirmed(count: usize, place: &str, arguments: &PurgeArguments) -> Result<bo
         return Ok(true);
     }
     if !io::stdin().is_terminal() {
-        return Err(DlqError::WithoutWord);
+        return Err(DlqError::NotConfirmed);
     }
     eprint!("permanently delete {count} dead letters from {place}? [y/N] ");
     io::stderr().flush().map_err(DlqError::Output)?;

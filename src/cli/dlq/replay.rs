@@ -292,12 +292,12 @@ async fn chosen(
         if !arguments.filter.is_empty() {
             return Err(DlqError::IdAndFilter);
         }
-        let parked = stored.one(id).await?;
-        if let (true, false, Some(replay)) = (parked.is_replayed(), arguments.again, &parked.replay) {
+        let listed = stored.one(id).await?;
+        if let (true, false, Some(replay)) = (listed.is_replayed(), arguments.again, &listed.replay) {
             let at = replay.at.clone();
             return Err(DlqError::Replayed { id, at });
         }
-        return Ok(vec![parked]);
+        return Ok(vec![listed]);
     }
     if arguments.filter.is_empty() && !arguments.all {
         return Err(DlqError::NothingChosen);
@@ -309,7 +309,7 @@ async fn chosen(
     }
     let mut letters = stored.matching(&filter).await?;
     if !arguments.again {
-        letters.retain(|parked| !parked.is_replayed());
+        letters.retain(|listed| !listed.is_replayed());
     }
     Ok(letters)
 }

@@ -45,15 +45,15 @@ pub(super) fn table(letters: &[ListedLetter]) -> String {
     out
 }
 
-fn row(parked: &ListedLetter) -> Vec<String> {
-    let letter = &parked.letter;
-    let replayed = match &parked.replay {
+fn row(listed: &ListedLetter) -> Vec<String> {
+    let letter = &listed.letter;
+    let replayed = match &listed.replay {
         None => "no".to_owned(),
         Some(replay) if replay.is_published() => replay.at.clone(),
         Some(_) => "failed".to_owned(),
     };
     let short = [
-        parked.id.to_string(),
+        listed.id.to_string(),
         letter.parked_at.clone(),
         letter.reason.clone(),
         letter.event_type.clone().unwrap_or_else(|| "-".to_owned()),
@@ -94,10 +94,10 @@ fn escaped(text: &str) -> String {
 }
 
 /// Formats all details of a dead letter as readable text.
-pub(super) fn whole(parked: &ListedLetter) -> String {
-    let letter = &parked.letter;
+pub(super) fn whole(listed: &ListedLetter) -> String {
+    let letter = &listed.letter;
     let mut lines = vec![
-        ("id", parked.id.to_string()),
+        ("id", listed.id.to_string()),
         ("pipeline", letter.pipeline.clone()),
         ("source", letter.source.clone()),
         ("sink", letter.sink.clone()),
@@ -120,7 +120,7 @@ pub(super) fn whole(parked: &ListedLetter) -> String {
             .filter_map(|(name, text)| Some((name, text.clone()?))),
     );
     lines.extend(letter.notes.iter().map(|(name, text)| (name.as_str(), text.clone())));
-    if let Some(replay) = &parked.replay {
+    if let Some(replay) = &listed.replay {
         lines.push(("replayed", format!("{}: {}", replay.at, replay.outcome)));
     }
     lines.push(("key", one_line(letter.key.as_ref())));
@@ -189,22 +189,22 @@ fn write_dump(out: &mut String, bytes: &[u8]) {
 
 /// The output of `tailpost dlq list --json`: one JSON array.
 pub(super) fn list_json(letters: &[ListedLetter]) -> Result<Vec<u8>, DlqError> {
-    let all: Vec<Value> = letters.iter().map(|parked| Value::Object(fields(parked))).collect();
+    let all: Vec<Value> = letters.iter().map(|listed| Value::Object(fields(listed))).collect();
     serde_json::to_vec_pretty(&all).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as one line of JSON.
-pub(super) fn json_line(parked: &ListedLetter) -> Result<Vec<u8>, DlqError> {
-    serde_json::to_vec(&everything(parked)).map_err(DlqError::Json)
+pub(super) fn json_line(listed: &ListedLetter) -> Result<Vec<u8>, DlqError> {
+    serde_json::to_vec(&everything(listed)).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as indented JSON.
-pub(super) fn json_pretty(parked: &ListedLetter) -> Result<Vec<u8>, DlqError> {
-    serde_json::to_vec_pretty(&everything(parked)).map_err(DlqError::Json)
+pub(super) fn json_pretty(listed: &ListedLetter) -> Result<Vec<u8>, DlqError> {
+    serde_json::to_vec_pretty(&everything(listed)).map_err(DlqError::Json)
 }
 
 /// The metadata of a dead letter as JSON fields, without its key, headers and value.
-fn fields(parked: &ListedLetter) -> Map<String, Value> {
+fn fields(listed: &ListedLetter) -> Map<String, Value> {
     #[derive(Serialize)]
     struct ShownFields<'a> {
         id: String,
@@ -226,9 +226,9 @@ fn fields(parked: &ListedLetter) -> Map<String, Value> {
         replayed_at: Option<&'a str>,
         replay_outcome: Option<&'a str>,
     }
-    let letter = &parked.letter;
+    let letter = &listed.letter;
     let fields = ShownFields {
-        id: parked.id.to_string(),
+        id: listed.id.to_string(),
         pipeline: &letter.pipeline,
         source: &letter.source,
         sink: &letter.sink,
@@ -243,9 +243,9 @@ fn fields(parked: &ListedLetter) -> Map<String, Value> {
         aggregate_type: letter.aggregate_type.as_deref(),
         aggregate_id: letter.aggregate_id.as_deref(),
         target: letter.target.as_deref(),
-        replayed: parked.is_replayed(),
-        replayed_at: parked.replay.as_ref().map(|replay| replay.at.as_str()),
-        replay_outcome: parked.replay.as_ref().map(|replay| replay.outcome.as_str()),
+        replayed: listed.is_replayed(),
+        replayed_at: listed.replay.as_ref().map(|replay| replay.at.as_str()),
+        replay_outcome: listed.replay.as_ref().map(|replay| replay.outcome.as_str()),
     };
     match serde_json::to_value(fields) {
         Ok(Value::Object(fields)) => fields,
@@ -256,9 +256,9 @@ fn fields(parked: &ListedLetter) -> Map<String, Value> {
 
 /// A whole dead letter as JSON fields, including key, headers and value. Bytes that are not UTF-8 are encoded as
 /// base64.
-fn everything(parked: &ListedLetter) -> Map<String, Value> {
-    let letter = &parked.letter;
-    let mut all = fields(parked);
+fn everything(listed: &ListedLetter) -> Map<String, Value> {
+    let letter = &listed.letter;
+    let mut all = fields(listed);
     let notes: Map<String, Value> = letter
         .notes
         .iter()
@@ -295,7 +295,7 @@ mod tests {
     use crate::model::record::Header;
     use crate::stores::dead_letters::{LetterId, Replay};
 
-    fn parked(value: &'static [u8]) -> ListedLetter {
+    fn listed(value: &'static [u8]) -> ListedLetter {
         ListedLetter {
             id: LetterId::Record {
                 partition: 0,
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn a_table_is_aligned_and_leaves_the_terminal_alone() {
-        let lines = table(&[parked(b"1")]);
+        let lines = table(&[listed(b"1")]);
         let lines: Vec<&str> = lines.lines().collect();
         assert_eq!(lines[0].find("REASON"), lines[1].find("permanent_failure"));
         assert_eq!(
@@ -357,13 +357,13 @@ mod tests {
 
     #[test]
     fn a_value_that_is_no_text_is_dumped() {
-        let text = whole(&parked(b"{\"a\":1}"));
+        let text = whole(&listed(b"{\"a\":1}"));
         assert!(text.ends_with("value (7 bytes)\n{\"a\":1}\n"), "{text}");
         assert!(
             text.contains("key                 0xff\n") && text.contains("  a: 0xfe\n"),
             "{text}"
         );
-        let text = whole(&parked(b"0123456789abcdef\xff!"));
+        let text = whole(&listed(b"0123456789abcdef\xff!"));
         let dump = "00000000  30 31 32 33 34 35 36 37 38 39 61 62 63 64 65 66  0123456789abcdef\n\
                     00000010  ff 21                                            .!\n";
         assert!(text.ends_with(dump), "{text}");
@@ -371,11 +371,11 @@ mod tests {
 
     #[test]
     fn json_has_bytes_that_are_no_text_as_base64() {
-        let line: Value = serde_json::from_slice(&json_line(&parked(b"\xff")).unwrap()).unwrap();
+        let line: Value = serde_json::from_slice(&json_line(&listed(b"\xff")).unwrap()).unwrap();
         assert_eq!(line["value_base64"], json!("/w=="));
         assert_eq!(line["headers"], json!([{"name": "a", "value_base64": "/g=="}]));
         assert_eq!((&line["id"], &line["replayed"]), (&json!("0:17"), &json!(false)));
-        let list: Value = serde_json::from_slice(&list_json(&[parked(b"1")]).unwrap()).unwrap();
+        let list: Value = serde_json::from_slice(&list_json(&[listed(b"1")]).unwrap()).unwrap();
         assert_eq!(list[0]["reason"], json!("permanent_failure"));
         assert_eq!(list[0].get("value"), None);
     }

@@ -28,9 +28,9 @@ impl<'a> Stats<'a> {
             letters: letters.len(),
             ..Self::default()
         };
-        for parked in letters {
-            let letter = &parked.letter;
-            match parked.is_replayed() {
+        for listed in letters {
+            let letter = &listed.letter;
+            match listed.is_replayed() {
                 true => stats.replayed += 1,
                 false => stats.not_replayed += 1,
             }

@@ -38,7 +38,7 @@ impl<'p> LetterPlace<'p> {
                 name,
                 pipeline,
             }),
-            (Some(DeadLetterPlace::Topic(_)), None) | (None, _) => Err(DlqError::NoPlace {
+            (Some(DeadLetterPlace::Topic(_)), None) | (None, _) => Err(DlqError::NoDeadLetterStore {
                 pipeline: pipeline.name.clone(),
             }),
         }

@@ -46,7 +46,7 @@ pub(super) enum OffsetError {
     )]
     Snapshot,
     #[error("the Debezium offset has neither `gtids` nor `file` and `pos`")]
-    NoPlace,
+    NoPosition,
     #[error("`gtids` in the Debezium offset is `{gtids}`, expected a GTID set of MySQL or MariaDB")]
     Gtids { gtids: String },
 }
@@ -180,7 +180,7 @@ fn place(offset: Offset) -> Result<MysqlStart, OffsetError> {
             Err(_) => Err(OffsetError::Gtids { gtids }),
         },
         (None, Some(file), Some(position)) => Ok(MysqlStart::File { file, position }),
-        (None, ..) => Err(OffsetError::NoPlace),
+        (None, ..) => Err(OffsetError::NoPosition),
     }
 }
 

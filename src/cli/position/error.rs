@@ -42,7 +42,7 @@ pub(super) enum PositionError {
         "setting the position skips or repeats the events between the saved position and the new position: pass \
          --accept-gap to confirm"
     )]
-    WithoutWord,
+    GapNotAccepted,
     #[error("{found} is not a position in the log of {database}: expected {expected}")]
     OtherLog {
         found: &'static str,
@@ -62,6 +62,6 @@ pub(super) enum PositionError {
 impl PositionError {
     /// Whether the error is caused by wrong command-line arguments.
     pub(super) fn is_usage(&self) -> bool {
-        matches!(self, Self::WithoutWord | Self::NoCluster | Self::OtherLog { .. })
+        matches!(self, Self::GapNotAccepted | Self::NoCluster | Self::OtherLog { .. })
     }
 }

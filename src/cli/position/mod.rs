@@ -181,7 +181,7 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
         true => read_offset(stored.pipeline, &text, arguments.as_this).await?,
         false => read_document(stored.pipeline, &text, arguments.as_this)?,
     };
-    let free = |saved: &Saved, place: String| match arguments.replace || saved.is_nothing_beside(&position) {
+    let free = |saved: &Saved, place: String| match arguments.replace || saved.is_empty_or_equal(&position) {
         true => Ok(()),
         false => Err(PositionError::Occupied {
             place,

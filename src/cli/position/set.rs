@@ -16,7 +16,7 @@ pub(super) struct SetArguments {
     #[command(flatten)]
     pub(super) target: PositionOwner,
     #[command(flatten)]
-    place: NamedPlace,
+    place: NamedPosition,
     /// Confirm that the events between the old and the new position may be skipped or sent again. Required.
     #[arg(long)]
     accept_gap: bool,
@@ -24,7 +24,7 @@ pub(super) struct SetArguments {
 
 #[derive(Debug, Args)]
 #[group(required = true)]
-struct NamedPlace {
+struct NamedPosition {
     /// For PostgreSQL: the end LSN of the last transaction that counts as published, such as 16/B374D848.
     #[arg(long, conflicts_with_all = ["gtid", "file"])]
     lsn: Option<Lsn>,
@@ -42,7 +42,7 @@ struct NamedPlace {
 
 pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -> Result<(), PositionError> {
     if !arguments.accept_gap {
-        return Err(PositionError::WithoutWord);
+        return Err(PositionError::GapNotAccepted);
     }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
@@ -54,7 +54,7 @@ pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -
 
 /// Turns the command-line arguments into a full position. This needs the database server, because only it knows the
 /// identity of its log.
-async fn resolve(source: &SourceConfig, place: &NamedPlace) -> Result<Position, PositionError> {
+async fn resolve(source: &SourceConfig, place: &NamedPosition) -> Result<Position, PositionError> {
     let other = |found, database, expected| {
         Err(PositionError::OtherLog {
             found,
@@ -63,12 +63,12 @@ async fn resolve(source: &SourceConfig, place: &NamedPlace) -> Result<Position, 
         })
     };
     let found = match place {
-        NamedPlace { lsn: Some(_), .. } => "--lsn",
-        NamedPlace { gtid: Some(_), .. } => "--gtid",
+        NamedPosition { lsn: Some(_), .. } => "--lsn",
+        NamedPosition { gtid: Some(_), .. } => "--gtid",
         _ => "--file",
     };
     match (source, place) {
-        (SourceConfig::Postgres(config), NamedPlace { lsn: Some(lsn), .. }) => {
+        (SourceConfig::Postgres(config), NamedPosition { lsn: Some(lsn), .. }) => {
             let end = sources::postgres::log_end(config).await.map_err(SourceError::from)?;
             if *lsn > end.base {
                 return Err(PositionError::BeyondLog {
@@ -84,7 +84,7 @@ async fn resolve(source: &SourceConfig, place: &NamedPlace) -> Result<Position, 
             }))
         }
         (SourceConfig::Postgres(_), _) => other(found, show::POSTGRES, "--lsn"),
-        (SourceConfig::Mysql(_), NamedPlace { lsn: Some(_), .. }) => {
+        (SourceConfig::Mysql(_), NamedPosition { lsn: Some(_), .. }) => {
             other(found, show::MYSQL, "--gtid, or --file and --pos")
         }
         (SourceConfig::Mysql(config), place) => {

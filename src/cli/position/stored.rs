@@ -171,7 +171,7 @@ impl Saved {
     }
 
     /// Whether this checkpoint can be discarded for `position` without loss: it is empty, or holds the same position.
-    pub(super) fn is_nothing_beside(&self, position: &Position) -> bool {
+    pub(super) fn is_empty_or_equal(&self, position: &Position) -> bool {
         match self {
             Self::Nothing => true,
             Self::Position(saved) => **saved == *position,
