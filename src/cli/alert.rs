@@ -62,7 +62,8 @@ struct AlertCheckArguments {
     /// Alert when the oldest event that was read but not published is this old [default: 15m]
     #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = duration)]
     oldest_unpublished: Option<Limit<Duration>>,
-    /// Alert when events have waited this long without progress, or the source has not streamed for this long [default: 10m]
+    /// Alert when events have waited this long without progress, or the source has not streamed for this long
+    /// [default: 10m]
     #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = duration)]
     stalled: Option<Limit<Duration>>,
     /// Alert when this much of the database's log is not acknowledged [default: 1GiB]

@@ -95,15 +95,11 @@ fn verify_all(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
         .iter()
         .filter_map(Verification::problem)
         .for_each(|problem| complain!("{problem}"));
-    Ok(
-        match verifications
-            .iter()
-            .all(|verification| verification.problem().is_none())
-        {
-            true => super::SUCCESS,
-            false => ExitCode::from(super::FAILURE),
-        },
-    )
+    let is_intact = |verification: &Verification| verification.problem().is_none();
+    Ok(match verifications.iter().all(is_intact) {
+        true => super::SUCCESS,
+        false => ExitCode::from(super::FAILURE),
+    })
 }
 
 fn is_rotated_file_of(path: &Path, audit_log: &Path) -> bool {
