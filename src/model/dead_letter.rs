@@ -80,8 +80,8 @@ impl DeadLetterReason {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::PoisonMessage | Self::SchemaValidationFailed => {
-                "inspect the event with `tailpost dlq show`; fix the application that writes such events, or fix the \
-                 pipeline file and run `tailpost dlq replay`"
+                "fix the application that writes such events, or fix the pipeline file and run `tailpost dlq \
+                 replay`; `tailpost dlq show` shows the event"
             }
             Self::PermanentFailure | Self::MaxRetriesExceeded | Self::ProcessingTimeout => {
                 "fix the target or the pipeline file, then send the event again with `tailpost dlq replay`"

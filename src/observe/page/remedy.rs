@@ -7,7 +7,7 @@ use super::html::message;
 use crate::model::dead_letter::DeadLetterReason;
 
 /// Words with which a remedy begins, and no cause does.
-const OPENINGS: [&str; 12] = [
+const OPENINGS: [&str; 13] = [
     "ALTER ",
     "CREATE ",
     "GRANT ",
@@ -15,6 +15,7 @@ const OPENINGS: [&str; 12] = [
     "SET GLOBAL ",
     "Create it",
     "check the ",
+    "fix ",
     "give this ",
     "grant ",
     "mend ",
