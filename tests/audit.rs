@@ -386,7 +386,7 @@ fn full_files_are_followed() {
     relay.wait_published(2000);
     drain(&mut relay);
     let all = verified(&relay);
-    assert!(all.contains("in 4 files\nbegins behind line "), "{all}");
+    assert!(all.contains("in 4 files\nbegins after line "), "{all}");
     // As a shell gives them.
     let full = event_files(&relay);
     let ended = verify(&ledger(&relay), &full);

@@ -521,10 +521,10 @@ fn a_file_is_written_once_and_compared_ever_after() {
     assert_eq!(run(["--output".as_ref(), &file]).code, 0);
     let again = run(["--output".as_ref(), &file]);
     assert_eq!(again.code, 2, "{}", again.stderr);
-    assert!(again.stderr.contains("it is there already"), "{}", again.stderr);
+    assert!(again.stderr.contains("the file already exists"), "{}", again.stderr);
     let nowhere = run(["--output".as_ref(), "/nonexistent/x.yaml".as_ref()]);
     assert_eq!(nowhere.code, 2, "{}", nowhere.stderr);
-    assert!(!nowhere.stderr.contains("there already"), "{}", nowhere.stderr);
+    assert!(!nowhere.stderr.contains("already exists"), "{}", nowhere.stderr);
     assert_eq!(run(["--check".as_ref(), &file]).code, 0);
     let text = fs::read_to_string(&file)
         .unwrap()

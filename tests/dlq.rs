@@ -267,11 +267,15 @@ fn letters_are_shown_counted_and_exported(parked: &Parked) {
     assert!(
         parked
             .done("stats", &["--reason", "permanent_failure"])
-            .starts_with("letters      3\n")
+            .starts_with("dead letters 3\n")
     );
 
     let unknown = ids[3].replace(|digit: char| digit.is_ascii_digit() && digit != '0', "9") + "99";
-    fails(&parked.run("show", &[&unknown]), 1, &format!("has no letter {unknown}"));
+    fails(
+        &parked.run("show", &[&unknown]),
+        1,
+        &format!("has no dead letter {unknown}"),
+    );
     fails(&parked.run("show", &["first"]), 2, "partition:offset");
 }
 
@@ -291,7 +295,7 @@ fn letters_are_sent_again_in_their_order_and_not_twice(parked: &mut Parked) {
     fails(&parked.run("replay", &[]), 2, "--all");
     fails(&parked.run("replay", &[&ids[0], "--limit", "1"]), 2, "no filter");
     if parked.http.is_some() {
-        fails(&parked.run("replay", &["--all", "--to", "a-topic"]), 2, "no URL");
+        fails(&parked.run("replay", &["--all", "--to", "a-topic"]), 2, "is not a URL");
     }
     let said = parked.done("replay", &["--all", "--dry-run"]);
     assert!(said.ends_with("3 would be sent, 1 would fail, 0 left out\n"), "{said}");
@@ -404,7 +408,7 @@ fn letters_of_a_file_are_purged_by_filter_and_only_when_that_is_meant() {
     assert_eq!(parked.done("purge", &["--event-type", "placed", "--yes"]), "3 purged\n");
     assert_eq!(parked.ids(&[]), ids[1..2]);
     assert_eq!(parked.done("purge", &["--all", "--yes"]), "1 purged\n");
-    assert_eq!(parked.done("stats", &[]).lines().next(), Some("letters      0"));
+    assert_eq!(parked.done("stats", &[]).lines().next(), Some("dead letters 0"));
 }
 
 #[test]
@@ -459,7 +463,7 @@ fn a_target_that_does_not_answer_ends_the_replay_and_marks_nothing() {
     let target = parked.http.as_ref().unwrap();
     target.behave(|_, _| Answer::Hold);
     let ended = parked.run("replay", &["--all", "--timeout", "300ms"]);
-    fails(&ended, 1, "had no answer");
+    fails(&ended, 1, "the target did not answer within");
     assert!(
         ended.stdout.ends_with("0 published, 1 failed, 0 left out\n"),
         "{ended:?}"

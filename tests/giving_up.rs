@@ -159,7 +159,10 @@ fn an_operator_finds_the_oldest_event_and_gives_it_up(db: Db) {
 
     for (words, said) in [
         (&["nobody"][..], "no event with this id or position waits"),
-        (&["stuck", "--sink", "x"], "there is no sink `x`; there are: target"),
+        (
+            &["stuck", "--sink", "x"],
+            "there is no sink `x`; the pipeline's sinks are: target",
+        ),
     ] {
         let ended = give_up(&bed, &relay, words);
         assert!(ended.code == 1 && ended.stderr.contains(said), "{}", ended.stderr);
@@ -170,7 +173,7 @@ fn an_operator_finds_the_oldest_event_and_gives_it_up(db: Db) {
     let (lines, errors) = dead_letters(&relay, 1);
     assert_eq!(lines, ["stuck permanent_failure given_up"]);
     assert!(
-        errors.contains("an operator gave it up; last error: ") && errors.contains("answers 500"),
+        errors.contains("an operator gave up this event; last error: ") && errors.contains("answers 500"),
         "{errors}"
     );
     assert_eq!(target.requests().len(), 3, "no event was sent twice");

@@ -101,7 +101,7 @@ fn one_pipeline_shows_where_its_events_wait_and_why() {
         let page = relay.get("/").expect("the page").body;
         let latency = page.split("aria-label=\"Latency, last ").nth(1);
         let is_drawn = latency.and_then(|rest| rest.split('"').next());
-        is_drawn.is_some_and(|label| label.contains("at most")) && page.contains("<b>1</b> not done yet")
+        is_drawn.is_some_and(|label| label.contains("at most")) && page.contains("<b>1</b> not finished yet")
     });
 
     browser.open(&address(&relay));
@@ -111,7 +111,7 @@ fn one_pipeline_shows_where_its_events_wait_and_why() {
     assert_eq!(browser.texts(".label"), ["team: <b>shop</b>"], "text, not markup");
     assert_eq!(
         browser.texts(".box p")[1..],
-        ["0 wait to be sent", "1 not done yet", "2 published"]
+        ["0 waiting to be sent", "1 not finished yet", "2 published"]
     );
     assert_eq!(browser.texts(".box.trouble h4"), ["Sink hook ✕ fails"]);
     assert_eq!(browser.texts(".reasons li"), ["poison_message 1"]);

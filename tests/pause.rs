@@ -194,7 +194,7 @@ fn only_this_machine_or_the_token_may_pause() {
     let here = "Host: localhost\r\nTailpost-Request: 1\r\n";
     let (code, body) = post(&relay, "/pipelines/nobody/pause", here);
     assert!(
-        code == 404 && body.contains(&format!("there are: {}", bed.name)),
+        code == 404 && body.contains(&format!("the pipelines are: {}", bed.name)),
         "{code} {body}"
     );
     assert_eq!(post(&relay, &path, here).0, 200);

@@ -192,7 +192,7 @@ fn a_position_of_another_pipeline_or_database_is_refused() {
         refused(
             &imported,
             1,
-            &["of pipeline `orders` with source `pg1`", &expected, "--as-this"],
+            &["belongs to pipeline `orders` with source `pg1`", &expected, "--as-this"],
         );
         assert_eq!(offline.run(&document(0x10), "import", name, &["--as-this"]).code, 0);
         assert!(offline.export(name).contains(&format!("\"source\": \"{source}\"")));
@@ -204,7 +204,11 @@ fn a_position_of_another_pipeline_or_database_is_refused() {
     );
     for arguments in [&[][..], &["--as-this"]] {
         let imported = offline.run(&document(0x10), "import", "state", arguments);
-        refused(&imported, 1, &["of PostgreSQL, expected one of MySQL or MariaDB"]);
+        refused(
+            &imported,
+            1,
+            &["is for PostgreSQL, but the pipeline's source is MySQL or MariaDB"],
+        );
     }
 }
 
@@ -212,7 +216,7 @@ fn a_position_of_another_pipeline_or_database_is_refused() {
 fn what_is_no_position_is_refused_with_the_reason() {
     let offline = Offline::new();
     for (stdin, text) in [
-        ("", "stdin is no position: EOF"),
+        ("", "stdin does not contain an exported position: EOF"),
         ("{}", "missing field `version`"),
         (
             "{\"version\": 2, \"place\": 5}",
@@ -236,7 +240,7 @@ fn setting_needs_the_operators_word_and_one_place_of_the_right_kind() {
     refused(
         &offline.run("", "set", "state", &["--gtid", "0-1-5", "--accept-gap"]),
         2,
-        &["--gtid is no place in the log of PostgreSQL: expected --lsn"],
+        &["--gtid is not a position in the log of PostgreSQL: expected --lsn"],
     );
     for arguments in [
         &["--accept-gap"][..],

@@ -250,7 +250,7 @@ fn a_poison_message() {
         object: "outbox message with prefix `outbox` at ",
         found: "there is no field `payload` for the payload",
         expected: "expected the member or column that `columns.payload` names",
-        remedy: "mend what writes such events",
+        remedy: "fix the application that writes such events",
     };
     words.are_told(&mut relay, &bed.name, false);
     assert_eq!(
@@ -380,7 +380,7 @@ fn a_payload_that_breaks_its_schema() {
         object: "outbox message with prefix `outbox` at ",
         found: "the payload does not match its schema `paid/1`",
         expected: "`/amount` does not meet `/properties/amount/exclusiveMinimum`",
-        remedy: "mend what writes such events",
+        remedy: "fix the application that writes such events",
     };
     words.are_told(&mut relay, &bed.name, false);
     assert_eq!(

@@ -147,7 +147,7 @@ fn a_broker_that_is_away_shows_what_waits_for_it() {
     let retry = said(&text.stdout, "next retry");
     assert_eq!(
         retry,
-        Some("the sink's client connects again by itself, every few seconds")
+        Some("the sink's client reconnects automatically every few seconds")
     );
     assert!(
         said(&text.stdout, "oldest unpublished").is_some_and(|said| said.ends_with(" old")),
@@ -169,7 +169,7 @@ fn a_process_that_does_not_answer_is_named_with_what_to_do() {
         for part in [
             "error: no answer from http://",
             &address,
-            "Remedy: see whether tailpost run is up",
+            "Remedy: check that `tailpost run` is running",
             "refused",
         ] {
             assert!(ended.stderr.contains(part), "{part} is not in {}", ended.stderr);
@@ -256,7 +256,7 @@ fn deliveries_that_are_tried_again_show_how_often_and_when(db: Db) {
     }
     let line = said(&text.stdout, "next retry").expect("a line");
     assert!(
-        line.starts_with("sink hook: tried ") && line.ends_with("keys that wait for it: 2"),
+        line.starts_with("sink hook: tried ") && line.ends_with("blocked keys: 2"),
         "{line}"
     );
     let page = relay.get("/").expect("the page").body;

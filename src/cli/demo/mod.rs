@@ -29,7 +29,7 @@ use story::DemoStage;
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArguments {
-    /// The database server, of which the programs must be there.
+    /// The database server to run. Its programs must be installed on this machine.
     #[arg(long, value_enum, value_name = "DATABASE", default_value = "postgres")]
     db: DemoDatabase,
 }
