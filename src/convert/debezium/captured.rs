@@ -64,7 +64,10 @@ impl Captured {
                 Some(patterns) => self.tables.extend(patterns),
                 None => work.not_possible(
                     &given.option,
-                    format!("`{expression}` cannot be written as patterns: add the tables to `outbox.tables` by hand"),
+                    format!(
+                        "the regular expression `{expression}` cannot be converted to table patterns: add the tables \
+                         to `outbox.tables` by hand"
+                    ),
                 ),
             }
         }
@@ -127,8 +130,8 @@ impl Captured {
                 work.not_possible(
                     &given.option,
                     format!(
-                        "no pattern says `{table}` without what this leaves out: name the tables in `outbox.tables` and `tables` of \
-                         the source"
+                        "no table pattern can express `{table}` together with the restriction of this option: list \
+                         the tables in `outbox.tables` and `tables` of the source"
                     ),
                 );
                 vec![table.clone()]
@@ -137,7 +140,10 @@ impl Captured {
         }
         tables = distinct(tables);
         match tables == self.tables {
-            true if is_told => work.not_needed(&given.option, "the tables that are read are within it"),
+            true if is_told => work.not_needed(
+                &given.option,
+                "this option excludes none of the tables that tailpost reads",
+            ),
             // If no other list selects tables, this list is reported later as the option that selects them.
             false if self.is_every_table => {}
             false => work.taken(&given.option, TABLES),
@@ -156,7 +162,10 @@ impl Captured {
                         Some(patterns) => self.prefixes.extend(patterns),
                         None => work.not_possible(
                             &given.option,
-                            format!("`{expression}` cannot be written as patterns: add the prefixes to `outbox.prefixes` by hand"),
+                            format!(
+                                "the regular expression `{expression}` cannot be converted to prefix patterns: add \
+                                 the prefixes to `outbox.prefixes` by hand"
+                            ),
                         ),
                     }
                 }
@@ -169,7 +178,8 @@ impl Captured {
         if let Some(given) = excluded {
             work.not_possible(
                 &given.option,
-                "no prefix is left out by name: name those that are outboxes in `outbox.prefixes`",
+                "tailpost cannot exclude message prefixes: list the prefixes of your outbox messages in \
+                 `outbox.prefixes`",
             );
         }
     }
@@ -268,15 +278,21 @@ fn distinct(patterns: Vec<String>) -> Vec<String> {
 /// Reports that tailpost does not publish undecoded log messages. Without a decoding transform, Debezium sends them raw
 /// to its own topic.
 fn tell_of_messages(work: &mut ConversionState) {
-    const RAW: &str =
-        "messages of pg_logical_emit_message are published raw there, to `<topic.prefix>.message`, and not here";
+    const RAW: &str = "Debezium publishes messages of pg_logical_emit_message raw to `<topic.prefix>.message`, but tailpost does \
+         not";
     let excluded = work.take("message.prefix.exclude.list");
     match (work.take("message.prefix.include.list"), excluded) {
         (Some(given), _) => work.not_possible(
             &given.option,
-            format!("{RAW}: name those that are events in `outbox.prefixes`, with a processor of their own"),
+            format!(
+                "{RAW}: if some messages are events, list their prefixes in `outbox.prefixes` and add a processor \
+                 for them"
+            ),
         ),
-        (None, Some(given)) if given.value == ".*" => work.not_needed(&given.option, "no message is read"),
+        (None, Some(given)) if given.value == ".*" => work.not_needed(
+            &given.option,
+            "this pipeline reads no messages of pg_logical_emit_message",
+        ),
         (None, Some(given)) => work.different(&given.option, RAW),
         (None, None) => work.different("message.prefix.include.list, by default", RAW),
     }
@@ -295,14 +311,14 @@ pub(super) fn tell_of_case(work: &mut ConversionState, database: ConnectorDataba
     let shown = names.join("`, `");
     work.different(
         option,
-        format!("names are matched in any case there, and here as they are written: see that they are `{shown}`"),
+        format!("Debezium ignores case in names, but tailpost does not: check the exact spelling of `{shown}`"),
     );
     if database == ConnectorDatabase::Postgres && shown.contains(char::is_uppercase) {
         work.not_possible(
             option,
             format!(
-                "`{shown}` has capitals, which are seldom in a name of PostgreSQL; with another case than the name's own nothing is \
-                 read: write it as it is"
+                "`{shown}` has capital letters, which are rare in PostgreSQL names, and tailpost reads nothing if \
+                 the case differs: write the name exactly as it is in the database"
             ),
         );
     }

@@ -51,14 +51,14 @@ fn ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -
     }
     work.different(
         options.last().map_or(name, |option| option.as_str()),
-        "`allow` is `prefer` here: TLS is tried first, and not last",
+        "the TLS mode `allow` becomes `prefer`: tailpost tries TLS first, not last",
     );
     Some("prefer".to_owned())
 }
 
 fn host(work: &mut ConversionState, options: &mut Vec<String>) -> String {
     part(work, "database.hostname", options).unwrap_or_else(|| {
-        let what = "the connector does not say where the database is";
+        let what = "the connector's configuration does not name the database host";
         work.ask("database.hostname", "DATABASE_HOSTNAME", what)
     })
 }
@@ -87,13 +87,15 @@ fn postgres(work: &mut ConversionState, options: &mut Vec<String>) -> String {
     if pairs.iter().any(|(key, _)| *key == "sslkey") {
         work.different(
             "database.sslkey",
-            "a key in PEM: `openssl pkcs8 -inform der -in key.pk8 -out key.pem` makes one of a Java driver's",
+            "tailpost needs the client key in PEM format: convert a Java driver's key with `openssl pkcs8 -inform \
+             der -in key.pk8 -out key.pem`",
         );
     }
     if let Some(given) = work.take("database.sslpassword") {
         work.not_possible(
             &given.option,
-            "a key without a password: `openssl pkey -in key.pem -out plain.pem`",
+            "tailpost needs a client key without a password: remove the password with `openssl pkey -in key.pem -out \
+             plain.pem`",
         );
     }
     let pairs: Vec<String> = pairs
@@ -130,7 +132,7 @@ fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut 
     if let Some(password) = &password {
         work.different(
             "database.password",
-            format!("in a URL it is percent-encoded: so is the value of {password}"),
+            format!("the DSN is a URL, so the value of {password} must be percent-encoded"),
         );
     }
     let mut queries = Vec::new();
@@ -144,7 +146,7 @@ fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut 
                 queries.push(format!("ssl-mode={mode}"));
                 options.push(given.option);
             }
-            None => work.not_possible(&given.option, "no mode that is known: write `ssl-mode` in the DSN"),
+            None => work.not_possible(&given.option, "unknown TLS mode: set `ssl-mode` in the DSN by hand"),
         }
     }
     stores(work);
@@ -170,11 +172,13 @@ fn stores(work: &mut ConversionState) {
     let stores = [
         (
             "truststore",
-            "the authorities' certificates in PEM, as `ssl-ca` of the DSN: `keytool -exportcert -rfc`",
+            "tailpost cannot read a Java trust store: export the CA certificates as PEM with `keytool -exportcert \
+             -rfc`, and set `ssl-ca` in the DSN",
         ),
         (
             "keystore",
-            "certificate and key in PEM, as `ssl-cert` and `ssl-key` of the DSN: `openssl pkcs12 -nodes`",
+            "tailpost cannot read a Java key store: export the certificate and key as PEM with `openssl pkcs12 \
+             -nodes`, and set `ssl-cert` and `ssl-key` in the DSN",
         ),
     ];
     for (store, remedy) in stores {

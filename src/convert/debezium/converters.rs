@@ -50,7 +50,8 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
             schema: has_schemas.then(|| {
                 work.different(
                     &key_option,
-                    "the key's schema is a fixed text: look whether the column is a text that may be NULL, as it says",
+                    "tailpost writes a fixed key schema, for a nullable text column: check that your key column has \
+                     this type",
                 );
                 KEY_SCHEMA.to_owned()
             }),
@@ -58,7 +59,7 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
         Converter::Other => {
             work.not_possible(
                 &key_option,
-                "no converter that is known here: the key comes as the column's text",
+                "tailpost does not know this converter, and sends the key as the text of its column",
             );
             KeyFormat::Text
         }
@@ -69,8 +70,8 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
             schema: has_schemas.then(|| {
                 work.different(
                     &payload_option,
-                    "the value's schema is a fixed text, of a column of type jsonb or json that may be NULL: of a text column \
-                     take `name` and `version` out of `payload_schema`",
+                    "tailpost writes a fixed value schema, for a nullable jsonb or json column: if the payload is a \
+                     text column, remove `name` and `version` from `payload_schema`",
                 );
                 JSON_SCHEMA.to_owned()
             }),
@@ -78,8 +79,8 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
         Converter::Other => {
             work.not_possible(
                 &payload_option,
-                "no converter that is known here: the value is the payload's own bytes. With a schema registry, let the \
-                 application write the registry's form into a binary column",
+                "tailpost does not know this converter, and sends the payload's bytes unchanged. If you use a schema \
+                 registry, let the application write the registry's format into a binary column",
             );
             PayloadFormat::Text
         }
@@ -90,13 +91,17 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
             if has_schemas {
                 work.not_possible(
                     &header_option,
-                    "a schema around each header: headers come as JSON without it, as with `schemas.enable=false`",
+                    "tailpost cannot wrap each header in a schema: it sends headers as plain JSON, as with \
+                     `schemas.enable=false`",
                 );
             }
             true
         }
         Converter::Other => {
-            work.not_possible(&header_option, "no converter that is known here: headers come as text");
+            work.not_possible(
+                &header_option,
+                "tailpost does not know this converter, and sends headers as text",
+            );
             false
         }
     };
@@ -140,7 +145,10 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
     let Some(given) = given else {
         // Converter settings have no effect if no converter is named.
         for (_, given) in settings {
-            work.not_needed(&given.option, "the file names no converter that it could belong to");
+            work.not_needed(
+                &given.option,
+                "this is a setting of a converter, but the configuration does not name that converter",
+            );
         }
         return cloud.unwrap_or_else(|| assumed(work, of, &name));
     };
@@ -174,7 +182,8 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
     if class == "StringConverter" && of == "value" {
         work.different(
             &given.option,
-            "of a binary payload this converter writes the name of a Java object: its bytes are sent here",
+            "for a binary payload, this converter writes the name of a Java object; tailpost sends the payload's \
+             bytes",
         );
     }
     if converter != Converter::Other {
@@ -183,12 +192,15 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
     for (name, given) in &settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
             (Converter::Json { .. }, "schemas.enable") => work.taken(&given.option, place(of)),
-            (Converter::Other, _) => work.not_possible(&given.option, "see the converter that it belongs to"),
+            (Converter::Other, _) => work.not_possible(
+                &given.option,
+                "this setting belongs to a converter that tailpost does not know: see the entry for that converter",
+            ),
             (Converter::Json { .. }, "decimal.format") if work.has_placed || of == "key" => work.different(
                 &given.option,
-                "decimals come as their digits, in a string where they are a placed column's",
+                "tailpost writes decimals as digits, and as a string if they come from an additional field",
             ),
-            _ => work.not_needed(&given.option, "payloads are sent as they are"),
+            _ => work.not_needed(&given.option, "tailpost sends payloads unchanged"),
         }
     }
     (converter, given.option)
@@ -205,16 +217,21 @@ fn tell_of_delegate(
     match (delegate, converter) {
         (Some(delegate), _) if of == "value" => work.different(
             &delegate.option,
-            "of payloads that are not binary, such as those of a jsonb or text column, and expanded ones: here they are sent as they are. \
-             Where this is a JsonConverter, those are texts in quotes there: write `payload_as: json_string`",
+            "Debezium uses this converter for expanded payloads and for payloads that are not binary, such as a \
+             jsonb or text column; tailpost sends them unchanged. A JsonConverter writes them as quoted strings: for \
+             the same result, set `payload_as: json_string`",
         ),
         (Some(delegate), Converter::Other) => {
-            work.not_possible(&delegate.option, "no converter that is known here: see the one that it belongs to");
+            work.not_possible(
+                &delegate.option,
+                "tailpost does not know this delegate converter: see the entry for the converter that uses it",
+            );
         }
         (Some(delegate), Converter::Json { .. } | Converter::Text) => work.taken(&delegate.option, place(of)),
         (None, _) => work.different(
             &binary.option,
-            "without a delegate it fails there on what is not binary: here all payloads are sent as they are",
+            "without a delegate, this converter fails on payloads that are not binary; tailpost sends all payloads \
+             unchanged",
         ),
     }
 }
@@ -256,8 +273,8 @@ fn assumed(work: &mut ConversionState, of: &str, name: &str) -> (Converter, Stri
     if of != "header" {
         work.different(
             name,
-            "not in this file, so it is the worker's: taken for a StringConverter. Pass the worker's properties by --worker, to \
-             have what it says",
+            "the connector leaves this option to the Connect worker, so a StringConverter is assumed: pass the \
+             worker's properties with --worker to use the real value",
         );
     }
     (Converter::Text, format!("{name}, assumed"))

@@ -31,19 +31,21 @@ pub enum InputError {
     Empty,
     #[error("line {line} is {what}, which does not belong to a connector's configuration: remove it")]
     ForeignLine { line: usize, what: &'static str },
-    #[error("a JSON array: expected one connector, as Connect answers to GET /connectors/NAME")]
+    #[error("the input is a JSON array: expected one connector, as Kafka Connect returns it for GET /connectors/NAME")]
     Array,
-    #[error("no JSON that can be read")]
+    #[error("cannot parse the input as JSON")]
     Json(#[source] serde_json::Error),
-    #[error("no YAML that can be read")]
+    #[error("cannot parse the input as YAML")]
     Yaml(#[source] serde_yaml::Error),
-    #[error("no properties that can be read")]
+    #[error("cannot parse the input as Java properties")]
     Properties(#[source] java_properties::PropertiesError),
-    #[error("expected a connector's JSON, with its options at the top or under `config`")]
+    #[error(
+        "the input is not a connector's JSON: expected an object with the options at the top level or under `config`"
+    )]
     NoObject,
     #[error(
-        "option `{option}`: its expressions `${{...}}` name each other over more than {levels} levels, or come to more than {bytes} \
-         bytes: expected fewer, and no property that names itself"
+        "option `{option}`: its `${{...}}` expressions are nested more than {levels} levels deep, or expand to more \
+         than {bytes} bytes: simplify them, and check that no property refers to itself"
     )]
     Expressions {
         option: String,
@@ -53,15 +55,15 @@ pub enum InputError {
     #[error("option `{option}`: expected text, a number, true or false")]
     NotScalar { option: String },
     #[error(
-        "connectors by name ({names}), as Connect answers to GET /connectors?expand=info: expected one connector, as it answers to \
-         GET /connectors/NAME"
+        "the input lists connectors by name ({names}), as Kafka Connect does for GET /connectors?expand=info: \
+         expected one connector, as returned for GET /connectors/NAME"
     )]
     Connectors { names: String },
-    #[error("{count} resources of kind KafkaConnector: expected one, so give each by itself")]
+    #[error("the input has {count} resources of kind KafkaConnector, expected one: convert each resource separately")]
     Resources { count: usize },
     #[error(
-        "no option of a worker: expected properties of a Connect worker, with key.converter, value.converter or bootstrap.servers, as \
-         in connect-distributed.properties"
+        "the file has no worker options: expected the properties of a Kafka Connect worker, with key.converter, \
+         value.converter or bootstrap.servers, as in connect-distributed.properties"
     )]
     NoWorker,
 }
@@ -329,7 +331,7 @@ mod tests {
         assert!(wrong(r#"{"config": 1}"#).is_some_and(|error| error.contains("`config`")));
         assert!(wrong("kind: KafkaConnector\nspec: {}\n").is_some());
         let two = wrong("kind: KafkaConnector\n---\nkind: KafkaConnector\n");
-        assert!(two.is_some_and(|error| error.starts_with("2 resources")));
+        assert!(two.is_some_and(|error| error.starts_with("the input has 2 resources")));
         let expanded = wrong(r#"{"a": {"info": {}}, "b": {"info": {}}}"#);
         assert!(expanded.is_some_and(|error| error.contains("(a, b)") && error.contains("/connectors/NAME")));
     }

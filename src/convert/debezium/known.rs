@@ -7,21 +7,22 @@ use super::settings::GivenOption;
 use super::work::ConversionState;
 use crate::convert::report::OptionFate;
 
-const BOUNDED: &str = "the log is streamed, and `spec.delivery` bounds what waits";
-const RETRIED: &str = "what can heal is tried again, by `spec.restart`; what cannot ends the pipeline";
-const SNAPSHOTS: &str = "there are no snapshots";
-const HISTORY: &str = "no history of schemas: each row in the binlog comes with its table's own";
-const IDLE: &str = "progress without events is confirmed by itself";
-const CONNECT: &str = "of Connect itself";
-const NAMING: &str = "topics come from the route alone";
-const LOGGED: &str = "errors are logged, counted, and dealt with by `spec.errors`";
+const BOUNDED: &str = "tailpost streams the log, and `spec.delivery` limits how much is buffered";
+const RETRIED: &str =
+    "tailpost retries after temporary errors as `spec.restart` says, and stops the pipeline on permanent errors";
+const SNAPSHOTS: &str = "tailpost takes no snapshots";
+const HISTORY: &str = "tailpost needs no schema history: each row in the binlog comes with the schema of its table";
+const IDLE: &str = "tailpost confirms its position automatically, even when there are no events";
+const CONNECT: &str = "this option only configures Kafka Connect itself";
+const NAMING: &str = "topic names come only from the outbox processor's `route`";
+const LOGGED: &str = "tailpost logs and counts errors, and handles them as `spec.errors` says";
 
 /// Options that tailpost does not need, with the reason. A name that ends in `.*` matches every option with that
 /// prefix.
 const NOT_NEEDED: &[(&[&str], &str)] = &[
     (
         &["database.allowPublicKeyRetrieval", "driver.allowPublicKeyRetrieval"],
-        "without TLS the server's key is asked for wherever a password needs it",
+        "without TLS, tailpost requests the server's public key whenever the login needs it",
     ),
     (
         &[
@@ -108,11 +109,11 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     ),
     (
         &["offset.*"],
-        "the pipeline's checkpoint has the position: see `spec.checkpoint`",
+        "tailpost saves the position in the pipeline's checkpoint: see `spec.checkpoint`",
     ),
     (
         &["quarkus.*"],
-        "of Debezium Server itself: see --http and --log-format of `tailpost run`",
+        "this option only configures Debezium Server itself: see --http and --log-format of `tailpost run`",
     ),
     (
         &[
@@ -123,10 +124,13 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
         NAMING,
     ),
     (&["errors.log.*"], LOGGED),
-    (&["extended.headers.enabled"], "headers are those of the row alone"),
+    (
+        &["extended.headers.enabled"],
+        "tailpost takes headers only from the outbox row",
+    ),
     (
         &["table.ignore.builtin"],
-        "the tables that are named are read, and no others",
+        "tailpost reads only the tables that the pipeline file lists",
     ),
 ];
 
@@ -134,40 +138,49 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
 const NOT_POSSIBLE: &[(&str, &str)] = &[
     (
         "converters",
-        "no Java code runs here: let the query or the column's type say it",
+        "tailpost cannot run Java code: convert the value in the application's query, or change the column's type",
     ),
-    ("post.processors", "no Java code runs here"),
+    ("post.processors", "tailpost cannot run Java code"),
     (
         "database.initial.statements",
-        "run them by hand, or as the role's own settings: `ALTER ROLE … SET …`",
+        "tailpost does not run these statements: run them by hand, or make them settings of the role with `ALTER \
+         ROLE … SET …`",
     ),
     (
         "replica.identity.autoset.values",
-        "no table is altered: run `ALTER TABLE … REPLICA IDENTITY …` by hand",
+        "tailpost never alters tables: run `ALTER TABLE … REPLICA IDENTITY …` by hand",
     ),
     (
         "publish.via.partition.root",
-        "set it on the publication; one that is made here has it",
+        "set this option on the publication; it is already set on a publication that tailpost creates",
     ),
     (
         "gtid.source.includes",
-        "transactions of every server are read: leave out this filter, or read another server",
+        "tailpost cannot filter transactions by their origin server: do without this filter, or read from another \
+         server",
     ),
     (
         "gtid.source.excludes",
-        "transactions of every server are read: leave out this filter, or read another server",
+        "tailpost cannot filter transactions by their origin server: do without this filter, or read from another \
+         server",
     ),
-    ("gtid.source.filter.dml.events", "transactions of every server are read"),
-    ("driver.*", "the DSN has the connection's options"),
+    (
+        "gtid.source.filter.dml.events",
+        "tailpost cannot filter transactions by their origin server",
+    ),
+    ("driver.*", "tailpost takes its connection options from the DSN"),
     (
         "database.*",
-        "the DSN has the connection's options: look for its like there",
+        "tailpost takes its connection options from the DSN: look for an equivalent DSN option",
     ),
     (
         "column.*",
-        "columns come as they are: let a generated column of the table say it",
+        "tailpost does not apply this column option: compute the value in a generated column of the table",
     ),
-    ("datatype.propagate.source.type", "values have no schema here"),
+    (
+        "datatype.propagate.source.type",
+        "tailpost's record values have no schema that could hold the column type",
+    ),
 ];
 
 /// Options that affect only ordinary tables, not outbox events. Each row has the option names, the reason why they are
@@ -180,40 +193,43 @@ const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
             "column.blacklist",
             "column.whitelist",
         ],
-        "a router publishes the columns that it names, and no others",
+        "the event router publishes only the columns that it is configured to use",
         OptionFate::NotPossible,
-        "EVERY column of the ordinary tables is published: take columns out by a processor of type `mask` (`action: remove`), or on \
-         PostgreSQL by a column list of the publication",
+        "tailpost publishes EVERY column of non-outbox tables: remove columns with a processor of type `mask` \
+         (`action: remove`), or on PostgreSQL with a column list in the publication",
     ),
     (
         &["message.key.columns"],
-        "the router has the key",
+        "the event router chooses the record key",
         OptionFate::NotPossible,
-        "changes of ordinary tables have their primary key as the key: for another write the sink's `key`, a template",
+        "changes of non-outbox tables use the primary key as the record key: for another key, set the sink's `key` \
+         template",
     ),
     (
         &["skip.messages.without.change"],
         ONLY_INSERTS,
         OptionFate::NotPossible,
-        "every UPDATE of an ordinary table is published, whatever it changes: let consumers tell",
+        "tailpost publishes every UPDATE of a non-outbox table, even if nothing changed: let the consumers skip \
+         these updates",
     ),
     (
         &["tombstones.on.delete"],
         ONLY_INSERTS,
         OptionFate::Different,
-        "no tombstone stands behind a DELETE of an ordinary table",
+        "tailpost sends no tombstone after a DELETE in a non-outbox table",
     ),
     (
         &["after.state.only"],
         "outbox events have no envelope",
         OptionFate::NotPossible,
-        "changes of ordinary tables come in the sink's `envelope`, whose `after` is the row: let consumers read that",
+        "tailpost wraps changes of non-outbox tables in the sink's `envelope`: let the consumers read the row from \
+         its `after` field",
     ),
     (
         &["topic.naming.strategy"],
         NAMING,
         OptionFate::NotPossible,
-        "topics of ordinary tables are made by the sink's `topic`: write what this strategy makes",
+        "the sink's `topic` names the topics of non-outbox tables: set it to produce the same names as this strategy",
     ),
     (
         &[
@@ -225,9 +241,10 @@ const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
             "include.unknown.datatypes",
             "unavailable.value.placeholder",
         ],
-        "values are payloads as they are",
+        "record values are the unchanged payloads",
         OptionFate::Different,
-        "changes of ordinary tables come in the sink's envelope as docs/pipeline-file.md has it, whatever this says",
+        "tailpost ignores this option, and sends changes of non-outbox tables in the sink's envelope, as described \
+         in docs/pipeline-file.md",
     ),
     (
         &["topic.delimiter"],
@@ -237,7 +254,7 @@ const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
     ),
 ];
 
-const ONLY_INSERTS: &str = "only INSERTs of an outbox are events";
+const ONLY_INSERTS: &str = "only INSERTs into an outbox table are events";
 
 /// Options that control how Debezium formats column values.
 const OF_VALUES: [&str; 8] = [
@@ -284,34 +301,37 @@ pub(super) fn finish(work: &mut ConversionState) {
 fn by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Option<(OptionFate, &'static str)> {
     let needs_nothing = |why| Some((OptionFate::NotNeeded, why));
     match name {
-        "binary.handling.mode" if given.is("bytes") => needs_nothing("a binary payload is its bytes"),
+        "binary.handling.mode" if given.is("bytes") => needs_nothing("tailpost sends a binary payload as raw bytes"),
         "binary.handling.mode" => Some((
             OptionFate::NotPossible,
-            "a binary column becomes text in this form there, and a binary payload is its bytes here: if payload, key or a placed \
-             column is binary, let consumers read bytes, or let the application write this text",
+            "Debezium encodes binary columns as text in this mode, but tailpost sends a binary payload as raw bytes: \
+             if the payload, the key or an additional field is binary, let the consumers read bytes, or let the \
+             application write the encoded text",
         )),
-        "decimal.handling.mode" if given.is("string") => needs_nothing("decimals are their digits, as text"),
+        "decimal.handling.mode" if given.is("string") => {
+            needs_nothing("tailpost always writes decimals as a text of digits")
+        }
         name if OF_VALUES.contains(&name) => match work.has_ordinary || work.has_placed {
             true => Some((
                 OptionFate::Different,
-                "placed columns and ordinary tables' have decimals as their digits and times as the server prints them, whatever \
-                 this says: see that consumers read these",
+                "tailpost ignores this option: in additional fields and non-outbox tables, it writes decimals as \
+                 digits and times as the server prints them. Check that the consumers can read these formats",
             )),
-            false => needs_nothing("keys become text as the server prints them, and payloads are sent as they are"),
+            false => needs_nothing("tailpost sends keys as the text that the server prints, and payloads unchanged"),
         },
         "database.connectionTimeZone" | "database.serverTimezone" => {
-            needs_nothing("a TIMESTAMP in the binlog is in UTC, and comes so")
+            needs_nothing("the binlog stores a TIMESTAMP in UTC, and tailpost sends it in UTC")
         }
         "slot.stream.params" => match given.value.is_empty() {
-            true => needs_nothing("nothing is given"),
+            true => needs_nothing("the option has no value"),
             false if given.value.contains("origin") => Some((
                 OptionFate::NotPossible,
-                "rows that the server itself got by replication are published here, whatever their origin: leave them out of the \
-                 publication",
+                "tailpost publishes rows of any origin, including rows that the server received by replication: \
+                 leave them out of the publication",
             )),
             false => Some((
                 OptionFate::NotPossible,
-                "the stream is begun without options of one's own",
+                "tailpost cannot pass custom options to the replication stream",
             )),
         },
         "event.processing.failure.handling.mode"
@@ -320,33 +340,34 @@ fn by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Option<(
             true => needs_nothing(LOGGED),
             false => Some((
                 OptionFate::Different,
-                "there the connector goes on past what it cannot read; here the pipeline halts at it: name a topic for such events in \
-                 `spec.dead_letter`, or write `errors: {invalid: skip, unroutable: skip}`",
+                "Debezium skips events that it cannot read, but tailpost halts the pipeline: name a topic for such \
+                 events in `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
             )),
         },
         "provide.transaction.metadata" => match given.is("true") {
             true => Some((
                 OptionFate::Different,
-                "no records of transactions are published to `<topic.prefix>.transaction`",
+                "tailpost does not publish transaction metadata to `<topic.prefix>.transaction`",
             )),
             false => needs_nothing(NAMING),
         },
         "include.schema.changes" => match given.is("true") {
             true => Some((
                 OptionFate::Different,
-                "changes of schemas are not published to the topic `<topic.prefix>`",
+                "tailpost does not publish schema changes to the topic `<topic.prefix>`",
             )),
             false => needs_nothing(HISTORY),
         },
-        name if name.starts_with("notification.") => {
-            Some((OptionFate::Different, "no notifications are sent: see /status and logs"))
-        }
+        name if name.starts_with("notification.") => Some((
+            OptionFate::Different,
+            "tailpost does not send these notifications: see /status and the logs",
+        )),
         "topic.naming.strategy" if NAMED_BY_TABLE.iter().any(|class| given.value.ends_with(class)) => {
-            needs_nothing("topics of tables are named so")
+            needs_nothing("tailpost names the topics of tables in the same way")
         }
-        "tombstones.on.delete" if given.is("false") => needs_nothing("no tombstone stands behind a DELETE"),
+        "tombstones.on.delete" if given.is("false") => needs_nothing("tailpost sends no tombstone after a DELETE"),
         "skip.messages.without.change" | "after.state.only" | "include.query" if given.is("false") => {
-            needs_nothing("off there, too")
+            needs_nothing("this option is turned off in the connector")
         }
         _ => None,
     }

@@ -46,8 +46,8 @@ use super::yaml::{YamlMapping, YamlNode};
 pub use input::InputError;
 
 /// The comment at the top of every generated pipeline file.
-const HEAD: &str =
-    "# Of a Debezium connector, by `tailpost convert`: behind a line stands the option that it comes from.\n";
+const HEAD: &str = "# Converted from a Debezium connector by `tailpost convert`. The comment on a line names the option that it \
+     comes from.\n";
 const DECODER: &str = "io.debezium.connector.postgresql.transforms.DecodeLogicalDecodingMessageContent";
 
 /// The configuration texts of the Debezium connector to convert.
@@ -65,18 +65,18 @@ pub struct Connector<'t> {
 pub enum ConvertError {
     #[error(transparent)]
     Input(#[from] InputError),
-    #[error("the worker's properties")]
+    #[error("cannot read the worker's properties")]
     Worker(#[source] InputError),
-    #[error("no `connector.class`: expected the configuration of one connector")]
+    #[error("the input has no `connector.class`: expected the configuration of one connector")]
     NoClass,
     #[error(
-        "`{class}` is no connector that can be taken over: tailpost reads PostgreSQL, MySQL and MariaDB, so expected Debezium's \
-         PostgresConnector, MySqlConnector or MariaDbConnector"
+        "cannot convert the connector class `{class}`: tailpost reads PostgreSQL, MySQL and MariaDB; expected \
+         Debezium's PostgresConnector, MySqlConnector or MariaDbConnector"
     )]
     OtherClass { class: String },
     #[error(
-        "no event router among the transforms: expected one of type io.debezium.transforms.outbox.EventRouter. Changes of ordinary \
-         tables are published by `tables` of a pipeline file written by hand"
+        "the connector has no event router: expected a transform of type io.debezium.transforms.outbox.EventRouter. \
+         If it only publishes changes of non-outbox tables, write a pipeline file with `tables` by hand"
     )]
     NoRouter,
 }
@@ -124,7 +124,7 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
         has_placed: false,
     };
     for given in work.settings.take_empty() {
-        work.not_needed(&given.option, "it is empty");
+        work.not_needed(&given.option, "the option is empty");
     }
     let class = work.take("connector.class").ok_or(ConvertError::NoClass)?;
     let database = ConnectorDatabase::of_class(&class.value).ok_or_else(|| ConvertError::OtherClass {
@@ -221,7 +221,7 @@ impl TopicPrefix {
         }
         // `database.server.name` was the name of `topic.prefix` before Debezium 2.
         if let Some(old) = work.take("database.server.name") {
-            work.not_needed(&old.option, "topic.prefix stands above it");
+            work.not_needed(&old.option, "topic.prefix overrides this option");
         }
         Self {
             given: given.unwrap_or_else(|| GivenOption {
@@ -245,7 +245,10 @@ fn metadata(work: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
     } else {
         work.different(
             &option,
-            format!("`{ours}`: a pipeline's name has a-z 0-9 . _ - alone, 63 at most"),
+            format!(
+                "the pipeline is named `{ours}`, because a pipeline name can have at most 63 characters, and only \
+                 a-z 0-9 . _ -"
+            ),
         );
     }
     let mut metadata = YamlMapping::default();
@@ -320,7 +323,8 @@ fn shares(
         if !captured.tables.is_empty() {
             work.different(
                 "table.include.list, by default",
-                "rows of tables, which the router there takes too, are not read: name outboxes in `outbox.tables`",
+                "Debezium's event router also handles table rows, but this pipeline reads no tables: list your \
+                 outbox tables in `outbox.tables`",
             );
         }
         return shares;
@@ -330,7 +334,8 @@ fn shares(
             work.not_possible(
                 &predicate.option,
                 format!(
-                    "{}: nothing here can tell which tables that is. Taken for all; correct `outbox.tables` and `tables`",
+                    "{}: cannot determine which tables this predicate selects, so all tables are assumed; correct \
+                     `outbox.tables` and `tables`",
                     predicate.described()
                 ),
             );
@@ -344,8 +349,14 @@ fn shares(
         let patterns = match is_asked {
             true => {
                 let what = match is_everything {
-                    true => "the connector reads every table, and the file does not say which is the outbox",
-                    false => "none of its tables can be named by a pattern, or the predicate takes none",
+                    true => {
+                        "the connector reads every table, and its configuration does not say which table is the \
+                         outbox"
+                    }
+                    false => {
+                        "none of the connector's tables can be written as a pattern, or the predicate matches none \
+                         of them"
+                    }
                 };
                 vec![work.ask("table.include.list", "OUTBOX_TABLE", what)]
             }
@@ -391,14 +402,14 @@ fn chosen(
         let own = match database {
             ConnectorDatabase::Postgres => "",
             ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {
-                ", with those of the server's own schemas such as `mysql`"
+                ", which includes the server's own schemas such as `mysql`"
             }
         };
         work.different(
             option,
             format!(
-                "changes of every table that no router takes are published there: so `tables` has `*.*` here{own}. Name those that \
-                 are consumed, if they are few"
+                "Debezium publishes the changes of every table that no event router handles, so `tables` is \
+                 `*.*`{own}. If consumers need only a few tables, list those instead"
             ),
         );
     } else if !captured.tables_option.is_empty() && !captured.tables.is_empty() {
@@ -423,7 +434,8 @@ fn take_decoder(work: &mut ConversionState, mut decoder: Transform) -> bool {
     work.taken(&decoder.option, "spec.source.config.outbox.prefixes");
     work.different(
         &decoder.option,
-        "a message that is no JSON object is the payload as a whole, and unroutable without a topic: there it stops the connector",
+        "a message that is not a JSON object stops Debezium; tailpost uses the whole message as the payload, and \
+         treats it as unroutable if it gets no topic",
     );
     let keeps_nulls = decoder.settings.take("fields.null.include").is_some_and(|given| {
         work.taken(&given.option, "spec.processors[].drop_null_members");
@@ -439,8 +451,8 @@ fn tell_of_all(work: &mut ConversionState) {
     match tolerance {
         Some(given) if given.is("all") => work.different(
             &given.option,
-            "rows that fail are lost there. Here the pipeline halts at one: name a topic for them in `spec.dead_letter`, or write \
-             `errors: {invalid: skip, unroutable: skip}`",
+            "Debezium drops rows that fail, but tailpost halts the pipeline: name a topic for such rows in \
+             `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
         ),
         Some(given) => work.taken(&given.option, "spec.errors, by default: halt"),
         None => {}
@@ -448,14 +460,15 @@ fn tell_of_all(work: &mut ConversionState) {
     if let Some(given) = work.take("errors.deadletterqueue.topic.name") {
         work.not_possible(
             &given.option,
-            "without effect there, where sources have no dead letters; here `spec.dead_letter` has",
+            "this option has no effect in Kafka Connect, where source connectors have no dead letters; in tailpost, \
+             set `spec.dead_letter`",
         );
     }
     if work.platform == Platform::Connect {
         work.report.add(
             OptionFate::Different,
             "headers __debezium.context.*",
-            "records do not have them: they differ with each start of a connector",
+            "tailpost does not send these headers; their values change with each start of a connector",
         );
     }
 }

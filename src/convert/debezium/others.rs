@@ -14,26 +14,25 @@ pub(super) const TRACE_COLUMN: &str = "tracingspancontext";
 const KNOWN: [(&str, &str); 8] = [
     (
         ".ByLogicalTableRouter",
-        "write the topic that comes of it into `route.replacement`",
+        "write the resulting topic name into `route.replacement`",
     ),
     (
         ".RegexRouter",
-        "it renames topics: write the router's new names into `route.replacement`, and those of ordinary tables into the sink's `topic`",
+        "this transform renames topics: write the new names of outbox topics into `route.replacement`, and those of \
+         non-outbox tables into the sink's `topic`",
     ),
-    (".TimestampRouter", "no topic has a time in its name"),
+    (".TimestampRouter", "tailpost cannot put a time into a topic name"),
     (
         "InsertHeader",
-        "no header has a fixed value: let a column have it, and place it by `additional_headers`",
+        "tailpost cannot add a header with a fixed value: store the value in a column, and list that column in \
+         `additional_headers`",
     ),
-    ("HeaderFrom$Value", "place the column by `additional_headers`"),
-    ("HeaderFrom$Key", "place the column by `additional_headers`"),
-    (
-        "Filter",
-        "leave out by a processor of type `filter`, in front of this one",
-    ),
+    ("HeaderFrom$Value", "list the column in `additional_headers`"),
+    ("HeaderFrom$Key", "list the column in `additional_headers`"),
+    ("Filter", "add a processor of type `filter` before the outbox processor"),
     (
         ".EventRouter",
-        "not Debezium's own router: what it does to records is to be written by hand",
+        "this is not Debezium's own event router: reproduce its effect in the pipeline file by hand",
     ),
 ];
 
@@ -55,21 +54,24 @@ pub(super) fn tell(work: &mut ConversionState, mut transform: Transform) {
         None if class.ends_with("ExtractNewRecordState") => match work.has_ordinary {
             true => (
                 OptionFate::NotPossible,
-                "changes of the ordinary tables come in the sink's `envelope`, whose `after` is the row: there is no form without \
-                 one, so let consumers read `after`, or leave these tables to the connector"
+                "tailpost always wraps changes of non-outbox tables in the sink's `envelope`: let the consumers read \
+                 the row from its `after` field, or keep these tables in Debezium"
                     .to_owned(),
             ),
             false => (OptionFate::NotNeeded, "outbox events need no unwrapping".to_owned()),
         },
         None => (
             OptionFate::NotPossible,
-            format!("{class} is not known here: what it does to records is to be done by the application, or the consumer"),
+            format!(
+                "tailpost does not know the transform {class}: the application or the consumer must make its changes \
+                 to the records"
+            ),
         ),
     };
     work.report.add(fate, &transform.option, text);
     if let Some(predicate) = &transform.predicate {
         let text = format!(
-            "the transform leaves all other records as they are: see {}",
+            "this predicate only limits which records the transform changes: see {}",
             transform.option
         );
         work.report.add(fate, &predicate.option, text);
@@ -84,11 +86,11 @@ pub(super) fn take_tracer(work: &mut ConversionState, mut tracer: Transform) -> 
     work.taken(&tracer.option, "spec.processors[].columns.trace");
     work.different(
         &tracer.option,
-        "no span of its own is made: the row's context goes on as it is, in headers",
+        "tailpost creates no span for this transform: it passes the row's trace context on unchanged, in headers",
     );
     let column = tracer.settings.take("tracing.span.context.field");
     for (_, given) in tracer.settings.take_under("tracing.") {
-        work.not_needed(&given.option, "no span of its own is made");
+        work.not_needed(&given.option, "tailpost creates no span for this transform");
     }
     if let Some(given) = &column {
         work.taken(&given.option, "spec.processors[].columns.trace");
@@ -117,12 +119,13 @@ pub(super) fn take_skipped(work: &mut ConversionState, has_outbox_tables: bool) 
     if has_outbox_tables && skips("c") {
         work.not_possible(
             option,
-            "without INSERTs no event comes from an outbox's table there: leave them out here by `tables` of a processor",
+            "the connector skips INSERTs, so it publishes no events from outbox tables: for the same result, leave \
+             these tables out of the processor's `tables`",
         );
     }
     if !work.has_ordinary {
         if let Some(given) = given.filter(|_| !skips("c")) {
-            work.not_needed(&given.option, "only INSERTs of an outbox are events");
+            work.not_needed(&given.option, "only INSERTs into an outbox table are events");
         }
         return None;
     }
@@ -134,7 +137,7 @@ pub(super) fn take_skipped(work: &mut ConversionState, has_outbox_tables: bool) 
     if kept.is_empty() {
         work.not_possible(
             option,
-            "nothing of the ordinary tables is published then: leave out `tables` of the source",
+            "this option skips every change of non-outbox tables: remove `tables` from the source",
         );
         return None;
     }
@@ -145,11 +148,7 @@ pub(super) fn take_skipped(work: &mut ConversionState, has_outbox_tables: bool) 
         return None;
     }
     let mut filter = YamlMapping::default();
-    filter.set(
-        "type",
-        YamlNode::text("filter"),
-        "changes of tables that no router takes",
-    );
+    filter.set("type", YamlNode::text("filter"), "changes of non-outbox tables");
     filter.set("ops", YamlNode::Texts(kept), option);
     Some(filter)
 }

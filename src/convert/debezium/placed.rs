@@ -36,17 +36,22 @@ pub(super) fn placements(work: &mut ConversionState, router: &mut Transform) -> 
         let place = place.to_ascii_lowercase();
         let is_there = |placed: &[(String, String)]| placed.iter().any(|(known, _)| known == name);
         let refused = match place.as_str() {
-            _ if column.is_empty() || name.is_empty() => Some("is no placement: place it by hand"),
-            "header" if name == "id" => Some("the event's id is there by this name; place it by another"),
-            "envelope" if name == "payload" => Some("the payload is there by this name; place it by another"),
-            "header" if is_there(&placements.headers) => {
-                Some("another column is there by this name, and a header is there once; place it by another")
+            _ if column.is_empty() || name.is_empty() => {
+                Some("not a valid placement: add the field to the pipeline file by hand")
             }
+            "header" if name == "id" => Some("the header with the event id already has this name; choose another name"),
+            "envelope" if name == "payload" => {
+                Some("the payload already has this name in the envelope; choose another name")
+            }
+            "header" if is_there(&placements.headers) => Some(
+                "another column already uses this header name, and tailpost sends each header only once; choose \
+                     another name",
+            ),
             "envelope" if is_there(&placements.members) => {
-                Some("another column is there by this name; place it by another")
+                Some("another column already has this name in the envelope; choose another name")
             }
             "header" | "envelope" | "partition" => None,
-            _ => Some("is no placement: place it by hand"),
+            _ => Some("not a valid placement: add the field to the pipeline file by hand"),
         };
         match (refused, place.as_str()) {
             (Some(why), _) => work.not_possible(&given.option, format!("`{placement}`: {why}")),
@@ -102,11 +107,11 @@ pub(super) fn set_placed(
             processor.set(
                 "on_null",
                 YamlNode::text("keep"),
-                "placed columns that are NULL are there, too",
+                "Debezium also sends additional fields that are NULL",
             );
         }
     } else if missing.is_given {
-        work.not_needed(&missing.option, "no column is placed");
+        work.not_needed(&missing.option, "the event router has no additional fields");
     }
 }
 
@@ -121,18 +126,21 @@ pub(super) fn set_json(
         return;
     }
     match database {
-        ConnectorDatabase::Postgres => processor.set("json_as", YamlNode::text("text"), "JSON columns are text there"),
+        ConnectorDatabase::Postgres => {
+            processor.set("json_as", YamlNode::text("text"), "Debezium sends JSON columns as text")
+        }
         ConnectorDatabase::Mysql => processor.set(
             "json_as",
             YamlNode::text("compact"),
-            "JSON columns are text without blanks there",
+            "Debezium sends JSON columns as text without spaces",
         ),
         // MariaDB's JSON columns are already text, so no setting is needed.
         ConnectorDatabase::Mariadb => {}
     }
     work.different(
         &placements.option,
-        "columns of dates, times, bytes and arrays, and exact numbers beside the payload, are as the server prints them, whatever \
-         decimal.handling.mode and time.precision.mode say: see \"Differences\" of docs/migrate-from-debezium.md",
+        "tailpost writes dates, times, bytes and arrays, and exact numbers in the envelope, as the server prints \
+         them, and ignores decimal.handling.mode and time.precision.mode: see \"Differences\" in \
+         docs/migrate-from-debezium.md",
     );
 }

@@ -44,7 +44,7 @@ pub(super) fn processor(work: &mut ConversionState, router: &mut Transform, outb
     processor.set(
         "header_names",
         YamlNode::Mapping(header_names()),
-        "the headers of the router",
+        "the same headers as Debezium's event router",
     );
     set_placed(work, &mut processor, router, &placements);
     set_json(work, &mut processor, &placements, outboxes.database);
@@ -59,15 +59,21 @@ pub(super) fn processor(work: &mut ConversionState, router: &mut Transform, outb
 }
 
 const NOT_NEEDED: [(&str, &str); 4] = [
-    ("table.field.event.type", "the router itself does nothing with it"),
-    ("table.field.event.schema.version", "values have no Connect schema here"),
+    (
+        "table.field.event.type",
+        "Debezium's event router does not use this option either",
+    ),
+    (
+        "table.field.event.schema.version",
+        "tailpost's record values have no Kafka Connect schema",
+    ),
     (
         "tracing.operation.name",
-        "no span of its own is made: the row's context goes on as it is",
+        "tailpost creates no span for the event router: it passes the row's trace context on unchanged",
     ),
     (
         "tracing.with.context.field.only",
-        "only rows with a context have its headers",
+        "tailpost adds trace headers only for rows that have a trace context",
     ),
 ];
 
@@ -86,12 +92,19 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
     match Template::parse(&groups) {
         Err(error) => work.not_possible(
             &replacement.option,
-            format!("{error}: write the topic into {path}.replacement, with the expression's groups as `${{name}}`"),
+            format!(
+                "{error}: write the topic into {path}.replacement, and refer to the groups of the regular expression \
+                 as `${{name}}`"
+            ),
         ),
         Ok(template) => {
             let refused = match &expression {
                 Some(expression) => Rewrite::new(expression, &template).err().map(|error| error.to_string()),
-                None => Some("a possessive quantifier would repeat what it stands behind here".to_owned()),
+                None => Some(
+                    "the regular expression has a possessive quantifier, which tailpost would read as a second \
+                     repetition"
+                        .to_owned(),
+                ),
             };
             if let Some(error) = refused {
                 let option = if regex.is_given {
@@ -102,8 +115,8 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
                 work.not_possible(
                     option,
                     format!(
-                        "{error}: write one into {path}.regex that has the replacement's groups, and no look-around, back \
-                         reference or possessive quantifier"
+                        "{error}: set {path}.regex to a regular expression that has the groups of the replacement, \
+                         and no look-around, back reference or possessive quantifier"
                     ),
                 );
             }
@@ -126,7 +139,8 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
     if regex.is_given {
         work.different(
             &regex.option,
-            "a value that does not match is unroutable (`spec.errors.unroutable`), where the router takes it for a topic's name",
+            "if a value does not match, Debezium uses it as the topic name, but tailpost treats the event as \
+             unroutable (`spec.errors.unroutable`)",
         );
     }
     route
@@ -246,7 +260,7 @@ fn columns(
         Some(given) if work.has_no_record_times() => {
             work.not_needed(
                 &given.option,
-                "Debezium Server sends no times of its own: records have the commit's",
+                "Debezium Server does not set this record timestamp either; tailpost uses the commit time",
             );
         }
         Some(given) => {
@@ -255,12 +269,15 @@ fn columns(
         }
         None => work.different(
             &format!("transforms.{}.table.field.event.timestamp", router.alias),
-            "records have the time of the commit, where the connector's is that of its own reading",
+            "tailpost uses the commit time as the record timestamp; Debezium uses the time at which it read the event",
         ),
     }
     if let Some((column, option)) = placements.partition.take() {
         match work.has_no_record_times() {
-            true => work.not_needed(&option, "Debezium Server places no partition: the key decides"),
+            true => work.not_needed(
+                &option,
+                "Debezium Server ignores a partition field too: the key determines the partition",
+            ),
             false => columns.set("partition", YamlNode::text(column), option),
         }
     }
@@ -317,7 +334,7 @@ fn set_formats(
     processor.set(
         "keep_empty_key",
         YamlNode::flag(true),
-        "an empty key has its partition there, too",
+        "Debezium also partitions by an empty key",
     );
     if let KeyFormat::Json { schema } = &formats.key {
         processor.set("key_as", YamlNode::text("json"), &formats.key_option);
@@ -343,7 +360,8 @@ fn set_formats(
         match is_expanded || has_members {
             true => work.not_possible(
                 &formats.payload_option,
-                "schemas of expanded payloads and of placed columns: values come without a schema, as with `schemas.enable=false`",
+                "tailpost cannot write schemas for expanded payloads or additional fields: it sends values without a \
+                 schema, as with `schemas.enable=false`",
             ),
             false => processor.set("payload_schema", YamlNode::text(schema.clone()), ""),
         }
@@ -375,19 +393,24 @@ fn payload_form(
             if let Some(option) = expand {
                 work.different(
                     option,
-                    "with this converter it makes `Struct{…}` of JSON: the payload is sent as it is here",
+                    "with this converter, Debezium writes an expanded JSON payload as `Struct{…}`; tailpost sends \
+                     the payload unchanged",
                 );
             }
             if has_members {
                 work.different(
                     &formats.payload_option,
-                    "with this converter placed columns make `Struct{…}`: a JSON object here",
+                    "with this converter, Debezium writes a value with additional fields as `Struct{…}`; tailpost \
+                     sends a JSON object",
                 );
             }
             match (outboxes.are_messages, outboxes.database) {
-                (true, _) => Some(("text", "a JSON string in a message is its content".to_owned())),
+                (true, _) => Some((
+                    "text",
+                    "a payload that is a JSON string is sent without its quotes".to_owned(),
+                )),
                 (false, ConnectorDatabase::Mysql) => {
-                    Some(("compact", "JSON columns are without blanks there".to_owned()))
+                    Some(("compact", "Debezium sends JSON columns without spaces".to_owned()))
                 }
                 // PostgreSQL payloads need no conversion, and MariaDB stores JSON as plain text.
                 (false, ConnectorDatabase::Postgres | ConnectorDatabase::Mariadb) => None,
@@ -399,13 +422,14 @@ fn payload_form(
         PayloadFormat::Json { .. } => {
             work.different(
                 &formats.payload_option,
-                "a binary payload is Base64 there; here one that is no text is `invalid`, and halts by default: for bytes leave out \
-                 `payload_as`",
+                "Debezium encodes a binary payload as Base64; in tailpost, a payload that is not text is `invalid` \
+                 and halts the pipeline by default: to send raw bytes, remove `payload_as`",
             );
             if outboxes.database == ConnectorDatabase::Mysql {
                 work.different(
                     &formats.payload_option,
-                    "of a JSON column the text in the string has a blank behind each `,` and `:`, as MySQL prints it",
+                    "if the payload is a JSON column, the string that tailpost sends has a space after each `,` and \
+                     `:`, as MySQL prints it",
                 );
             }
             Some(("json_string", formats.payload_option.clone()))
@@ -433,7 +457,10 @@ fn set_drops(
         match (is_expanded, option) {
             (true, Some(option)) => work.place(processor, PROCESSOR, key, YamlNode::flag(drops), &option),
             (true, None) => processor.set(key, YamlNode::flag(drops), ""),
-            (false, Some(option)) => work.not_needed(&option, "payloads are not expanded"),
+            (false, Some(option)) => work.not_needed(
+                &option,
+                "this option applies only to expanded payloads, and this pipeline does not expand them",
+            ),
             (false, None) => {}
         }
     }
@@ -444,7 +471,10 @@ fn set_on_update(work: &mut ConversionState, processor: &mut YamlMapping, router
         return;
     };
     if are_messages {
-        return work.not_needed(&given.option, "nobody updates a message");
+        return work.not_needed(
+            &given.option,
+            "the events are messages in the log, which cannot be updated",
+        );
     }
     let word = match given.value.to_ascii_lowercase().as_str() {
         "fatal" => "halt",

@@ -42,22 +42,26 @@ const SAME: [(&str, &str); 19] = [
 ];
 
 const NOT_NEEDED: [(&[&str], &str); 5] = [
-    (&["key.serializer", "value.serializer"], "records are bytes here"),
+    (
+        &["key.serializer", "value.serializer"],
+        "tailpost sends keys and values as bytes, and needs no serializer",
+    ),
     (
         &["acks", "enable.idempotence", "max.in.flight.requests.per.connection"],
-        "the producer is idempotent, with acks=all, always",
+        "tailpost's producer is always idempotent, with acks=all",
     ),
     (
         &["retries", "delivery.timeout.ms", "max.block.ms"],
-        "what can heal is tried until it does",
+        "tailpost retries after temporary errors until the delivery succeeds",
     ),
     (
         &["buffer.memory"],
-        "`spec.delivery.max_in_flight_bytes` bounds what waits",
+        "`spec.delivery.max_in_flight_bytes` limits how much is buffered",
     ),
     (
         &["linger.ms", "batch.size"],
-        "records wait for others only while there is a backlog; set `client_conf` of this name to have it always",
+        "tailpost delays records to fill batches only while there is a backlog; to batch always, set this property \
+         in `client_conf`",
     ),
 ];
 
@@ -105,7 +109,8 @@ fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
         None => {
             work.before_start(
                 "bootstrap.servers",
-                "the worker has the brokers: set KAFKA_BROKERS in the environment, or convert with --worker",
+                "only the Connect worker's configuration names the brokers: set KAFKA_BROKERS in the environment, or \
+                 convert with --worker",
             );
             config.set(
                 "brokers",
@@ -128,15 +133,16 @@ fn set_tables(work: &mut ConversionState, config: &mut YamlMapping, prefix: &Giv
     config.set(
         "topic",
         YamlNode::text(format!("{prefix}{delimiter}{schema}{delimiter}${{source.table}}")),
-        "tables that no router takes",
+        "topics of non-outbox tables",
     );
     let mut envelope = YamlMapping::default();
     envelope.set("type", YamlNode::text("debezium"), "");
     envelope.set("schema", YamlNode::text("omit"), "");
     config.set("envelope", YamlNode::Mapping(envelope), "");
     work.different(
-        "tables that no router takes",
-        "their changes come as JSON without schemas, with values as the server prints them, and without tombstones behind DELETEs",
+        "non-outbox tables",
+        "tailpost sends their changes as JSON without schemas, with values as the server prints them, and without a \
+         tombstone after a DELETE",
     );
 }
 
@@ -148,7 +154,7 @@ fn set_exactly_once(work: &mut ConversionState, config: &mut YamlMapping) {
         true => work.place(config, PATH, "exactly_once", YamlNode::flag(true), &given.option),
         false => work.not_needed(
             &given.option,
-            "at least once is the default: see `exactly_once` of the sink",
+            "tailpost delivers at least once by default: see `exactly_once` of the sink",
         ),
     }
 }
@@ -166,13 +172,17 @@ fn set_topics(work: &mut ConversionState, config: &mut YamlMapping) {
         };
         match given.value.parse::<i32>() {
             Ok(number) if number > 0 => work.place(&mut topics, &path, key, YamlNode::number(number), &given.option),
-            _ => work.not_needed(&given.option, "the broker's default holds without it"),
+            _ => work.not_needed(
+                &given.option,
+                "tailpost uses the broker's default when this value is not set",
+            ),
         }
     }
     for (_, given) in work.settings.take_under("topic.creation.") {
         work.not_possible(
             &given.option,
-            "topics are made with partitions and replicas alone: make this one beforehand",
+            "tailpost sets only partitions and replicas when it creates a topic: create the topic by hand before the \
+             first start",
         );
     }
     if !topics.is_empty() {
@@ -202,7 +212,8 @@ fn client_conf(work: &mut ConversionState) -> YamlMapping {
                 Some(reason) => work.not_possible(
                     &given.option,
                     format!(
-                        "left out, since librdkafka refuses it ({reason}): set another value in `client_conf`, if any"
+                        "librdkafka refuses this value ({reason}), so it was left out: if you need the property, set \
+                         another value in `client_conf`"
                     ),
                 ),
             }
@@ -265,29 +276,34 @@ fn set_other(
             work.place(conf, CONF, "ssl.keystore.password", YamlNode::text(secret), option);
         }
         ("ssl.truststore.type", "PEM", _) | ("ssl.keystore.type", _, "PKCS12") => {
-            work.not_needed(option, "the file's own form says it");
+            work.not_needed(option, "librdkafka needs no setting for this type of store file");
         }
         (name, ..) if name.starts_with("ssl.truststore.") => work.not_possible(
             option,
-            "no Java key stores here: `keytool -exportcert -rfc` gives PEM, and `client_conf` takes its file as `ssl.ca.location`",
+            "tailpost cannot read a Java trust store: export it as PEM with `keytool -exportcert -rfc`, and set \
+             `ssl.ca.location` in `client_conf`",
         ),
         (name, ..) if name.starts_with("ssl.keystore.") || name == "ssl.key.password" => work.not_possible(
             option,
-            "no Java key stores here: a PKCS#12 file by `ssl.keystore.location` and `ssl.keystore.password`, or PEM by \
-             `ssl.certificate.location` and `ssl.key.location` of `client_conf`",
+            "tailpost cannot read a Java key store: in `client_conf`, set `ssl.keystore.location` and \
+             `ssl.keystore.password` for a PKCS#12 file, or `ssl.certificate.location` and `ssl.key.location` for \
+             PEM files",
         ),
         ("ssl.cipher.suites", ..) => work.not_possible(
             option,
-            "OpenSSL has other names of them than Java: set these in `client_conf`, or leave the choice to client and broker",
+            "OpenSSL and Java name cipher suites differently: set the OpenSSL names in `client_conf`, or let the \
+             client and broker choose",
         ),
         ("partitioner.class", ..) => work.not_possible(
             option,
-            "the key decides as in Java's default partitioner; for another, let a column say it: `columns.partition`",
+            "tailpost partitions by key, like Java's default partitioner; to choose the partition yourself, store it \
+             in a column and set `columns.partition`",
         ),
-        ("interceptor.classes", ..) => work.not_possible(option, "no Java code runs here"),
+        ("interceptor.classes", ..) => work.not_possible(option, "tailpost cannot run Java code"),
         _ => work.not_possible(
             option,
-            "no property of librdkafka is known for it: look through its CONFIGURATION.md, and set it in `client_conf`",
+            "no equivalent librdkafka property is known: look for one in librdkafka's CONFIGURATION.md, and set it \
+             in `client_conf`",
         ),
     }
 }
@@ -302,7 +318,8 @@ fn set_jaas(work: &mut ConversionState, conf: &mut YamlMapping, given: &GivenOpt
     let (Some(user), Some(password)) = (quoted("username"), quoted("password")) else {
         return work.not_possible(
             &given.option,
-            "no user and password in it: set librdkafka's own properties for this mechanism in `client_conf`",
+            "the JAAS configuration lacks a username or password: set librdkafka's properties for this SASL \
+             mechanism in `client_conf`",
         );
     };
     let part = |end: &str, value: String| GivenOption {
@@ -335,13 +352,19 @@ fn take_sink_type(work: &mut ConversionState) {
     if let Some(given) = work.take("sink.type") {
         match given.is("kafka") {
             true => work.taken(&given.option, "spec.sinks[].type"),
-            false => work.not_possible(&given.option, "records go to Kafka alone"),
+            false => work.not_possible(&given.option, "only a sink of type `kafka` can be converted"),
         }
     } else if work.platform == Platform::Server {
-        work.not_possible("debezium.sink.type", "the file names no sink: taken for `kafka`");
+        work.not_possible(
+            "debezium.sink.type",
+            "the configuration names no sink type, so `kafka` is assumed",
+        );
     }
     for (_, given) in work.settings.take_under("sink.kafka.") {
-        work.not_needed(&given.option, "every record is waited for, for as long as it takes");
+        work.not_needed(
+            &given.option,
+            "tailpost waits for the acknowledgement of every record, however long that takes",
+        );
     }
 }
 

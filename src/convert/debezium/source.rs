@@ -59,7 +59,7 @@ fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
     let plugin = work.take("plugin.name");
     match &plugin {
         Some(given) if given.is("pgoutput") => {
-            work.not_needed(&given.option, "always pgoutput");
+            work.not_needed(&given.option, "tailpost always uses pgoutput");
             config.set("slot", YamlNode::text(slot), &slot_option);
             work.taken(&slot_option, &format!("{PATH}.slot"));
         }
@@ -71,8 +71,9 @@ fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
             work.not_possible(
                 option,
                 format!(
-                    "slot `{slot}` was made with {name}, and cannot be read by pgoutput: the file names a slot of its own. Start \
-                     tailpost first, so that it is made, stop the connector when it is idle, and expect what came between twice"
+                    "slot `{slot}` was created with the plugin {name}, but tailpost needs pgoutput, so the pipeline \
+                     file names a new slot. Start tailpost first to create that slot, then stop the connector when \
+                     it is idle. Events between these two steps are delivered twice"
                 ),
             );
             config.set("slot", YamlNode::text(format!("{slot}_tailpost")), &slot_option);
@@ -86,7 +87,8 @@ fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
             true => work.place(config, PATH, "create", YamlNode::flag(false), &given.option),
             false => work.not_needed(
                 &given.option,
-                "a publication that is there is used as it is; one that is made has the tables that are read, and no others",
+                "tailpost uses an existing publication unchanged; if there is none, it creates one with only the \
+                 tables that it reads",
             ),
         }
     }
@@ -97,9 +99,9 @@ fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
         match flag {
             true => work.different(
                 &given.option,
-                "a slot is never dropped: drop it when the pipeline is given up",
+                "tailpost never drops a slot: drop it by hand when you retire the pipeline",
             ),
-            false => work.not_needed(&given.option, "a slot is never dropped"),
+            false => work.not_needed(&given.option, "tailpost never drops a slot"),
         }
     }
 }
@@ -110,12 +112,13 @@ fn set_mysql(work: &mut ConversionState, config: &mut YamlMapping) {
             Ok(id) if id > 0 => work.place(config, PATH, "server_id", YamlNode::number(id), &given.option),
             _ => work.not_possible(
                 &given.option,
-                "no server id: write one that no other server and reader has",
+                "not a valid server id: set `server_id` to a number that no other server or binlog reader uses",
             ),
         }
         work.different(
             &given.option,
-            "one id for one reader: the connector must be stopped, or one throws the other out",
+            "two binlog readers with the same server id disconnect each other: stop the connector before you start \
+             tailpost",
         );
     }
 }
@@ -133,26 +136,26 @@ fn set_start(work: &mut ConversionState, database: ConnectorDatabase) {
     match reads_rows {
         true => work.different(
             option,
-            "no snapshot: rows from before the slot or the binlog are not read. Those that the connector has read already it \
-             has sent",
+            "tailpost takes no snapshot, so it does not read rows that are older than the slot or the binlog. The \
+             connector has already sent the rows that it read",
         ),
-        false => work.not_needed(option, "no snapshot is made"),
+        false => work.not_needed(option, "tailpost takes no snapshot either"),
     }
     match database {
         ConnectorDatabase::Postgres => work.not_needed(
             "the saved offset",
-            "the slot has it: the stream goes on where it stands",
+            "the replication slot holds the position, and tailpost continues from there",
         ),
         ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {
             let place = match work.platform {
                 Platform::Connect => "the value of the connector's record in the offsets topic",
-                Platform::Server => "the file of offset.storage.file.filename, such as data/offsets.dat,",
+                Platform::Server => "the file named by offset.storage.file.filename, such as data/offsets.dat,",
             };
             work.before_start(
                 "the saved offset",
                 format!(
-                    "give {place} to `tailpost position import --debezium`; without it everything that the \
-                     binlog still has is sent once more"
+                    "pass {place} to `tailpost position import --debezium`; otherwise all events that are still in \
+                     the binlog are sent again"
                 ),
             );
         }

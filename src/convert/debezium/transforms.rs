@@ -71,7 +71,7 @@ impl Predicate {
         match &self.condition {
             TransformCondition::Topic(expression) => format!("{not}topics that match `{expression}`"),
             TransformCondition::Tombstone => format!("{not}tombstones"),
-            TransformCondition::Other(class) => format!("{not}by {class}"),
+            TransformCondition::Other(class) => format!("{not}records selected by {class}"),
         }
     }
 }
@@ -89,7 +89,7 @@ pub(super) fn take(work: &mut ConversionState) -> Vec<Transform> {
             let Some(class) = settings.take("type") else {
                 work.not_possible(
                     &chain.option,
-                    format!("`{alias}` has no `{prefix}type`: it does nothing"),
+                    format!("the transform `{alias}` has no `{prefix}type`, so it does nothing"),
                 );
                 continue;
             };
@@ -103,7 +103,7 @@ pub(super) fn take(work: &mut ConversionState) -> Vec<Transform> {
         }
         work.not_needed(
             &chain.option,
-            "one processor a router: the chain's parts are told below",
+            "each event router becomes one processor; the transforms have their own entries in this report",
         );
     }
     forget_unused(work);
@@ -114,13 +114,13 @@ fn take_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -
     let negate = settings.take("negate");
     let Some(name) = settings.take("predicate") else {
         if let Some(negate) = negate {
-            work.not_needed(&negate.option, "there is no predicate that it could turn around");
+            work.not_needed(&negate.option, "the transform has no predicate to negate");
         }
         return None;
     };
     let is_negated = negate.as_ref().is_some_and(|negate| negate.is("true"));
     if let Some(negate) = negate {
-        work.not_needed(&negate.option, "told of with its predicate");
+        work.not_needed(&negate.option, "this option is converted together with its predicate");
     }
     // Do not consume the predicate's options yet, because other transforms may use the same predicate.
     let option = |end: &str| format!("predicates.{}.{end}", name.value);
@@ -143,16 +143,19 @@ fn take_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -
 fn forget_unused(work: &mut ConversionState) {
     let unused: Vec<(String, GivenOption)> = work.settings.take_under("transforms.");
     for (_, given) in unused {
-        work.not_needed(&given.option, "`transforms` does not name it: without effect there too");
+        work.not_needed(
+            &given.option,
+            "`transforms` does not list this transform, so it has no effect in Debezium either",
+        );
     }
     if let Some(given) = work.take("predicates") {
-        work.not_needed(&given.option, "predicates are told of below");
+        work.not_needed(&given.option, "the predicates have their own entries in this report");
     }
     for (_, given) in work.settings.take_under("predicates.") {
         work.report.add(
             OptionFate::Taken,
             given.option,
-            "decides which outboxes a processor takes",
+            "decides which outboxes a processor handles",
         );
     }
 }

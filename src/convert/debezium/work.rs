@@ -53,7 +53,7 @@ impl ConversionState {
         self.report.add(
             OptionFate::Unknown,
             option,
-            "nothing of it was taken over: look up what it does there",
+            "tailpost does not know this option and did not convert it: look up what it does in Debezium",
         );
     }
 
@@ -131,7 +131,8 @@ impl ConversionState {
                 self.different(
                     option,
                     format!(
-                        "`${{{placeholder}}}` is filled in by what deploys the connector: here it is a variable of the environment"
+                        "`${{{placeholder}}}` is a placeholder that your deployment fills in for the connector; \
+                         tailpost reads it as an environment variable"
                     ),
                 );
                 return placeholder.to_owned();
@@ -150,8 +151,8 @@ impl ConversionState {
         self.different(
             option,
             format!(
-                "`${{{placeholder}}}` is a config provider's of Connect: set {variable} in the environment, or write \
-                 `${{file:/path}}` with a file that holds this value alone"
+                "`${{{placeholder}}}` refers to a config provider of Kafka Connect: set {variable} in the \
+                 environment, or write `${{file:/path}}` with a file that holds only this value"
             ),
         );
         variable
@@ -168,7 +169,8 @@ impl ConversionState {
             let value = format!("${{{name}}}");
             self.different(
                 &given.option,
-                "secrets are not copied, nor is the default of this one: the variable must be set",
+                "secrets are not copied, and neither is the default value of this secret: set its environment \
+                 variable",
             );
             return self.value(&GivenOption {
                 option: given.option.clone(),
@@ -187,7 +189,10 @@ impl ConversionState {
     pub(super) fn ask(&mut self, option: &str, variable: &str, what: &str) -> String {
         self.not_possible(
             option,
-            format!("{what}: set {variable} in the environment, or write it in its place"),
+            format!(
+                "{what}: set {variable} in the environment, or replace the variable with its value in the pipeline \
+                 file"
+            ),
         );
         format!("${{{variable}}}")
     }
