@@ -264,7 +264,7 @@ pub(crate) fn write_hex(out: &mut Vec<u8>, bytes: &[u8]) {
 pub enum TextFault {
     #[error("its bytes are not UTF-8")]
     NotUtf8,
-    #[error("it has a \\u escape of half a surrogate pair")]
+    #[error("it has a \\u escape that is only half of a surrogate pair")]
     LoneSurrogate,
 }
 

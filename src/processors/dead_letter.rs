@@ -65,16 +65,20 @@ pub struct DeadLetters {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unparkable {
     #[error(
-        "its bytes were discarded as they came in, so there is only a stub to be parked: set \
-         `dead_letter.config.oversized: stub` to let it be"
+        "its bytes were discarded while it was read, so only a stub without the payload can be dead-lettered: set \
+         `dead_letter.config.oversized: stub` to allow that"
     )]
     Discarded,
     #[error(
-        "its dead letter of {bytes} bytes is too large for topic `{topic}` too: raise max.message.bytes of that topic (and \
-         message.max.bytes, if client_conf has it), or set `dead_letter.config.oversized: stub`"
+        "its dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`: raise \
+         max.message.bytes of that topic (and message.max.bytes, if client_conf sets it), or set \
+         `dead_letter.config.oversized: stub`"
     )]
     TooLarge { topic: Arc<str>, bytes: usize },
-    #[error("topic `{topic}` does not even take a stub of {bytes} bytes: raise its max.message.bytes")]
+    #[error(
+        "the dead-letter topic `{topic}` does not even take a stub of {bytes} bytes (a dead letter without the \
+         payload): raise its max.message.bytes"
+    )]
     StubTooLarge { topic: Arc<str>, bytes: usize },
 }
 

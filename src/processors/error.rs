@@ -169,73 +169,83 @@ impl ErrorKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     #[error(
-        "there is no field `{field}` for the payload: expected the member or column that `columns.payload` names, \
-         be it null"
+        "there is no field `{field}` for the payload: expected the JSON member or column that `columns.payload` \
+         names (its value may be null)"
     )]
     NoPayload { field: String },
     #[error(
-        "there is no field `{field}` for {place}: expected the member or column, be it null, or `on_missing: skip`"
+        "there is no field `{field}` for {place}: add this JSON member or column (its value may be null), or set \
+         `on_missing: skip`"
     )]
     NoAdditionalField { place: String, field: String },
     #[error(
-        "`{field}` is no time after 1970: expected a date and time, or a count of s, ms, us or ns (`columns.timestamp.unit` says \
-         of which, and is needed below 10^8)"
+        "`{field}` is not a time after 1970: expected a date and time, or a number of s, ms, us or ns since 1970 \
+         (`columns.timestamp.unit` sets the unit, and is required for numbers below 10^8)"
     )]
     NoTimestamp { field: String },
     #[error("`{field}` holds no headers: expected a JSON object or an hstore")]
     NoHeaders { field: String },
-    #[error("`{field}` is no partition: expected an integer from 0 to 2147483647, or null for the key's")]
+    #[error(
+        "`{field}` is not a valid partition: expected an integer from 0 to 2147483647, or null to partition by key"
+    )]
     NoPartition { field: String },
-    #[error("`{field}` is no retry setting: expected {expected}, or null for the sink's own setting")]
+    #[error("`{field}` is not a valid retry setting: expected {expected}, or null to use the sink's setting")]
     NoRetrySetting { field: String, expected: &'static str },
-    #[error("`strict` found no text in {fields}: expected a non-empty text, a number or a boolean in each")]
+    #[error(
+        "`strict` found no text in {fields}: expected a non-empty text, a number or a boolean in each of these fields"
+    )]
     StrictFields { fields: String },
-    #[error("`strict` found no topic: {tried}; expected a topic there, or `strict: false` for {later}")]
+    #[error("`strict` found no topic: {tried}; give the event a topic, or set `strict: false` to fall back to {later}")]
     StrictTopic { tried: String, later: &'static str },
-    #[error("`{field}` is no text: {fault}; expected what can be written as UTF-8")]
+    #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
     NotText { field: String, fault: TextFault },
     #[error(
-        "the payload is not UTF-8, which the envelope needs: set `raw_payload: true` to publish the bytes as they are"
+        "the payload is not UTF-8, but the envelope requires UTF-8: set `raw_payload: true` to publish the bytes \
+         unchanged"
     )]
     PayloadNotText,
     #[error(
-        "its cloudevents attribute `{attribute}` has a control character or a noncharacter: expected text without them"
+        "the CloudEvents attribute `{attribute}` has a control character or a Unicode noncharacter: expected text \
+         without such characters"
     )]
     IllegalAttribute { attribute: &'static str },
     #[error("{reason}")]
     Unreadable { reason: String },
-    #[error("the change holds no new row: expected one with an insert")]
+    #[error("the change has no new row: expected a new row in every INSERT")]
     NoNewRow,
 
     #[error(
-        "`{path}` cannot be masked: it is {found}; expected {expected}, or `on_mismatch: ignore` to leave it as it is"
+        "`{path}` cannot be masked: it is {found}; expected {expected}, or set `on_mismatch: ignore` to leave such \
+         values unmasked"
     )]
     Unmaskable {
         path: String,
         expected: &'static str,
         found: &'static str,
     },
-    #[error("`{path}` cannot be masked: {place} is no JSON; expected JSON, or no rule for what is inside")]
+    #[error("`{path}` cannot be masked: {place} is not JSON; expected JSON, or no mask rule for a path inside it")]
     MaskedNotJson { path: String, place: &'static str },
 
-    #[error("there is no schema of version `{version}` for {event}: expected one, or `on_missing_schema: allow`")]
+    #[error("there is no schema of version `{version}` for {event}: add the schema, or set `on_missing_schema: allow`")]
     NoSchema { event: String, version: String },
     #[error("its schema `{schema}` in the registry cannot be used: it {fault}")]
     SchemaUnusable { schema: String, fault: String },
     #[error("the payload does not match its schema `{schema}`: {faults}")]
     SchemaViolated { schema: String, faults: String },
-    #[error("`{field}` cannot be read as a payload of JSON: {fault}")]
+    #[error("the payload in `{field}` cannot be read as JSON: {fault}")]
     PayloadUnreadable { field: String, fault: String },
-    #[error("the payload lacks {paths}: expected what is not null there (`require`)")]
+    #[error("the payload lacks {paths}: expected a non-null value at each path that `require` lists")]
     PayloadLacks { paths: String },
-    #[error("it lacks {fields}: expected what is not null there (`require_fields`)")]
+    #[error("the event lacks {fields}: expected a non-null value in each field that `require_fields` lists")]
     FieldsMissing { fields: String },
     #[error(
-        "`{field}` is no number of a sequence: expected a whole number of 64 bits, or null for none (`sequence.field`)"
+        "`{field}` is not a valid sequence number: expected a 64-bit integer, or null if the event has none \
+         (`sequence.field`)"
     )]
     NoSequenceNumber { field: String },
     #[error(
-        "`{field}` is {number}, {}: expected {}, behind the highest of its aggregate (`sequence.{}`)",
+        "the sequence number `{field}` is {number}, {}: expected {}, the next number for this aggregate \
+         (`sequence.{}`)",
         in_words(*fault), next(*highest), sequence_key(*fault)
     )]
     OutOfSequence {
@@ -246,42 +256,54 @@ pub enum Problem {
         action: OnFault,
     },
     #[error(
-        "an earlier event had the same idempotency key in {fields} and another payload: expected a new key for a new \
-         payload (`unique.on_conflict`)"
+        "an earlier event had the same idempotency key in {fields} but a different payload: expected a new key for a \
+         new payload (`unique.on_conflict`)"
     )]
     KeyConflict { fields: String, action: OnFault },
 
     #[error(
-        "it was updated, and only an INSERT is an event: the update is not published; insert a row for each event, and set \
-         `on_update: {}` of the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
+        "it was updated, but only an INSERT is an event, so the update is not published; insert a new row for each \
+         event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
     )]
     Updated { on_update: OnUpdate },
 
-    #[error("no outbox processor takes it: expected one whose `tables` match, or one without `tables`")]
+    #[error(
+        "no outbox processor handles this event: expected a processor whose `tables` match it, or a processor \
+         without `tables`"
+    )]
     NotTaken,
     #[error("it has no topic: {tried}; set `default_topic` of the outbox processor or `topic` of the sink")]
     NoTopic { tried: String },
-    #[error("it has no topic: {tried}; set `default_topic` of the outbox processor, or let its `route` match")]
+    #[error("it has no topic: {tried}; set `default_topic` of the outbox processor, or change its `route` to match")]
     NotRouted { tried: String },
     #[error("it has no topic: {tried}; {remedy}")]
     NoTableTopic { tried: String, remedy: Remedy },
     #[error("it has no URL: the sink's `url` finds no text in `{field}`; {remedy}")]
     NoTableUrl { field: String, remedy: Remedy },
-    #[error("it has no key: the sink's `{key}` asks for `{field}`; {remedy}")]
+    #[error("it has no key: the sink's `{key}` needs the field `{field}`; {remedy}")]
     KeyNotLogged {
         key: &'static str,
         field: String,
         remedy: Remedy,
     },
-    #[error("it has no URL: the sink's `url` finds no text in `{field}`; expected a text, a number or a boolean there")]
+    #[error(
+        "it has no URL: the sink's `url` finds no text in `{field}`; expected a text, a number or a boolean in that \
+         field"
+    )]
     NoUrl { field: String },
-    #[error("`{field}` would be another path in the sink's `url`: expected a text other than `.` and `..`")]
+    #[error(
+        "the value of `{field}` would change the path of the sink's `url`: expected a text other than `.` and `..`"
+    )]
     IllegalUrl { field: String },
-    #[error("{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 of a-z A-Z 0-9 . _ -")]
+    #[error(
+        "{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 characters from a-z A-Z 0-9 . \
+         _ -"
+    )]
     IllegalTopic { origin: String, fault: TopicFault },
 
     #[error(
-        "`{name}` sent {bytes} bytes, over the limit of {limit}: raise `max_message_bytes` of the source to take it in"
+        "`{name}` sent {bytes} bytes, over the limit of {limit}: raise `max_message_bytes` of the source to accept \
+         events of this size"
     )]
     Oversized { name: String, bytes: u64, limit: u64 },
 }
@@ -367,30 +389,31 @@ pub enum Remedy {
     #[error("set `topic` of the sink")]
     SetTopic,
     #[error(
-        "the log does not have it of this change: ALTER TABLE ... REPLICA IDENTITY FULL, or ask for columns of the replica \
-         identity alone; for what is in the log already, `errors.{}: dead_letter` or `skip` until it is past",
+        "the database's log does not contain that field for this change: run ALTER TABLE ... REPLICA IDENTITY FULL, \
+         or use only columns of the replica identity; for changes that are in the log already, set `errors.{}: \
+         dead_letter` or `skip` until the pipeline has passed them",
         .0.label()
     )]
     ReplicaIdentity(ErrorKind),
     #[error(
-        "the log does not have it of this change: set binlog_row_image to FULL in the server and the application's \
-         connections, or ask for columns of the primary key alone; for what is in the log already, `errors.{}: dead_letter` or \
-         `skip` until it is past",
+        "the binlog does not contain that field for this change: set binlog_row_image to FULL in the server and the \
+         application's connections, or use only columns of the primary key; for changes that are in the log already, \
+         set `errors.{}: dead_letter` or `skip` until the pipeline has passed them",
         .0.label()
     )]
     RowImage(ErrorKind),
     #[error(
-        "a TRUNCATE has no row: ask for `source.table` and the like alone, or leave it out by a processor of type `filter` \
-         with `ops: [insert, update, delete]`"
+        "a TRUNCATE has no row: use only names such as `source.table` in the template, or skip TRUNCATEs with a \
+         processor of type `filter` with `ops: [insert, update, delete]`"
     )]
     NoRow,
-    #[error("expected a text, a number or a boolean there in each change")]
+    #[error("expected a text, a number or a boolean in that field of every change")]
     Text,
 }
 
 fn in_words(fault: SequenceFault) -> &'static str {
     match fault {
-        SequenceFault::Repeat => "once more",
+        SequenceFault::Repeat => "which is a repeat",
         SequenceFault::Gap => "which leaves a gap",
         SequenceFault::Backwards => "which goes backwards",
     }
@@ -411,20 +434,20 @@ fn sequence_key(fault: SequenceFault) -> &'static str {
 /// The next more lenient value of `on_update`, and a description of its effect, for the error message.
 fn advice(on_update: OnUpdate) -> (&'static str, &'static str) {
     match on_update {
-        OnUpdate::Halt => ("warn", "go on past this one"),
-        OnUpdate::Skip | OnUpdate::Warn => ("skip", "say no more of it"),
+        OnUpdate::Halt => ("warn", "continue past this update"),
+        OnUpdate::Skip | OnUpdate::Warn => ("skip", "stop these warnings"),
     }
 }
 
 /// Why Kafka would refuse a topic's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TopicFault {
-    #[error("it is empty")]
+    #[error("the name is empty")]
     Empty,
-    #[error("it is {bytes} bytes long")]
+    #[error("the name is {bytes} bytes long")]
     TooLong { bytes: usize },
-    #[error("it is `.` or `..`")]
+    #[error("the name is `.` or `..`")]
     Dots,
-    #[error("it has another character")]
+    #[error("the name has an illegal character")]
     Character,
 }

@@ -115,7 +115,7 @@ impl CompiledAction {
             MaskAction::Replace(value) => Self::Replace(value.clone()),
             MaskAction::Hash(key) => {
                 let keyed = Hmac::new_from_slice(key.expose_secret().as_bytes());
-                Self::Hash(keyed.expect("a key of any length will do"))
+                Self::Hash(keyed.expect("HMAC accepts a key of any length"))
             }
             MaskAction::Round(digits) => Self::Round(*digits),
         }
@@ -347,7 +347,7 @@ impl MaskProcessor {
         let value = match place {
             JsonPlace::Value(value) => Field::of_json(value, event),
             JsonPlace::DeadEnd(value) => {
-                let mismatch = ActionMismatch("the rest of the path in it");
+                let mismatch = ActionMismatch("the rest of the path inside this value");
                 self.rejects(rule, Field::of_json(value, event), mismatch, work);
                 return EditVerdict::Left;
             }
@@ -428,7 +428,7 @@ fn kind_in_words(field: Field<'_>) -> &'static str {
         Field::Cell { text, kind } => match kind {
             ColumnKind::Json => json(text),
             ColumnKind::Boolean => "a boolean",
-            ColumnKind::Integer | ColumnKind::Float | ColumnKind::Numeric => "no finite number",
+            ColumnKind::Integer | ColumnKind::Float | ColumnKind::Numeric => "not a finite number",
             ColumnKind::Binary => "bytes",
             ColumnKind::Uuid | ColumnKind::Text => "text",
         },

@@ -279,26 +279,23 @@ impl Chain {
         let of_links = self.links.iter_mut().filter_map(|link| match link {
             AnyProcessor::Mask(mask) => {
                 let (id, columns) = mask.take_unknown_columns();
-                Some((
-                    id,
-                    "a rule of a mask changes nothing: the table has no such column",
-                    columns,
-                ))
+                Some((id, "a mask rule has no effect: the table has no such column", columns))
             }
             AnyProcessor::Filter(filter) => {
                 let (id, columns) = filter.take_unknown_columns();
-                let text = "a filter's condition finds no value in any row of the table: it has no such column";
-                Some((id, text, columns)) }
+                let text = "a filter condition never finds a value: the table has no column of that name";
+                Some((id, text, columns))
+            }
             AnyProcessor::Outbox(outbox) => {
                 let (id, columns) = outbox.take_missing_keys();
-                let text = "an event lacks the field for its key, so its record has no key and no order per aggregate; name the \
-                            field by `columns.aggregate_id` or `key` of the outbox processor";
+                let text = "an event lacks the field for its key, so its record has no key and is not ordered per \
+                     aggregate; name the field in `columns.aggregate_id` or `key` of the outbox processor";
                 Some((id, text, columns))
             }
             AnyProcessor::Validate(_) => None,
         });
         let of_sink = self.tables.take_unknown_columns();
-        let text = "the sink's template of a key finds nothing in any row of the table: it has no such column";
+        let text = "a key template of the sink never finds a value: the table has no column of that name";
         of_links.chain([(Arc::from("sink"), text, of_sink)])
     }
 

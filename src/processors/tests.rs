@@ -28,8 +28,8 @@ fn the_first_processor_whose_tables_match_takes_the_event() {
     assert_eq!(kind, ErrorKind::Unroutable);
     assert_eq!(
         text,
-        "outbox message with prefix `payments` at 00000016B374D848-00000016B374D800-2: no outbox processor takes it: \
-         expected one whose `tables` match, or one without `tables`"
+        "outbox message with prefix `payments` at 00000016B374D848-00000016B374D800-2: no outbox processor handles this event: \
+         expected a processor whose `tables` match it, or a processor without `tables`"
     );
 }
 

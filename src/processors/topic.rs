@@ -99,7 +99,7 @@ enum Lack<'a> {
     Template(&'a str),
     #[error("the processor's `route` finds no text in `{0}`")]
     Route(&'a str),
-    #[error("the processor's `route.regex` does not match what is in `{0}`")]
+    #[error("the processor's `route.regex` does not match the value of `{0}`")]
     Match(&'a str),
 }
 
@@ -152,7 +152,7 @@ impl TopicCascade {
         let tried = |last: Option<String>| {
             let second = self
                 .column
-                .map(|column| format!("there is none in `{}`", columns.name(column)));
+                .map(|column| format!("the field `{}` holds no topic", columns.name(column)));
             listed([Some(lack.to_string()), second, last].into_iter().flatten().collect())
         };
         if self.strict {
@@ -175,12 +175,12 @@ impl TopicCascade {
         let last = match &self.sink {
             SinkTopic::None => "the sink has no `topic`".to_owned(),
             SinkTopic::OfTables => {
-                "the sink's `topic` takes no field of the event, so that it is for the source's `tables`".to_owned()
+                "the sink's `topic` uses no field of the event, so it applies only to the source's `tables`".to_owned()
             }
             SinkTopic::Template(template) => {
                 match template.render(draft, |place, name| place.text(fields, facts, name))? {
                     Rendering::Whole => return Ok(TopicStep::Sink),
-                    Rendering::Lacks(name) => format!("the sink's `topic` finds none in `{name}`"),
+                    Rendering::Lacks(name) => format!("the sink's `topic` finds no text in `{name}`"),
                 }
             }
         };

@@ -31,9 +31,12 @@ pub(super) struct EventContext {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Damage {
-    #[error("the source could read its event only in part")]
+    #[error("the source could read only a part of the dead letter's event")]
     Unreadable,
-    #[error("a mask that failed on its event has removed a value, or has masked only some values of a rule")]
+    #[error(
+        "a mask failed on the dead letter's event after it had removed a value, or had masked only some values of a \
+         rule"
+    )]
     HalfMasked,
 }
 

@@ -24,15 +24,18 @@ pub(crate) struct Revived {
 pub(crate) enum RevivalError {
     #[error(transparent)]
     Damaged(Damage),
-    #[error("its event cannot be rebuilt from its value and headers")]
+    #[error("the original event cannot be rebuilt from the dead letter's value and headers")]
     Malformed,
-    #[error("an earlier version parked it without the columns of its table")]
+    #[error("an earlier version of tailpost stored this dead letter without the columns of its table")]
     OldChange,
-    #[error("an earlier version parked it when a mask failed, and did not note which values were masked")]
+    #[error(
+        "an earlier version of tailpost stored this dead letter after a mask failed, and did not record which values \
+         were masked"
+    )]
     OldMaskFailure,
     #[error(
-        "an earlier version parked it, and did not note whether the mask rule `{rule}` was applied: look at it with \
-         `tailpost dlq show`, and pass `--masked yes` or `--masked no`"
+        "an earlier version of tailpost stored this dead letter, and did not record whether the mask rule `{rule}` \
+         was applied: inspect it with `tailpost dlq show`, then pass `--masked yes` or `--masked no`"
     )]
     UnknownMasking { rule: String },
 }

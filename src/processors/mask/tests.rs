@@ -348,7 +348,7 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
             "a.b",
             MaskAction::Remove,
             r#"{"a":"{\"b\":1}"}"#,
-            "`a.b` cannot be masked: it is text; expected the rest of the path in it",
+            "`a.b` cannot be masked: it is text; expected the rest of the path inside this value",
         ),
         (
             "a.b",
@@ -386,7 +386,9 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
         outbox_row(&[("c", ColumnKind::Float, text("NaN"))]),
     );
     assert!(
-        error.to_string().contains("it is no finite number; expected a number"),
+        error
+            .to_string()
+            .contains("it is not a finite number; expected a number"),
         "{error}"
     );
 }
@@ -401,12 +403,12 @@ fn what_is_no_json_rejects_its_event_whatever_on_mismatch_says() {
         for content in [&b"secret"[..], b"{\"payload\":{\"email\":\"secret\"}", b"\xff"] {
             let error = refused(&config, message(content));
             assert!(
-                error.to_string().ends_with("`payload.email` cannot be masked: the message is no JSON; expected JSON, or no rule for what is inside"),
+                error.to_string().ends_with("`payload.email` cannot be masked: the message is not JSON; expected JSON, or no mask rule for a path inside it"),
                 "{error}"
             );
         }
         let error = refused(&config, outbox_row(&[("payload", ColumnKind::Text, text("secret"))]));
-        assert!(error.to_string().contains("the column is no JSON"), "{error}");
+        assert!(error.to_string().contains("the column is not JSON"), "{error}");
         let whole = pipeline::Mask {
             rules: vec![rule("payload", MaskAction::Remove)],
             ..config

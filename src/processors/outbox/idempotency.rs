@@ -198,7 +198,7 @@ mod tests {
     fn what_cannot_be_text_makes_the_event_invalid() {
         for config in [column("request"), sha256(&["${request}"], "|")] {
             let (_, error) = failed(only(config).process(message(r#"{"request": "\ud800", "payload": 1}"#)));
-            assert!(error.contains("`request` is no text"), "{error}");
+            assert!(error.contains("`request` is not valid text"), "{error}");
         }
     }
 }

@@ -265,8 +265,8 @@ fn the_topic_s_steps_come_in_order() {
     assert_eq!(kind, ErrorKind::Unroutable);
     assert!(
         text.ends_with(
-            "it has no topic: the processor's `topic` finds no text in `t`, there is none in `topic`, and the sink's \
-         `topic` finds none in `source.schema`; set `default_topic` of the outbox processor or `topic` of the sink"
+            "it has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, and the sink's \
+         `topic` finds no text in `source.schema`; set `default_topic` of the outbox processor or `topic` of the sink"
         ),
         "{text}"
     );
@@ -311,7 +311,7 @@ fn an_outbox_event_never_goes_to_a_topic_that_is_made_for_tables() {
         ] {
             let (kind, text) = failed(process(topic));
             assert_eq!(kind, ErrorKind::Unroutable);
-            for part in ["the sink's `topic` takes no field of the event", "default_topic"] {
+            for part in ["the sink's `topic` uses no field of the event", "default_topic"] {
                 assert!(text.contains(part), "{text}");
             }
             assert!(
@@ -478,7 +478,7 @@ fn half_a_surrogate_pair_is_invalid_only_where_text_is_needed() {
     let (kind, text) = error(outbox(), r#"{"payload":1,"aggregate_type":"se\ud800cret"}"#);
     assert_eq!(kind, ErrorKind::Invalid);
     assert!(
-        text.contains("`aggregate_type` is no text") && !text.contains("cret"),
+        text.contains("`aggregate_type` is not valid text") && !text.contains("cret"),
         "{text}"
     );
     assert_eq!(
@@ -642,7 +642,7 @@ fn a_route_makes_the_topic_of_one_field() {
     let (kind, text) = failed(topic(r#""nodots""#));
     assert_eq!(kind, ErrorKind::Unroutable);
     assert!(
-        text.contains("`route.regex` does not match what is in `event_type`"),
+        text.contains("`route.regex` does not match the value of `event_type`"),
         "{text}"
     );
     let (kind, text) = failed(topic("null"));
@@ -679,13 +679,16 @@ fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() 
         let (kind, text) = failed(topic(|_| {}, event_type));
         assert_eq!(kind, ErrorKind::Unroutable);
         assert!(
-            text.ends_with("in `event_type`; set `default_topic` of the outbox processor, or let its `route` match"),
+            text.ends_with(
+                "in `event_type`; set `default_topic` of the outbox processor, or change its `route` to match"
+            ),
             "{text}"
         );
         let (kind, text) = failed(topic(|config| config.strict = true, event_type));
         assert_eq!(kind, ErrorKind::Invalid);
         assert!(!text.contains("`topic`"), "{text}");
-        let of_topic = "in `event_type`; expected a topic there, or `strict: false` for `default_topic`";
+        let of_topic =
+            "in `event_type`; give the event a topic, or set `strict: false` to fall back to `default_topic`";
         assert!(text.ends_with(of_topic) || event_type == "null", "{text}");
         let by_default = |config: &mut Config| config.default_topic = Some("default".to_owned());
         assert_eq!(&*published(topic(by_default, event_type)).topic, "default");
@@ -1105,7 +1108,7 @@ fn a_record_has_the_event_s_own_time_where_there_is_one() {
     ] {
         let (kind, text) = failed(of_message(None, at));
         assert_eq!(kind, ErrorKind::Invalid);
-        assert!(text.contains("`at` is no time after 1970"), "{text}");
+        assert!(text.contains("`at` is not a time after 1970"), "{text}");
     }
     let cells = [
         ("at", ColumnKind::Text, text("2020-01-02 03:04:05.678901")),
@@ -1134,7 +1137,7 @@ fn a_record_goes_to_the_partition_that_the_event_names() {
     for number in ["-1", "1.0", "2147483648", r#""a""#, r#""""#, "true", "{}", "[1]"] {
         let (kind, text) = failed(partition(number));
         assert_eq!(kind, ErrorKind::Invalid, "{number}");
-        assert!(text.contains("`part` is no partition"), "{text}");
+        assert!(text.contains("`part` is not a valid partition"), "{text}");
     }
 }
 
@@ -1187,7 +1190,7 @@ fn bytes_that_an_object_cannot_hold_are_told_by_their_field() {
         let (kind, text) = failed(only(with_members(form)).process(row));
         assert_eq!(kind, ErrorKind::Invalid);
         assert!(
-            text.contains("`payload` is no text: its bytes are not UTF-8") && !text.contains("raw_payload"),
+            text.contains("`payload` is not valid text: its bytes are not UTF-8") && !text.contains("raw_payload"),
             "{form:?}: {text}"
         );
     }

@@ -107,13 +107,13 @@ fn a_topic_or_url_without_its_field_says_what_helps() {
         (
             "${kind}",
             delete(),
-            "in the log already, `errors.unroutable: dead_letter` or `skip`",
+            "in the log already, set `errors.unroutable: dead_letter` or `skip`",
         ),
         ("${kind}", truncate(), "ops: [insert, update, delete]"),
         (
             "${kind}",
             row(Selection::Table, Operation::Insert, &orders(), None, Some(nulls)),
-            "expected a text, a number or a boolean there",
+            "expected a text, a number or a boolean in that field",
         ),
     ];
     for (template, event, helps) in cases {
@@ -140,7 +140,7 @@ fn a_key_that_the_log_does_not_have_is_invalid_and_a_null_one_is_none() {
         "`key`",
         "`kind`",
         "REPLICA IDENTITY FULL",
-        "`errors.invalid: dead_letter` or `skip` until it is past",
+        "`errors.invalid: dead_letter` or `skip` until the pipeline has passed them",
     ] {
         assert!(text_of_delete.contains(part), "{text_of_delete}");
     }

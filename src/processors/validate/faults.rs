@@ -32,9 +32,9 @@ fn fault_in_words(fault: &ValidationError<'_>) -> String {
         // The property's name is safe to show, because it comes from the schema and not from the payload.
         ValidationErrorKind::Required { property } => {
             let property = property.as_str().map(named).unwrap_or_default();
-            format!("{place} lacks {property}, by {rule}")
+            format!("{place} lacks {property}, which the schema rule {rule} requires")
         }
-        _ => format!("{place} does not meet {rule}"),
+        _ => format!("{place} does not meet the schema rule {rule}"),
     }
 }
 
@@ -42,8 +42,8 @@ fn fault_in_words(fault: &ValidationError<'_>) -> String {
 pub(super) fn of_reading(err: &serde_json::Error) -> String {
     let (line, column) = (err.line(), err.column());
     match err.classify() {
-        serde_json::error::Category::Eof => format!("it ends too early, at line {line}, column {column}"),
-        _ => format!("a fault at line {line}, column {column}"),
+        serde_json::error::Category::Eof => format!("the JSON ends too early, at line {line}, column {column}"),
+        _ => format!("invalid JSON at line {line}, column {column}"),
     }
 }
 

@@ -104,18 +104,21 @@ fn a_payload_must_match_the_schema_of_its_type_and_version() {
     for (payload, expected) in [
         (
             r#"{"customer": {"id": 1}, "items": [{"qty": 1}, {"qty": 0}]}"#,
-            "`/items/1/qty` does not meet `/$defs/item/properties/qty/minimum`",
+            "`/items/1/qty` does not meet the schema rule `/$defs/item/properties/qty/minimum`",
         ),
         (
             r#"{"customer": {}, "items": []}"#,
-            "`/customer` lacks `id`, by `/properties/customer/required`",
+            "`/customer` lacks `id`, which the schema rule `/properties/customer/required` requires",
         ),
-        (r#"{"items": []}"#, "it lacks `customer`, by `/required`"),
-        ("[]", "it does not meet `/type`"),
-        ("null", "it does not meet `/type`"),
+        (
+            r#"{"items": []}"#,
+            "it lacks `customer`, which the schema rule `/required` requires",
+        ),
+        ("[]", "it does not meet the schema rule `/type`"),
+        ("null", "it does not meet the schema rule `/type`"),
         (
             r#"{"customer": {"id": 1}, "items": [], "x": 1}"#,
-            "it does not meet `/additionalProperties`",
+            "it does not meet the schema rule `/additionalProperties`",
         ),
     ] {
         let found = refusal(&config, order(payload)).expect(payload);
@@ -179,7 +182,7 @@ fn an_event_without_a_schema_is_refused_or_passes() {
         .map(|event| refusal(&with_schemas(OnMissingSchema::Reject), event).expect("a refusal"))
         .collect();
     let expected = |version: &str, of: &str| {
-        format!("there is no schema of version `{version}` for {of}: expected one, or `on_missing_schema: allow`")
+        format!("there is no schema of version `{version}` for {of}: add the schema, or set `on_missing_schema: allow`")
     };
     assert_eq!(
         refusals,
@@ -215,12 +218,15 @@ fn a_payload_of_a_column_is_read_whatever_its_type() {
     for (payload, expected) in [
         (
             text("secret"),
-            "`payload` cannot be read as a payload of JSON: a fault at line 1, column 1",
+            "the payload in `payload` cannot be read as JSON: invalid JSON at line 1, column 1",
         ),
-        (text(""), "it ends too early, at line 1, column 0"),
-        (text("{\"a\":\"secret\"\n"), "it ends too early, at line 2, column 0"),
+        (text(""), "the JSON ends too early, at line 1, column 0"),
+        (
+            text("{\"a\":\"secret\"\n"),
+            "the JSON ends too early, at line 2, column 0",
+        ),
         (Cell::Bytes(Bytes::from_static(b"\xff")), "its bytes are not UTF-8"),
-        (Cell::Null, "it does not meet `/type`"),
+        (Cell::Null, "it does not meet the schema rule `/type`"),
     ] {
         let found = refusal(&config, row(ColumnKind::Text, payload)).expect("a refusal");
         assert!(found.contains(expected) && !found.contains("secret"), "{found}");
@@ -265,8 +271,9 @@ fn required_paths_must_be_there_and_not_null() {
         (r#"{"kind": 1, "customer": 5}"#, Some("`customer.id`, `items[*].sku`")),
         ("null", Some("`customer.id`, `items[*].sku`, `kind`")),
     ] {
-        let expected =
-            expected.map(|paths| format!("the payload lacks {paths}: expected what is not null there (`require`)"));
+        let expected = expected.map(|paths| {
+            format!("the payload lacks {paths}: expected a non-null value at each path that `require` lists")
+        });
         assert_eq!(refusal(&config, order(payload)), expected, "{payload}");
     }
     let of_type = |event_type: &str, payload: &str| {
@@ -278,7 +285,7 @@ fn required_paths_must_be_there_and_not_null() {
     assert!(of_type("null", "{}").is_some(), "what is asked of all");
     assert_eq!(
         refusal(&config, message("[1]")).as_deref(),
-        Some("the payload lacks `kind`: expected what is not null there (`require`)")
+        Some("the payload lacks `kind`: expected a non-null value at each path that `require` lists")
     );
 }
 
@@ -294,7 +301,7 @@ fn required_fields_are_the_event_s_own() {
     );
     let lacks = |fields: &str| {
         Some(format!(
-            "it lacks {fields}: expected what is not null there (`require_fields`)"
+            "the event lacks {fields}: expected a non-null value in each field that `require_fields` lists"
         ))
     };
     assert_eq!(

@@ -147,7 +147,7 @@ fn text_that_is_not_utf8_is_invalid() {
     let (kind, text) = failed(chain(vec![], &sink(Some("t"), None)).process(event));
     assert_eq!(kind, ErrorKind::Invalid);
     assert!(
-        text.starts_with("row of `public.orders` at ") && text.contains("`note` is no text"),
+        text.starts_with("row of `public.orders` at ") && text.contains("`note` is not valid text"),
         "{text}"
     );
     assert!(!text.contains("secret"), "{text}");

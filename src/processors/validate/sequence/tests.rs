@@ -58,11 +58,11 @@ fn an_action_says_what_becomes_of_a_fault_and_all_are_counted() {
     }
     assert_eq!(
         refusal(&mut validate, &event(6)).unwrap(),
-        "`no` is 6, once more: expected 7, behind the highest of its aggregate (`sequence.on_repeat`)"
+        "the sequence number `no` is 6, which is a repeat: expected 7, the next number for this aggregate (`sequence.on_repeat`)"
     );
     assert_eq!(
         refusal(&mut validate, &event(2)).unwrap(),
-        "`no` is 2, which goes backwards: expected 7, behind the highest of its aggregate (`sequence.on_backwards`)"
+        "the sequence number `no` is 2, which goes backwards: expected 7, the next number for this aggregate (`sequence.on_backwards`)"
     );
     assert_eq!(counts(&mut validate), [("repeat", 1), ("gap", 1), ("backwards", 1)]);
     assert_eq!(counts(&mut validate), []);
@@ -87,7 +87,10 @@ fn an_aggregate_is_named_by_all_fields_and_a_number_may_be_a_text() {
     for number in ["1.5", "\"eight\"", "[]", "99999999999999999999"] {
         let event = format!(r#"{{"kind": "cart", "id": 1, "no": {number}}}"#);
         let refused = refusal(&mut validate, &event).expect(number);
-        assert!(refused.starts_with("`no` is no number of a sequence: "), "{refused}");
+        assert!(
+            refused.starts_with("`no` is not a valid sequence number: "),
+            "{refused}"
+        );
     }
 }
 
