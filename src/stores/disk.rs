@@ -50,7 +50,7 @@ impl DiskPlace {
         let key = self.key;
         if !self.path.exists() {
             self.can_make_in(self.folder())?;
-            return Ok("does not exist; it is made at the start");
+            return Ok("does not exist; it is created at the start");
         }
         match (self.needs, self.path.is_dir()) {
             (Needs::Folder, _) => {
@@ -64,7 +64,8 @@ impl DiskPlace {
             (needs, false) => {
                 OpenOptions::new().append(true).open(&self.path).map_err(|error| {
                     format!(
-                        "{error}, expected a file that this user can write: give the user the right to it, or correct {key}"
+                        "{error}, expected a file that this user can write: grant the user write permission, or \
+                         correct {key}"
                     )
                 })?;
                 if needs == Needs::FilesBeside {
@@ -75,7 +76,8 @@ impl DiskPlace {
         for path in self.opened_with.iter().filter(|path| path.exists()) {
             OpenOptions::new().append(true).open(path).map_err(|error| {
                 format!(
-                    "`{}` beside it: {error}, expected a file that this user can write: give the user the right to it, or correct {key}",
+                    "cannot open the related file `{}`: {error}, expected a file that this user can write: grant the \
+                     user write permission, or correct {key}",
                     path.display()
                 )
             })?;
@@ -104,18 +106,19 @@ impl DiskPlace {
         let there = nearest(folder);
         let shown = there.display();
         if !there.is_dir() {
-            return Err(format!("`{shown}` is no folder, expected one: correct {key}"));
+            return Err(format!("`{shown}` is not a folder, expected a folder: correct {key}"));
         }
         if there != folder && self.needs == Needs::File {
             let missing = folder.display();
             return Err(format!(
-                "there is no folder `{missing}`, expected one that this user can write: make it, or correct {key}"
+                "there is no folder `{missing}`, expected a folder that this user can write: create it, or correct \
+                 {key}"
             ));
         }
         access(there, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
             format!(
-                "nothing can be made in `{shown}` ({}), expected a folder that this user can write: give the user the right to it, or \
-                 correct {key}",
+                "cannot create files in `{shown}` ({}), expected a folder that this user can write: grant the user \
+                 write permission, or correct {key}",
                 io::Error::from(error)
             )
         })
@@ -157,7 +160,7 @@ fn of_room(subject: String, found: &str, free: u64) -> Finding {
     match free < LITTLE_ROOM {
         true => Finding::warning(
             subject,
-            format!("{left}, expected at least {}: make room on it", LITTLE_ROOM >> 20),
+            format!("{left}, expected at least {}: free up disk space", LITTLE_ROOM >> 20),
         ),
         false => Finding::good(subject, left),
     }
@@ -176,7 +179,7 @@ mod tests {
 
     fn told(path: &Path, needs: Needs) -> String {
         let place = DiskPlace {
-            what: "ledger",
+            what: "audit log",
             path: path.to_owned(),
             key: "`path`",
             needs,
@@ -206,17 +209,21 @@ mod tests {
             ("old", Needs::File, "can be written"),
             ("old", Needs::FilesBeside, "can be written"),
             (".", Needs::Folder, "can be written"),
-            ("new", Needs::File, "does not exist; it is made at the start"),
+            ("new", Needs::File, "does not exist; it is created at the start"),
             (
                 "a/b/new",
                 Needs::FileAndFolder,
-                "does not exist; it is made at the start",
+                "does not exist; it is created at the start",
             ),
-            ("a/b/new", Needs::FilesBeside, "does not exist; it is made at the start"),
-            ("a/b", Needs::Folder, "does not exist; it is made at the start"),
+            (
+                "a/b/new",
+                Needs::FilesBeside,
+                "does not exist; it is created at the start",
+            ),
+            ("a/b", Needs::Folder, "does not exist; it is created at the start"),
         ] {
             let line = told(&at(path), needs);
-            let expected = format!("ledger {}: {found}; free on its disk: ", at(path).display());
+            let expected = format!("audit log {}: {found}; free on its disk: ", at(path).display());
             // The disk of a machine that tests can be full.
             assert!(line[6..].starts_with(&expected), "{line}");
         }
@@ -239,24 +246,30 @@ mod tests {
             (
                 "file/x",
                 Needs::FilesBeside,
-                format!("`{}` is no folder, expected one: correct `path`", file.display()),
+                format!(
+                    "`{}` is not a folder, expected a folder: correct `path`",
+                    file.display()
+                ),
             ),
             (
                 "file",
                 Needs::Folder,
-                format!("`{}` is no folder, expected one: correct `path`", file.display()),
+                format!(
+                    "`{}` is not a folder, expected a folder: correct `path`",
+                    file.display()
+                ),
             ),
             (
                 "a/x",
                 Needs::File,
                 format!(
-                    "there is no folder `{}`, expected one that this user can write: make it, or correct `path`",
+                    "there is no folder `{}`, expected a folder that this user can write: create it, or correct `path`",
                     missing.display()
                 ),
             ),
         ] {
             let line = told(&at(path), needs);
-            assert_eq!(line, format!("FAIL  ledger {root}/{path}: {expected}"));
+            assert_eq!(line, format!("FAIL  audit log {root}/{path}: {expected}"));
         }
     }
 
@@ -270,24 +283,24 @@ mod tests {
         right(folder.path(), 0o555);
         let root = folder.path().display();
         let denied = "Permission denied (os error 13)";
-        let remedy = "expected a folder that this user can write: give the user the right to it, or correct `path`";
+        let remedy = "expected a folder that this user can write: grant the user write permission, or correct `path`";
         assert_eq!(
             told_to_a_user(&file, Needs::File),
             format!(
-                "FAIL  ledger {root}/file: {denied}, expected a file that this user can write: give the user the right to it, or \
+                "FAIL  audit log {root}/file: {denied}, expected a file that this user can write: grant the user write permission, or \
                  correct `path`"
             )
         );
         for needs in [Needs::File, Needs::FileAndFolder, Needs::FilesBeside, Needs::Folder] {
             let line = told_to_a_user(&folder.path().join("new"), needs);
-            let expected = format!("FAIL  ledger {root}/new: nothing can be made in `{root}` ({denied}), {remedy}");
+            let expected = format!("FAIL  audit log {root}/new: cannot create files in `{root}` ({denied}), {remedy}");
             assert_eq!(line, expected);
         }
         // A file that can be written is not enough for what is made beside it.
         right(&file, 0o666);
-        assert!(told_to_a_user(&file, Needs::FileAndFolder)[6..].starts_with("ledger"));
+        assert!(told_to_a_user(&file, Needs::FileAndFolder)[6..].starts_with("audit log"));
         let line = told_to_a_user(&file, Needs::FilesBeside);
-        assert!(line.contains(&format!("nothing can be made in `{root}`")), "{line}");
+        assert!(line.contains(&format!("cannot create files in `{root}`")), "{line}");
         right(folder.path(), 0o700);
     }
 
@@ -295,7 +308,7 @@ mod tests {
     fn a_relative_path_is_seen_from_where_the_process_is() {
         assert_eq!(nearest(Path::new("no-such-folder/x")), Path::new("."));
         let line = told(Path::new("no-such-file"), Needs::File);
-        assert!(line.contains("it is made at the start"), "{line}");
+        assert!(line.contains("it is created at the start"), "{line}");
     }
 
     #[test]
@@ -307,7 +320,7 @@ mod tests {
         );
         assert_eq!(
             told(9 << 20),
-            "warn  file f: can be written; free on its disk: 9 MiB, expected at least 64: make room on it"
+            "warn  file f: can be written; free on its disk: 9 MiB, expected at least 64: free up disk space"
         );
     }
 }

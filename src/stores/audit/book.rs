@@ -108,7 +108,7 @@ impl Book {
             if count > 0 {
                 tracing::info!(
                     lines = count,
-                    "lines of a commit that had gone through are added to the audit ledger"
+                    "added the missing audit log lines of a sink commit that had succeeded"
                 );
             }
         }

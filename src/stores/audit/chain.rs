@@ -47,7 +47,7 @@ impl fmt::Debug for Hash {
 
 /// The error for a string that is not a SHA-256 hash in hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("expected the {DIGITS} hexadecimal digits of a line's hash")]
+#[error("expected the hash of an audit log line, as {DIGITS} hexadecimal digits")]
 pub struct ParseHashError;
 
 impl FromStr for Hash {

@@ -34,7 +34,8 @@ impl FurthestFile {
             Ok(position) => Some(position),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                tracing::warn!(error = %error, file = %self.path.display(), "it is not known how far events were settled; deliveries that come again are not told from others");
+                tracing::warn!(error = %error, file = %self.path.display(), "cannot read the file with the furthest delivered position; events that are delivered again will \
+                     not be marked as duplicates");
                 None
             }
         }

@@ -75,7 +75,7 @@ impl SinkState {
         if let Some(furthest) = furthest
             && let Err(error) = self.file.write(&furthest)
         {
-            tracing::debug!(error = %error, "how far events are settled cannot be written");
+            tracing::debug!(error = %error, "cannot write the file with the furthest delivered position");
         }
     }
 }
@@ -113,7 +113,7 @@ impl Journal {
         }
         #[expect(
             clippy::disallowed_methods,
-            reason = "what may be in flight, and wait to be written, bounds it"
+            reason = "the limits on in-flight records and on unwritten audit entries bound this channel"
         )]
         let (queue, jobs) = channel();
         let stop = Arc::new(AtomicBool::new(false));
@@ -157,7 +157,7 @@ impl Journal {
             if let Some(ended) = ended
                 && timeout(LONGEST_END, ended).await.is_err()
             {
-                tracing::warn!("the audit ledger's thread still has to write; it is left behind");
+                tracing::warn!("timed out waiting for the audit log thread to finish writing; stopping without it");
             }
         }
     }

@@ -19,15 +19,17 @@ use super::files::{beside, folder_of, full_files, is_at, numbered, read_line, sy
 /// Why the audit log cannot be written. The operation is retried after each of these errors.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditLogError {
-    #[error("audit ledger not writable: open `{}`", path.display())]
+    #[error("audit log not writable: cannot open `{}`", path.display())]
     Open { path: PathBuf, source: io::Error },
-    #[error("audit ledger not writable: `{}` is in use by another process", path.display())]
+    #[error("audit log not writable: `{}` is in use by another process", path.display())]
     InUse { path: PathBuf },
-    #[error("audit ledger not writable: `{}` does not end with a line of a ledger as it was written: move it away, with the files `{}.*`, to begin another", path.display(), path.display())]
+    #[error("audit log not writable: the last line of `{}` was changed or is not an audit log line: move this file and \
+         the files `{}.*` elsewhere to start a new audit log", path.display(), path.display())]
     Damaged { path: PathBuf },
-    #[error("audit ledger not writable: write `{}`, expected a file that takes lines: make room on its disk, or give the right to write there", path.display())]
+    #[error("audit log not writable: cannot write to `{}`, expected a writable file: make room on its disk, or grant \
+         write permission", path.display())]
     Write { path: PathBuf, source: io::Error },
-    #[error("audit ledger not writable: sync `{}`", path.display())]
+    #[error("audit log not writable: cannot sync `{}` to disk", path.display())]
     Sync { path: PathBuf, source: io::Error },
 }
 
@@ -247,7 +249,7 @@ impl AuditLog {
             let surplus = (full.len() + 1).saturating_sub(keep);
             for (_, old) in full.iter().take(surplus) {
                 if let Err(error) = fs::remove_file(old) {
-                    tracing::warn!(error = %error, file = %old.display(), "a full file of the audit ledger cannot be removed");
+                    tracing::warn!(error = %error, file = %old.display(), "cannot delete an old rotated file of the audit log");
                 }
             }
         }

@@ -11,7 +11,7 @@ use super::files::beside;
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
     let ledger = pipeline.audit.as_ref().map(|audit| DiskPlace {
-        what: "audit ledger",
+        what: "audit log",
         path: state_dir.join(&audit.path),
         opened_with: vec![beside(&state_dir.join(&audit.path), "lock")],
         key: "`path` of spec.audit",

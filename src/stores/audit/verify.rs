@@ -6,17 +6,17 @@ use super::chain::{CONTINUES, ChainLink, Hash, Head};
 /// A fault that verification found in a line of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LineFault {
-    #[error("torn: it has no line break; found {bytes} bytes, expected a whole line")]
+    #[error("torn: the line is truncated; found {bytes} bytes without a line break, expected a whole line")]
     Torn { bytes: usize },
-    #[error("changed: it does not end with the `seq`, `prev` and `hash` of a ledger's line")]
+    #[error("changed: the line does not end with the fields `seq`, `prev` and `hash` of an audit log line")]
     NoLink,
-    #[error("changed: found hash {found}, expected {expected} of its bytes")]
+    #[error("changed: found hash {found} in the line, expected {expected} from its content")]
     Changed { found: Hash, expected: Hash },
     #[error("missing: found line {found} of the chain, expected line {expected}")]
     Missing { found: u64, expected: u64 },
     #[error("reordered: found line {found} of the chain, expected line {expected}")]
     Reordered { found: u64, expected: u64 },
-    #[error("it follows another line than the one before it: found prev {found}, expected {expected}")]
+    #[error("the line does not link to the previous line: found `prev` {found}, expected {expected}")]
     Unlinked { found: Hash, expected: Hash },
 }
 

@@ -156,7 +156,7 @@ impl AuditWriter {
         if let Err(error) = &dispatched
             && !self.has_lost
         {
-            tracing::error!(error = %error, records = entries.len(), "dispatch records cannot be written, and are lost until they can");
+            tracing::error!(error = %error, records = entries.len(), "cannot write dispatch records; they are lost until writing succeeds again");
         }
         self.has_lost = dispatched.is_err();
         port.wrote(entries.len());
@@ -170,7 +170,7 @@ impl AuditWriter {
         loop {
             let Err(error) = attempt(book) else {
                 if std::mem::take(&mut self.has_trouble) {
-                    tracing::info!("the audit ledger is writable again");
+                    tracing::info!("the audit log is writable again");
                     self.status.audit_trouble(None);
                 }
                 return true;
@@ -178,7 +178,7 @@ impl AuditWriter {
             let text = error_chain(&error);
             self.has_trouble = true;
             if self.status.audit_trouble(Some(text.clone())) {
-                tracing::error!(error = %text, "nothing counts as published until its line can be written");
+                tracing::error!(error = %text, "cannot write the audit log; no event counts as published until its line can be written");
             }
             if self.stop.load(Ordering::Acquire) {
                 return false;
@@ -197,7 +197,7 @@ fn final_ones(entries: &[AuditEntry]) -> impl Iterator<Item = &AuditEntry> {
 impl Drop for AuditWriter {
     fn drop(&mut self) {
         if thread::panicking() {
-            let text = "audit ledger not writable: its thread failed; this is a fault of tailpost";
+            let text = "audit log not writable: its writer thread panicked; this is a bug in tailpost";
             self.status.audit_trouble(Some(text.to_owned()));
         }
     }

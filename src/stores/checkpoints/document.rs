@@ -33,7 +33,7 @@ pub enum DocumentError {
     #[error("{0}")]
     Damaged(String),
     /// A later version of tailpost wrote the checkpoint document.
-    #[error("version {0}, expected {VERSION}: it was written by a later tailpost")]
+    #[error("the checkpoint has version {0}, expected {VERSION}: it was written by a later tailpost")]
     Version(u32),
 }
 

@@ -16,29 +16,33 @@ use super::{CheckpointError, CheckpointStore};
 /// Why the checkpoint file cannot be locked, read, saved or renamed.
 #[derive(Debug, thiserror::Error)]
 pub enum FileStoreError {
-    #[error("make the state folder `{}`", path.display())]
+    #[error("cannot create the state folder `{}`", path.display())]
     Folder { path: PathBuf, source: io::Error },
-    #[error("lock `{}`", path.display())]
+    #[error("cannot lock `{}`", path.display())]
     Lock { path: PathBuf, source: io::Error },
-    #[error("pipeline `{pipeline}` already runs with the state folder `{}`: stop the other process, or give this one a --state-dir of its own", path.display())]
+    #[error("pipeline `{pipeline}` already runs with the state folder `{}`: stop the other process, or give this process \
+         its own --state-dir", path.display())]
     Locked { pipeline: String, path: PathBuf },
-    #[error("read checkpoint `{}`", path.display())]
+    #[error("cannot read the checkpoint file `{}`", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("checkpoint `{}` is damaged ({reason}): restore it, or remove it to go on where the slot stands, or where `start` says in a binlog", path.display())]
+    #[error("checkpoint `{}` is damaged ({reason}): restore it, or remove it to continue from the slot's position \
+         (PostgreSQL) or from `start` (MySQL, MariaDB)", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("checkpoint `{}` has version {found}, expected {VERSION}: it was written by a later tailpost", path.display())]
     Version { path: PathBuf, found: u32 },
-    #[error("checkpoint `{}` belongs to {found}, expected {expected}: give this pipeline a --state-dir of its own, or remove the file to go on where the slot stands, or where `start` says in a binlog", path.display())]
+    #[error("checkpoint `{}` belongs to {found}, expected {expected}: give this pipeline its own --state-dir, or remove \
+         the file to continue from the slot's position (PostgreSQL) or from `start` (MySQL, MariaDB)", path.display())]
     Foreign {
         path: PathBuf,
         found: String,
         expected: String,
     },
-    #[error("a checkpoint file of this pipeline is at `{}`, and its checkpoint is to be in Kafka: move it there with `tailpost position export` and `import`, or remove the file to begin anew", path.display())]
+    #[error("this pipeline keeps its checkpoint in Kafka, but it has a checkpoint file at `{}`: move the checkpoint to \
+         Kafka with `tailpost position export` and `import`, or remove the file to start without it", path.display())]
     Leftover { path: PathBuf },
-    #[error("save checkpoint `{}`, expected a folder that takes it: make room on its disk, or give the right to write there", path.display())]
+    #[error("cannot save checkpoint `{}`, expected a writable folder: make room on its disk, or grant write permission", path.display())]
     Save { path: PathBuf, source: io::Error },
-    #[error("rename checkpoint `{}` to `{}`", path.display(), to.display())]
+    #[error("cannot rename checkpoint `{}` to `{}`", path.display(), to.display())]
     SetAside {
         path: PathBuf,
         to: PathBuf,

@@ -55,7 +55,7 @@ impl fmt::Display for LetterId {
 
 /// The error for a string that is not a valid id of a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("expected a number (of a letter in a file) or partition:offset (of one in a topic)")]
+#[error("expected the id of a dead letter: a number if it is in a file, or partition:offset if it is in a topic")]
 pub struct ParseLetterIdError;
 
 impl FromStr for LetterId {

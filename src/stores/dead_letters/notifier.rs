@@ -47,7 +47,7 @@ impl Notifier {
         let client = match http::builder().timeout(PATIENCE).build() {
             Ok(client) => client,
             Err(error) => {
-                tracing::error!(error = %error_chain(&error), "nobody is told of dead letters: set up the HTTP client");
+                tracing::error!(error = %error_chain(&error), "cannot create the HTTP client for the webhook; no notifications about dead letters will be sent");
                 return None;
             }
         };
@@ -70,7 +70,9 @@ impl Notifier {
         self.stop.cancel();
         if timeout(CLOSING, &mut self.task).await.is_err() {
             self.task.abort();
-            tracing::warn!("the webhook does not answer; it was not told of the last dead letters");
+            tracing::warn!(
+                "the webhook did not answer before the shutdown; it was not notified of the last dead letters"
+            );
         }
     }
 }
@@ -161,14 +163,18 @@ impl Webhook {
         match told {
             Ok(()) if self.failing => {
                 self.failing = false;
-                tracing::info!("the webhook is told of dead letters again");
+                tracing::info!("notifications about dead letters reach the webhook again");
             }
             Ok(()) => {}
             Err(error) => {
                 let error = error_chain(&error);
                 match self.failing {
-                    false => tracing::warn!(%error, "the webhook is told of these dead letters with the next"),
-                    true => tracing::debug!(%error, "the webhook is told of these dead letters with the next"),
+                    false => {
+                        tracing::warn!(%error, "cannot notify the webhook; the next notification will include these dead letters")
+                    }
+                    true => {
+                        tracing::debug!(%error, "cannot notify the webhook; the next notification will include these dead letters")
+                    }
                 }
                 self.failing = true;
                 self.notices.put_back(untold);

@@ -64,22 +64,24 @@ const COLUMNS: &str = "id, pipeline, source, sink, position, event_id, event_typ
 /// Why the SQLite file of dead letters cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LetterStoreError {
-    #[error("make the folder `{}` for dead letters", path.display())]
+    #[error("cannot create the folder `{}` for dead letters", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
-    #[error("there is no file `{}` with dead letters: is `--state-dir` the one of the pipeline?", path.display())]
+    #[error("there is no file `{}` with dead letters: check that `--state-dir` is the pipeline's state folder", path.display())]
     Missing { path: PathBuf },
-    #[error("{what} of dead letters `{}`", path.display())]
+    #[error("cannot {what} of dead letters `{}`", path.display())]
     Sqlite {
         what: &'static str,
         path: PathBuf,
         source: rusqlite::Error,
     },
     #[error(
-        "file `{}` has dead letters in a form of version {found}, and this program knows {VERSION}: use the program that made it, or a newer one",
+        "the dead-letter file `{}` has format version {found}, expected {VERSION}: use the version of tailpost that \
+         created it, or a newer version",
         path.display()
     )]
     Version { path: PathBuf, found: i64 },
-    #[error("file `{}` is an SQLite file of something else: expected one of dead letters, or none", path.display())]
+    #[error("`{}` is an SQLite database with other content: expected a dead-letter file of tailpost, or a path that does \
+         not exist yet", path.display())]
     Foreign { path: PathBuf },
 }
 
@@ -285,7 +287,7 @@ impl LetterStore {
             source,
         })?;
         if count > 0 {
-            tracing::info!(count, "dead letters past their retention were purged");
+            tracing::info!(count, "purged dead letters that were older than their retention period");
         }
         Ok(())
     }

@@ -35,17 +35,18 @@ const MARKER: &str = "tailpost-dlq-replayed/";
 /// Why the dead-letter topic cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LetterTopicError {
-    #[error("set up the Kafka client: {reason}")]
+    #[error("cannot create the Kafka client for the dead-letter topic: {reason}")]
     Client { reason: String },
     #[error(
-        "there is no topic `{topic}` with dead letters: none was parked yet, or the user may not read it (ACL READ)"
+        "there is no topic `{topic}` with dead letters: no event was dead-lettered yet, or the user may not read the \
+         topic (ACL READ)"
     )]
     Missing { topic: String },
     #[error("{reason}")]
     Unavailable { reason: String },
-    #[error("read dead-letter topic `{topic}`: {code}")]
+    #[error("cannot read dead-letter topic `{topic}`: {code}")]
     Refused { topic: String, code: RDKafkaErrorCode },
-    #[error("read dead-letter topic `{topic}`: nothing came for {} s", PATIENCE.as_secs())]
+    #[error("cannot read dead-letter topic `{topic}`: no record arrived for {} s", PATIENCE.as_secs())]
     Stuck { topic: String },
 }
 
@@ -138,7 +139,9 @@ pub(crate) fn read(
             Meaning::Marker { of, replay } => {
                 replays.insert(of, replay);
             }
-            Meaning::Foreign => tracing::debug!(topic, %id, "a record of the topic is no dead letter"),
+            Meaning::Foreign => {
+                tracing::debug!(topic, %id, "skipped a record in the dead-letter topic that is not a dead letter")
+            }
         }
     })?;
     for parked in &mut held.letters {
@@ -296,7 +299,7 @@ struct QuietTopicContext;
 
 impl ClientContext for QuietTopicContext {
     fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!(error = %error, reason, "librdkafka reports");
+        tracing::debug!(error = %error, reason, "librdkafka reported an error while reading the dead-letter topic");
     }
 }
 

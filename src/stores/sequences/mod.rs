@@ -60,7 +60,8 @@ impl SequenceState {
         if !std::mem::replace(&mut self.failing, true) {
             tracing::warn!(
                 error = %error_chain(error),
-                "sequence numbers are not kept; events go on, and a restart learns the numbers anew"
+                "cannot save sequence numbers; events are still delivered, and after a restart the numbers are \
+                 learned again from new events"
             );
         }
     }
@@ -131,7 +132,8 @@ impl Sequences {
             (false, false) => {
                 tracing::info!(
                     processor = rule.processor,
-                    "sequence numbers are learned anew: those that are kept are of another place in the log"
+                    "sequence numbers are learned again from new events: the saved numbers belong to another \
+                     position in the log"
                 );
                 store.forget(rule)?;
                 return Ok(Numbers::new(max_aggregates));

@@ -36,11 +36,11 @@ PRAGMA user_version = 1;
 /// Why the file of sequence numbers cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SequenceStoreError {
-    #[error("make the folder `{}` for sequence numbers", path.display())]
+    #[error("cannot create the folder `{}` for sequence numbers", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
-    #[error("use the file `{}` of sequence numbers", path.display())]
+    #[error("cannot use the file `{}` of sequence numbers", path.display())]
     Sqlite { path: PathBuf, source: rusqlite::Error },
-    #[error("file `{}` has sequence numbers in a form of version {found}, and this program knows {VERSION}", path.display())]
+    #[error("the file `{}` of sequence numbers has format version {found}, expected {VERSION}", path.display())]
     Version { path: PathBuf, found: i64 },
 }
 

@@ -83,7 +83,7 @@ fn numbers_of_another_place_in_the_log_or_another_sink_are_not_taken() {
     next.begin(Some(&position(3)));
     assert_eq!(look_at(&next.numbers("k2", "validate", 10), 9..=9), 0);
     assert_eq!(look_at(&next.numbers("k1", "other", 10), 9..=9), 0);
-    assert_eq!(look_at(&numbers(&next, Some(&position(8))), 9..=9), 0, "learned anew");
+    assert_eq!(look_at(&numbers(&next, Some(&position(8))), 9..=9), 0, "learned again");
     // And not in the file any more.
     assert_eq!(look_at(&numbers(&next, Some(&position(3))), 9..=9), 0);
 }

@@ -39,35 +39,42 @@ pub enum WrittenBy {
 /// Why a checkpoint could not be read from Kafka or saved there.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaStoreError {
-    #[error("make a Kafka client for checkpoints: {reason}; check client_conf")]
+    #[error("cannot create a Kafka client for checkpoints: {reason}; check client_conf")]
     Client { reason: String },
     #[error("{reason}")]
     Unavailable { reason: String },
     #[error("{text}")]
     Refused { text: String },
     #[error(
-        "checkpoint topic `{topic}` cannot be read to its end: a transaction is open since offset {stable}, expected all \
-         decided up to {end}; it is probably another pipeline's, and ends with that or after its transaction.timeout.ms"
+        "checkpoint topic `{topic}` cannot be read to its end: a transaction is open since offset {stable}, expected \
+         no open transaction before offset {end}; it probably belongs to another pipeline, and ends when that \
+         pipeline completes it or after its transaction.timeout.ms"
     )]
     HeldBack { topic: String, stable: i64, end: i64 },
     #[error(
-        "checkpoint topic `{topic}` cannot be read: nobody leads its partition, or it is gone; start the brokers that have it"
+        "checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted; start the \
+         brokers that host it"
     )]
     Leaderless { topic: String },
     #[error(
-        "checkpoint topic `{topic}` holds no checkpoint of pipeline `{pipeline}` any more: the topic was deleted or emptied; \
-         name the position by `tailpost position set` or `import`, or start again to begin where the server begins"
+        "checkpoint topic `{topic}` holds no checkpoint of pipeline `{pipeline}` any more: the topic was deleted or \
+         emptied; set the position with `tailpost position set` or `import`, or restart tailpost to begin at the \
+         slot's position (PostgreSQL) or at `start` (MySQL, MariaDB)"
     )]
     Vanished { topic: String, pipeline: String },
     #[error(
-        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}): save another by `tailpost position import` or `set`"
+        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}): save a new checkpoint with `tailpost position \
+         import` or `set`"
     )]
     Damaged { topic: String, key: String, reason: String },
     #[error(
         "checkpoint `{key}` in topic `{topic}` has version {found}, expected {VERSION}: it was written by a later tailpost"
     )]
     Version { topic: String, key: String, found: u32 },
-    #[error("another instance of the pipeline saves its checkpoint to topic `{topic}` now ({reason})")]
+    #[error(
+        "this instance is fenced: another instance of the pipeline now saves its checkpoint to topic `{topic}` \
+         ({reason})"
+    )]
     Fenced { topic: String, reason: String },
 }
 
@@ -185,7 +192,7 @@ impl KafkaStore {
         // Without a producer there is nothing to write: the sink has saved the checkpoint already.
         if let Some(own) = self.own.clone() {
             let record = PositionRecord::of(&document).map_err(|error| KafkaStoreError::Unavailable {
-                reason: format!("save checkpoint: {error}"),
+                reason: format!("cannot save checkpoint: {error}"),
             })?;
             let topic = self.topic.name.clone();
             blocking(move || own.save(&topic, &record)).await?;

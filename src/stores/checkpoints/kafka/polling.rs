@@ -54,7 +54,7 @@ impl<C: ConsumerContext + 'static> PolledConsumer<C> {
     /// Waits for the next record or error. The timeout is rounded down to milliseconds.
     #[expect(
         unsafe_code,
-        reason = "the client crate keeps the offset of a partition's end to itself"
+        reason = "the rdkafka crate does not expose the offset of a partition's end"
     )]
     pub(super) fn poll(&self, timeout: Duration) -> Polled {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
@@ -97,7 +97,7 @@ impl ClientEvent {
     }
 
     /// Interprets an error event. librdkafka reports the end of a partition as an error too.
-    #[expect(unsafe_code, reason = "the offset comes in a structure of librdkafka's")]
+    #[expect(unsafe_code, reason = "the offset is in a librdkafka structure")]
     fn failure(&self) -> Polled {
         // SAFETY: the event lives, and is an error.
         let code = RDKafkaErrorCode::from(unsafe { bindings::rd_kafka_event_error(self.0.as_ptr()) });
@@ -116,7 +116,10 @@ impl ClientEvent {
     }
 }
 
-#[expect(unsafe_code, reason = "an event of librdkafka's is freed by its own function")]
+#[expect(
+    unsafe_code,
+    reason = "a librdkafka event must be freed by librdkafka's own function"
+)]
 impl Drop for ClientEvent {
     fn drop(&mut self) {
         // SAFETY: we own the event, and nothing refers to it any more.

@@ -83,7 +83,7 @@ struct QuietReadContext;
 
 impl ClientContext for QuietReadContext {
     fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!(error = %error, reason, "librdkafka reports");
+        tracing::debug!(error = %error, reason, "librdkafka reported an error while reading the checkpoint topic");
     }
 }
 
@@ -108,7 +108,7 @@ fn consumer(kafka: &config::Kafka, isolation: &str) -> Result<CheckpointConsumer
             reason: client_reason(&error, kafka),
         })?;
     CheckpointConsumer::new(made).ok_or_else(|| KafkaStoreError::Client {
-        reason: "it has no group".to_owned(),
+        reason: "the consumer has no group id".to_owned(),
     })
 }
 
@@ -175,7 +175,7 @@ impl Window {
                         topic,
                         offset,
                         upto = self.upto,
-                        "the checkpoint topic seems to end early"
+                        "the checkpoint topic ended before the expected offset"
                     );
                 }
                 Polled::Record(record) if record.offset >= self.upto => return Ok(last),
@@ -184,14 +184,14 @@ impl Window {
                 // Ignore this error: the consumer group is not used.
                 Polled::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
                 Polled::Failed(code) if may_pass(code) => {
-                    tracing::debug!(error = %code, topic, "the checkpoint topic is being read");
+                    tracing::debug!(error = %code, topic, "temporary error while reading the checkpoint topic; retrying");
                 }
                 Polled::Failed(code) => return Err(refused(kafka, topic, code)),
             }
         }
         Err(KafkaStoreError::Unavailable {
             reason: format!(
-                "read checkpoint topic `{topic}`: it took more than {} s",
+                "cannot read checkpoint topic `{topic}`: timed out after {} s",
                 WINDOW.as_secs()
             ),
         })
@@ -230,7 +230,7 @@ fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaS
             topic: topic.to_owned(),
         },
         Code::TopicAuthorizationFailed => KafkaStoreError::Refused {
-            text: format!("read checkpoint topic `{topic}`: {code}; allow the user to read it (ACL READ)"),
+            text: format!("cannot read checkpoint topic `{topic}`: {code}; allow the user to read it (ACL READ)"),
         },
         code => match refusal_remedy(
             code,
@@ -238,10 +238,10 @@ fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaS
             KafkaService::of_addresses(&kafka.brokers),
         ) {
             Some(remedy) => KafkaStoreError::Refused {
-                text: format!("read checkpoint topic `{topic}`: {code}; {remedy}"),
+                text: format!("cannot read checkpoint topic `{topic}`: {code}; {remedy}"),
             },
             None => KafkaStoreError::Unavailable {
-                reason: format!("read checkpoint topic `{topic}`: {code}"),
+                reason: format!("cannot read checkpoint topic `{topic}`: {code}"),
             },
         },
     }

@@ -64,7 +64,7 @@ impl ClientContext for CheckpointContext {
             }
             // Only log the error: the running call reports it when it times out.
             Some(Trouble::Unreachable) | None => {
-                tracing::debug!(error = %error, reason, "librdkafka reports");
+                tracing::debug!(error = %error, reason, "librdkafka reported an error for the checkpoint producer");
             }
         }
     }
@@ -189,13 +189,13 @@ impl PositionWriter {
             return KafkaStoreError::Refused { text };
         }
         if let Some(remedy) = refusal_remedy(*code, &self.transactional_id, self.producer.context().asking.service()) {
-            let text = format!("{action} to topic `{}`: {reason}; {remedy}", self.topic);
+            let text = format!("cannot {action} to topic `{}`: {reason}; {remedy}", self.topic);
             return KafkaStoreError::Refused { text };
         }
         match (kind, code) {
             (_, RDKafkaErrorCode::MessageSizeTooLarge) => KafkaStoreError::Refused {
                 text: format!(
-                    "{action} to topic `{}`: {reason}; raise max.message.bytes of the topic",
+                    "cannot {action} to topic `{}`: {reason}; raise max.message.bytes of the topic",
                     self.topic
                 ),
             },
@@ -219,10 +219,13 @@ impl PositionWriter {
                     let admin = Admin::new(&self.kafka).ok();
                     let shortage = admin.and_then(|admin| shortage_of(&admin, &self.topic));
                     shortage.unwrap_or_else(|| {
-                        format!("{action} to topic `{}`: it takes long ({})", self.topic, error.code)
+                        format!(
+                            "cannot {action} to topic `{}`: Kafka has not completed the request in time ({})",
+                            self.topic, error.code
+                        )
                     })
                 }
-                true => format!("{action} to topic `{}`: {}", self.topic, error.reason),
+                true => format!("cannot {action} to topic `{}`: {}", self.topic, error.reason),
                 false => no_answer(asking.brokers()),
             },
         }
