@@ -9,13 +9,13 @@ use crate::model::position::Position;
 
 use super::chain::without_end;
 use super::entry::AuditEntry;
-use super::ledger::{AuditLog, AuditLogError, LedgerPlace};
+use super::log_file::{AuditLog, AuditLogError, AuditLogSettings};
 use super::prepared::{PreparedFile, PreparedLines};
 
 /// A shared handle to the audit log, with the field names that its lines use.
 #[derive(Clone)]
 pub(super) struct Book {
-    ledger: Arc<Mutex<AuditLog>>,
+    audit_log: Arc<Mutex<AuditLog>>,
     pub(super) path: Arc<Path>,
     names: Arc<AuditNames>,
     mapped: Arc<[String]>,
@@ -26,21 +26,21 @@ impl Book {
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let audit = pipeline.audit.as_ref()?;
         let path = state_dir.join(&audit.path);
-        let place = LedgerPlace {
+        let settings = AuditLogSettings {
             path: path.clone(),
             max_size: audit.max_size,
             keep: audit.keep,
         };
         Some(Self {
-            ledger: Arc::new(Mutex::new(AuditLog::new(place))),
+            audit_log: Arc::new(Mutex::new(AuditLog::new(settings))),
             path: path.into(),
             names: Arc::new(audit.names.clone()),
             mapped: audit.fields.iter().map(|(name, _)| name.clone()).collect(),
         })
     }
 
-    pub(super) fn ledger(&self) -> MutexGuard<'_, AuditLog> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn audit_log(&self) -> MutexGuard<'_, AuditLog> {
+        self.audit_log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn write_line(&self, out: &mut Vec<u8>, entry: &AuditEntry, sink: &str) {
@@ -54,12 +54,12 @@ impl Book {
     /// A write or sync failed. The sink must not commit `position` yet.
     pub(super) fn prepare(&self, sink: &str, entries: &[AuditEntry], position: &Position) -> Result<(), AuditLogError> {
         let file = PreparedFile::new(&self.path, sink);
-        let mut ledger = self.ledger();
-        let seq = ledger.head()?.seq;
+        let mut audit_log = self.audit_log();
+        let seq = audit_log.head()?.seq;
         // Sync the previous commit's lines in the audit log first, because their copy in the prepared file is about to
         // be overwritten.
-        ledger.sync()?;
-        drop(ledger);
+        audit_log.sync()?;
+        drop(audit_log);
         let text = |entry: &AuditEntry| {
             let mut line = Vec::new();
             self.write_line(&mut line, entry, sink);
@@ -97,14 +97,14 @@ impl Book {
         };
         let went_through = committed == Some(&prepared.position);
         if went_through {
-            let mut ledger = self.ledger();
-            let written = ledger.lines_after(prepared.seq)?;
+            let mut audit_log = self.audit_log();
+            let written = audit_log.lines_after(prepared.seq)?;
             let written: HashSet<&[u8]> = written.iter().map(|line| without_end(line)).collect();
             let is_missing = |line: &&String| !written.contains(line.as_bytes());
             let missing: Vec<&String> = prepared.lines.iter().filter(is_missing).collect();
             let mut count = 0;
-            ledger.append(&missing, &mut count, |out, line| out.extend_from_slice(line.as_bytes()))?;
-            ledger.sync()?;
+            audit_log.append(&missing, &mut count, |out, line| out.extend_from_slice(line.as_bytes()))?;
+            audit_log.sync()?;
             if count > 0 {
                 tracing::info!(
                     lines = count,

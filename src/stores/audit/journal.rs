@@ -20,7 +20,7 @@ use super::book::Book;
 use super::dispatches::DispatchOutput;
 use super::entry::AuditEntry;
 use super::furthest::FurthestFile;
-use super::ledger::AuditLogError;
+use super::log_file::AuditLogError;
 use super::writer::{AuditJob, AuditWriter};
 
 /// How long shutdown waits for the audit writer thread, which only has to sync one file and remove another.
@@ -180,7 +180,7 @@ impl Journal {
             known,
             has_dispatches: inner.has_dispatches,
             has_context: inner.has_context,
-            has_ledger: inner.book.is_some(),
+            has_audit_log: inner.book.is_some(),
         })
     }
 
@@ -194,7 +194,7 @@ impl Journal {
             return Ok(());
         };
         let path = Arc::clone(&book.path);
-        let synced = tokio::task::spawn_blocking(move || book.ledger().sync()).await;
+        let synced = tokio::task::spawn_blocking(move || book.audit_log().sync()).await;
         synced.unwrap_or_else(|panic| {
             Err(AuditLogError::Sync {
                 path: path.to_path_buf(),
@@ -255,7 +255,7 @@ pub struct Port {
     known: Option<Position>,
     has_dispatches: bool,
     has_context: bool,
-    has_ledger: bool,
+    has_audit_log: bool,
 }
 
 impl Port {
@@ -277,7 +277,7 @@ impl Port {
     /// Whether audit lines must be stored in advance before the sink commits. This is the case if there is an audit
     /// log.
     pub(crate) fn prepares(&self) -> bool {
-        self.has_ledger
+        self.has_audit_log
     }
 
     /// Queues entries for the audit writer thread. `reached` is the position after the last settled event among them.

@@ -10,7 +10,7 @@ use super::files::beside;
 
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
-    let ledger = pipeline.audit.as_ref().map(|audit| DiskPlace {
+    let audit_log = pipeline.audit.as_ref().map(|audit| DiskPlace {
         what: "audit log",
         path: state_dir.join(&audit.path),
         opened_with: vec![beside(&state_dir.join(&audit.path), "lock")],
@@ -28,5 +28,5 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
         }),
         Some(Dispatches::Stdout | Dispatches::Otlp { .. }) | None => None,
     };
-    ledger.iter().chain(&dispatches).map(DiskPlace::look).collect()
+    audit_log.iter().chain(&dispatches).map(DiskPlace::look).collect()
 }

@@ -31,9 +31,9 @@ pub(super) struct PreparedFile {
 }
 
 impl PreparedFile {
-    pub(super) fn new(ledger: &Path, sink: &str) -> Self {
+    pub(super) fn new(audit_log: &Path, sink: &str) -> Self {
         Self {
-            path: beside(ledger, &format!("prepared.{}", file_name(sink))),
+            path: beside(audit_log, &format!("prepared.{}", file_name(sink))),
         }
     }
 

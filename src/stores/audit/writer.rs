@@ -18,7 +18,7 @@ use super::book::Book;
 use super::dispatches::{DispatchOutput, DispatchTarget};
 use super::entry::AuditEntry;
 use super::journal::{PortState, SinkState};
-use super::ledger::AuditLogError;
+use super::log_file::AuditLogError;
 use super::prepared::PreparedFile;
 
 /// The first delay before a failed audit log write is retried. The delay doubles up to `LONGEST_RETRY`.
@@ -86,7 +86,7 @@ impl AuditWriter {
         let mut committing: BTreeMap<String, usize> = BTreeMap::new();
         while let Ok(job) = jobs.recv() {
             let goes_on = match job {
-                AuditJob::Open => self.persist(|book| book.ledger().open()),
+                AuditJob::Open => self.persist(|book| book.audit_log().open()),
                 AuditJob::Write { port, entries } => {
                     if let Some(lines) = committing.get_mut(&port.sink.name) {
                         *lines = lines.saturating_sub(final_ones(&entries).count());
@@ -127,7 +127,7 @@ impl AuditWriter {
         // On a clean stop, remove the prepared files whose lines are all in the audit log. The next start recovers from
         // any that remain.
         if let Some(book) = &self.book
-            && book.ledger().sync().is_ok()
+            && book.audit_log().sync().is_ok()
         {
             for name in committing
                 .iter()
@@ -145,8 +145,8 @@ impl AuditWriter {
         // again must be marked as a duplicate.
         sink.keep();
         let written = self.persist(|book| {
-            let mut ledger = book.ledger();
-            ledger.append(&lines, &mut done, |out, entry| book.write_line(out, entry, &sink.name))
+            let mut audit_log = book.audit_log();
+            audit_log.append(&lines, &mut done, |out, entry| book.write_line(out, entry, &sink.name))
         });
         if !written {
             return false;

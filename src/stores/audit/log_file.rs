@@ -35,7 +35,7 @@ pub enum AuditLogError {
 
 /// The audit log's path and its rotation limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LedgerPlace {
+pub(super) struct AuditLogSettings {
     pub(super) path: PathBuf,
     pub(super) max_size: u64,
     /// The number of rotated files to keep; `None` keeps them all.
@@ -45,7 +45,7 @@ pub(super) struct LedgerPlace {
 /// Appends hash-chained lines to the audit log, and rotates its files.
 #[derive(Debug)]
 pub(super) struct AuditLog {
-    place: LedgerPlace,
+    settings: AuditLogSettings,
     open: Option<OpenFile>,
     /// The lock file. It is only held open: closing it releases the lock.
     lock: Option<File>,
@@ -68,9 +68,9 @@ struct OpenFile {
 
 impl AuditLog {
     /// Does no I/O: the audit log's file is opened on first use.
-    pub(super) fn new(place: LedgerPlace) -> Self {
+    pub(super) fn new(settings: AuditLogSettings) -> Self {
         Self {
-            place,
+            settings,
             open: None,
             lock: None,
             lines: Vec::new(),
@@ -108,10 +108,10 @@ impl AuditLog {
             if self.opened()?.is_suspect {
                 self.sync()?;
             }
-            if self.opened()?.size >= self.place.max_size {
+            if self.opened()?.size >= self.settings.max_size {
                 self.rotate()?;
             }
-            let max_size = self.place.max_size;
+            let max_size = self.settings.max_size;
             let mut lines = std::mem::take(&mut self.lines);
             lines.clear();
             let open = self.opened()?;
@@ -141,7 +141,7 @@ impl AuditLog {
     /// Fails like [`AuditLog::open`].
     pub(super) fn lines_after(&mut self, seq: u64) -> Result<Vec<Vec<u8>>, AuditLogError> {
         self.open()?;
-        let path = self.place.path.clone();
+        let path = self.settings.path.clone();
         let failed = |source| AuditLogError::Open {
             path: path.clone(),
             source,
@@ -171,7 +171,7 @@ impl AuditLog {
     pub(super) fn sync(&mut self) -> Result<(), AuditLogError> {
         // If the file is not open yet, there is nothing to sync.
         let Some(open) = &mut self.open else { return Ok(()) };
-        let path = &self.place.path;
+        let path = &self.settings.path;
         let failed = |source| AuditLogError::Sync {
             path: path.clone(),
             source,
@@ -194,7 +194,7 @@ impl AuditLog {
     }
 
     fn write(&mut self, lines: &[u8], head: Head) -> Result<(), AuditLogError> {
-        let path = self.place.path.clone();
+        let path = self.settings.path.clone();
         let open = self.opened()?;
         if let Err(source) = open.file.write_all(lines) {
             // Truncate the partial write. If that fails too, close the file: reopening it removes a torn line before
@@ -216,17 +216,17 @@ impl AuditLog {
         if self
             .open
             .as_ref()
-            .is_some_and(|open| !is_at(&open.file, &self.place.path))
+            .is_some_and(|open| !is_at(&open.file, &self.settings.path))
         {
             self.open = None;
         }
         if self.lock.is_none() {
-            self.lock = Some(lock(&self.place.path)?);
+            self.lock = Some(lock(&self.settings.path)?);
         }
         match self.open {
             Some(ref mut open) => Ok(open),
             None => {
-                let open = open(&self.place.path, last)?;
+                let open = open(&self.settings.path, last)?;
                 Ok(self.open.insert(open))
             }
         }
@@ -235,7 +235,7 @@ impl AuditLog {
     /// Renames the full file to the next number, opens a new file, and deletes the oldest files beyond `keep`.
     fn rotate(&mut self) -> Result<(), AuditLogError> {
         self.sync()?;
-        let path = self.place.path.clone();
+        let path = self.settings.path.clone();
         let failed = |source| AuditLogError::Open {
             path: path.clone(),
             source,
@@ -245,7 +245,7 @@ impl AuditLog {
         fs::rename(&path, numbered(&path, number)).map_err(failed)?;
         let last = self.open.take().map(|open| open.head);
         self.open = Some(open(&path, last)?);
-        if let Some(keep) = self.place.keep {
+        if let Some(keep) = self.settings.keep {
             let surplus = (full.len() + 1).saturating_sub(keep);
             for (_, old) in full.iter().take(surplus) {
                 if let Err(error) = fs::remove_file(old) {
