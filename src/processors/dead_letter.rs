@@ -106,7 +106,7 @@ impl DeadLetters {
     pub fn of_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<Record, Unparkable> {
         let event: &ChangeEvent = &error.change;
         let outline = &error.outline;
-        let (reason, detail) = error.problem.parked_for();
+        let (reason, detail) = error.problem.dead_letter_reason();
         let mut headers = outline.headers.clone();
         let why = Why {
             reason,

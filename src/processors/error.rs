@@ -122,7 +122,7 @@ impl ProcessError {
 
     /// The reason to record if the event becomes a dead letter.
     pub fn dead_letter_reason(&self) -> DeadLetterReason {
-        self.problem.parked_for().0
+        self.problem.dead_letter_reason().0
     }
 }
 
@@ -311,7 +311,7 @@ pub enum Problem {
 impl Problem {
     /// The reason to record if the event becomes a dead letter, and a word with more detail for the dead letter's
     /// headers.
-    pub(super) fn parked_for(&self) -> (DeadLetterReason, &'static str) {
+    pub(super) fn dead_letter_reason(&self) -> (DeadLetterReason, &'static str) {
         let reason = match self {
             Self::StrictFields { .. }
             | Self::StrictTopic { .. }

@@ -159,10 +159,10 @@ impl<'a> SinkWishes<'a> {
             }
             pipeline::SinkConfig::Http(http) => SinkTarget::Url(&http.url),
         };
-        let parks_in_file = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
+        let has_dead_letter_file = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
         let about = match sink {
             pipeline::SinkConfig::Http(http) => Some(&http.ordering),
-            _ => parks_in_file.then_some(&pipeline::Ordering::Unordered),
+            _ => has_dead_letter_file.then_some(&pipeline::Ordering::Unordered),
         };
         Self {
             source_id,

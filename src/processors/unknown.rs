@@ -10,7 +10,7 @@ use crate::model::row::Table;
 pub(super) struct UnknownColumns {
     /// The indexes of the rules or placeholders that were already reported, by schema and table name.
     noted: HashMap<String, HashMap<String, BTreeSet<usize>>>,
-    untold: Vec<UnknownColumn>,
+    unreported: Vec<UnknownColumn>,
 }
 
 /// A column that the pipeline file names but a table lacks.
@@ -50,7 +50,7 @@ impl UnknownColumns {
         let of_schema = self.noted.entry(table.schema.clone()).or_default();
         let noted = of_schema.entry(table.name.clone()).or_default();
         noted.extend(new.iter().map(|(number, _)| *number));
-        self.untold
+        self.unreported
             .extend(new.into_iter().map(|(_, (_, path, is_meant))| UnknownColumn {
                 table: format!("{}.{}", table.schema, table.name),
                 path: path.to_string(),
@@ -60,6 +60,6 @@ impl UnknownColumns {
 
     /// Returns the missing columns that were found since the last call.
     pub(super) fn take(&mut self) -> Vec<UnknownColumn> {
-        std::mem::take(&mut self.untold)
+        std::mem::take(&mut self.unreported)
     }
 }

@@ -42,7 +42,7 @@ impl Captured {
         captured.leave_out_tables(work);
         match database {
             ConnectorDatabase::Postgres if decodes => captured.take_prefixes(work),
-            ConnectorDatabase::Postgres => tell_of_messages(work),
+            ConnectorDatabase::Postgres => report_messages(work),
             ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {}
         }
         captured
@@ -123,10 +123,10 @@ impl Captured {
         left: impl Fn(&str) -> Result<Vec<String>, Unwritable>,
     ) {
         let mut tables: Vec<String> = Vec::new();
-        let mut is_told = true;
+        let mut is_expressible = true;
         for table in &self.tables {
             let left = left(table).unwrap_or_else(|Unwritable| {
-                is_told = false;
+                is_expressible = false;
                 work.not_possible(
                     &given.option,
                     format!(
@@ -140,7 +140,7 @@ impl Captured {
         }
         tables = distinct(tables);
         match tables == self.tables {
-            true if is_told => work.not_needed(
+            true if is_expressible => work.not_needed(
                 &given.option,
                 "this option excludes none of the tables that tailpost reads",
             ),
@@ -277,7 +277,7 @@ fn distinct(patterns: Vec<String>) -> Vec<String> {
 
 /// Reports that tailpost does not publish undecoded log messages. Without a decoding transform, Debezium sends them raw
 /// to its own topic.
-fn tell_of_messages(work: &mut ConversionState) {
+fn report_messages(work: &mut ConversionState) {
     const RAW: &str = "Debezium publishes messages of pg_logical_emit_message raw to `<topic.prefix>.message`, but tailpost does \
          not";
     let excluded = work.take("message.prefix.exclude.list");
@@ -299,7 +299,7 @@ fn tell_of_messages(work: &mut ConversionState) {
 }
 
 /// Reports that tailpost matches names case-sensitively, while Debezium ignores case.
-pub(super) fn tell_of_case(work: &mut ConversionState, database: ConnectorDatabase, option: &str, names: &[String]) {
+pub(super) fn report_case(work: &mut ConversionState, database: ConnectorDatabase, option: &str, names: &[String]) {
     let names: Vec<&str> = names
         .iter()
         .map(String::as_str)

@@ -177,7 +177,7 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
     };
     if is_of_binary {
         let delegate = delegate.as_ref();
-        tell_of_delegate(work, of, &given, delegate, converter);
+        report_delegate(work, of, &given, delegate, converter);
     }
     if class == "StringConverter" && of == "value" {
         work.different(
@@ -207,7 +207,7 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
 }
 
 /// Reports on a binary converter and on the delegate that it uses for non-binary values.
-fn tell_of_delegate(
+fn report_delegate(
     work: &mut ConversionState,
     of: &str,
     binary: &GivenOption,

@@ -136,7 +136,7 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     converters::finish(&mut work);
     known::finish(&mut work);
     let pipeline = format!("{HEAD}{}", pipeline.to_text());
-    validated::tell(&mut work.report, &pipeline);
+    validated::report_violations(&mut work.report, &pipeline);
     Ok(Conversion {
         pipeline,
         report: work.report,
@@ -189,13 +189,13 @@ fn pipeline(
             trace: trace.as_ref(),
         };
         processors.push(router::processor(work, &mut share.router, &outboxes));
-        others::tell_rest(work, share.router);
+        others::report_rest(work, share.router);
     }
     for other in others {
-        others::tell(work, other);
+        others::report_transform(work, other);
     }
     let sink = sink::sink(work, work.has_ordinary.then_some((&prefix.given, database)));
-    tell_of_all(work);
+    report_general_options(work);
     let mut spec = YamlMapping::default();
     spec.set("source", YamlNode::Mapping(source), "");
     spec.set("processors", YamlNode::List(processors), "");
@@ -343,9 +343,9 @@ fn shares(
         captured.tables.clone()
     });
     let is_everything = predicate.is_none() && captured.is_every_table;
-    let is_told = !is_everything && !tables.is_empty();
-    let is_asked = !is_told && !takes_messages;
-    if is_told || is_asked {
+    let is_known = !is_everything && !tables.is_empty();
+    let is_asked = !is_known && !takes_messages;
+    if is_known || is_asked {
         let patterns = match is_asked {
             true => {
                 let what = match is_everything {
@@ -420,8 +420,8 @@ fn chosen(
         work.taken(option, place);
     }
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
-    captured::tell_of_case(work, database, option, &named);
-    captured::tell_of_case(work, database, &captured.prefixes_option, &prefixes);
+    captured::report_case(work, database, option, &named);
+    captured::report_case(work, database, &captured.prefixes_option, &prefixes);
     Chosen {
         outboxes,
         ordinary,
@@ -441,12 +441,12 @@ fn take_decoder(work: &mut ConversionState, mut decoder: Transform) -> bool {
         work.taken(&given.option, "spec.processors[].drop_null_members");
         given.is("true")
     });
-    others::tell_rest(work, decoder);
+    others::report_rest(work, decoder);
     keeps_nulls
 }
 
 /// Reports on error handling and on Debezium's context headers, which concern every connector.
-fn tell_of_all(work: &mut ConversionState) {
+fn report_general_options(work: &mut ConversionState) {
     let tolerance = work.take("errors.tolerance");
     match tolerance {
         Some(given) if given.is("all") => work.different(

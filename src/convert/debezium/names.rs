@@ -90,8 +90,8 @@ pub(super) fn covers(pattern: &str, other: &str) -> bool {
 
 /// Whether one side of a table pattern covers the same side of `other`. Only a `*` can cover a `*`; a `?` cannot.
 fn part_covers(pattern: &str, other: &str) -> bool {
-    let is_told = !(pattern.contains('?') && other.contains('*'));
-    pattern == other || (is_told && PrefixPattern::parse(pattern).is_ok_and(|pattern| pattern.matches(other)))
+    let is_comparable = !(pattern.contains('?') && other.contains('*'));
+    pattern == other || (is_comparable && PrefixPattern::parse(pattern).is_ok_and(|pattern| pattern.matches(other)))
 }
 
 /// Returns the pattern for the tables that both patterns match, or `None` if they share no table. Fails if no single

@@ -37,7 +37,7 @@ const KNOWN: [(&str, &str); 8] = [
 ];
 
 /// Reports a transform's predicate as converted, and its remaining options as unknown.
-pub(super) fn tell_rest(work: &mut ConversionState, mut transform: Transform) {
+pub(super) fn report_rest(work: &mut ConversionState, mut transform: Transform) {
     if let Some(predicate) = &transform.predicate {
         work.taken(&predicate.option, "spec.processors[].tables");
     }
@@ -46,7 +46,7 @@ pub(super) fn tell_rest(work: &mut ConversionState, mut transform: Transform) {
     }
 }
 
-pub(super) fn tell(work: &mut ConversionState, mut transform: Transform) {
+pub(super) fn report_transform(work: &mut ConversionState, mut transform: Transform) {
     let class = transform.class.as_str();
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
     let (fate, text) = match remedy {
@@ -99,7 +99,7 @@ pub(super) fn take_tracer(work: &mut ConversionState, mut tracer: Transform) -> 
         option: tracer.option.clone(),
         value: TRACE_COLUMN.to_owned(),
     });
-    tell_rest(work, tracer);
+    report_rest(work, tracer);
     column
 }
 

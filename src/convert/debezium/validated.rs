@@ -21,7 +21,7 @@ impl Environment for Every {
 }
 
 /// Reports each key that validation rejects, and withdraws the claim that its connector option was converted.
-pub(super) fn tell(report: &mut ConversionReport, pipeline: &str) {
+pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
     let mut readings = VALUES.iter().map(|value| config::violations(pipeline, &Every(value)));
     let mut violations = readings.next().unwrap_or_default();
     for other in readings {
@@ -64,7 +64,7 @@ mod tests {
         let mut report = ConversionReport::default();
         report.add(OptionFate::Taken, "slot.name", "spec.source.config.slot");
         report.add(OptionFate::Taken, "name", "metadata.name");
-        tell(&mut report, pipeline);
+        report_violations(&mut report, pipeline);
         let found: Vec<(OptionFate, &str)> = report
             .entries()
             .iter()

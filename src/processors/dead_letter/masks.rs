@@ -1,4 +1,4 @@
-//! Sees to it that each mask rule is applied exactly once to an event that is parked and replayed.
+//! Ensures that each mask rule is applied exactly once to an event that is dead-lettered and replayed.
 //!
 //! A dead letter holds the masked event, and lists the rules that it has been through. A replay leaves those rules out and applies
 //! all others, also new ones. A rule is known by its action and path, so it may move within the file.

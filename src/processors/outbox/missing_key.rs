@@ -16,7 +16,7 @@ const MAX_OUTBOXES: usize = 100;
 #[derive(Debug, Default)]
 pub(super) struct MissingKeys {
     noted: HashSet<String>,
-    untold: Vec<UnknownColumn>,
+    unreported: Vec<UnknownColumn>,
 }
 
 impl MissingKeys {
@@ -37,7 +37,7 @@ impl MissingKeys {
             None => return,
         };
         self.noted.insert(outbox.to_owned());
-        self.untold.push(UnknownColumn {
+        self.unreported.push(UnknownColumn {
             table: outbox.to_owned(),
             path: path.to_owned(),
             is_meant: true,
@@ -45,6 +45,6 @@ impl MissingKeys {
     }
 
     pub(super) fn take(&mut self) -> Vec<UnknownColumn> {
-        std::mem::take(&mut self.untold)
+        std::mem::take(&mut self.unreported)
     }
 }

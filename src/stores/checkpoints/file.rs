@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
 
-use super::GapWord;
+use super::AcceptedGap;
 use super::document::{Document, DocumentError, VERSION};
 use super::{CheckpointError, CheckpointStore};
 
@@ -67,7 +67,7 @@ pub struct FileStore {
     path: PathBuf,
     pipeline: String,
     source: String,
-    gap: GapWord,
+    gap: AcceptedGap,
     /// The lock file. It is only held open: closing it releases the lock.
     _lock: File,
 }
@@ -109,7 +109,7 @@ impl FileStore {
             path: Self::path_in(folder, pipeline),
             pipeline: pipeline.to_owned(),
             source: source.to_owned(),
-            gap: GapWord::default(),
+            gap: AcceptedGap::default(),
             _lock: lock,
         })
     }
@@ -228,7 +228,7 @@ impl CheckpointStore for FileStore {
     }
 
     fn gap_accepted(&mut self) -> bool {
-        self.gap.tell()
+        self.gap.take_unreported()
     }
 }
 

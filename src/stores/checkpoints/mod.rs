@@ -84,13 +84,13 @@ pub(crate) fn position_in_file(pipeline: &Pipeline, state_dir: &Path) -> Result<
 
 /// Remembers that a loaded checkpoint had `gap_accepted` set by an operator, so that the gap is reported exactly once.
 #[derive(Debug, Default)]
-struct GapWord {
+struct AcceptedGap {
     loaded: Option<Position>,
     /// The position whose gap was already reported. It is loaded again if a session ends before its first save.
-    told: Option<Position>,
+    reported: Option<Position>,
 }
 
-impl GapWord {
+impl AcceptedGap {
     /// Notes whether an operator accepted a gap in the loaded checkpoint, and returns the checkpoint's position.
     fn loaded(&mut self, document: Option<Document>) -> Option<Position> {
         let document = document?;
@@ -98,12 +98,12 @@ impl GapWord {
         Some(document.position)
     }
 
-    fn tell(&mut self) -> bool {
+    fn take_unreported(&mut self) -> bool {
         let Some(position) = self.loaded.take() else {
             return false;
         };
-        let is_news = self.told.as_ref() != Some(&position);
-        self.told = Some(position);
+        let is_news = self.reported.as_ref() != Some(&position);
+        self.reported = Some(position);
         is_news
     }
 }

@@ -148,19 +148,19 @@ impl Webhook {
                 () = due => {}
             }
             next = Instant::now() + self.interval;
-            self.tell().await;
+            self.send_notification().await;
         }
-        self.tell().await;
+        self.send_notification().await;
     }
 
-    async fn tell(&mut self) {
+    async fn send_notification(&mut self) {
         let Some(untold) = self.notices.take() else { return };
-        let told = self.post(&untold).await;
-        self.status.count(|totals| match told {
+        let result = self.post(&untold).await;
+        self.status.count(|totals| match result {
             Ok(()) => totals.notices_taken += 1,
             Err(_) => totals.notices_failed += 1,
         });
-        match told {
+        match result {
             Ok(()) if self.failing => {
                 self.failing = false;
                 tracing::info!("notifications about dead letters reach the webhook again");

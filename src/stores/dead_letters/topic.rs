@@ -144,10 +144,10 @@ pub(crate) fn read(
             }
         }
     })?;
-    for parked in &mut held.letters {
-        parked.replay = replays.remove(&parked.id);
+    for letter in &mut held.letters {
+        letter.replay = replays.remove(&letter.id);
     }
-    held.letters.sort_by(by_parking);
+    held.letters.sort_by(by_dead_letter_time);
     Ok(held)
 }
 
@@ -225,7 +225,7 @@ pub(super) fn scan(
     Ok(kept)
 }
 
-fn by_parking(one: &ListedLetter, other: &ListedLetter) -> Ordering {
+fn by_dead_letter_time(one: &ListedLetter, other: &ListedLetter) -> Ordering {
     let at = one.letter.parked_at.cmp(&other.letter.parked_at);
     at.then_with(|| one.id.cmp(&other.id))
 }

@@ -20,7 +20,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
 
 use super::document::{Document, VERSION};
-use super::{CheckpointError, CheckpointStore, GapWord};
+use super::{AcceptedGap, CheckpointError, CheckpointStore};
 
 pub(crate) use record::{PARTITION, PositionRecord};
 
@@ -111,7 +111,7 @@ pub struct KafkaStore {
     own: Option<Own>,
     /// Whether a position is known to have been saved, by this instance or a former one.
     is_saved: bool,
-    gap: GapWord,
+    gap: AcceptedGap,
 }
 
 /// The store's own producer, which is created when the checkpoint is loaded. Lock it only on blocking threads.
@@ -157,7 +157,7 @@ impl KafkaStore {
                 writer: Arc::default(),
             }),
             is_saved: false,
-            gap: GapWord::default(),
+            gap: AcceptedGap::default(),
         }
     }
 
@@ -240,7 +240,7 @@ impl CheckpointStore for KafkaStore {
     }
 
     fn gap_accepted(&mut self) -> bool {
-        self.gap.tell()
+        self.gap.take_unreported()
     }
 }
 

@@ -114,8 +114,8 @@ fn consumer(kafka: &config::Kafka, isolation: &str) -> Result<CheckpointConsumer
 
 /// The start and end offsets of the partition, as seen at the reader's isolation level.
 fn watermarks(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &str) -> Result<(i64, i64), KafkaStoreError> {
-    let told = reader.consumer().fetch_watermarks(topic, PARTITION, REQUEST);
-    told.map_err(|error| failed(kafka, topic, &error))
+    let watermarks = reader.consumer().fetch_watermarks(topic, PARTITION, REQUEST);
+    watermarks.map_err(|error| failed(kafka, topic, &error))
 }
 
 /// Waits until every transaction that began before `end` is committed or aborted.
