@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use super::envelope::EnvelopeWriter;
 use super::error::{Outline, Problem, ProcessError};
-use super::field::{Fields, Names};
+use super::field::{Fields, Names, Slot};
 use super::ordering::CompiledOrdering;
 use super::place::{ChangeFacts, OutboxPlace};
 use super::template::Compiled;
@@ -109,33 +109,53 @@ impl<'a> OutboxChange<'a> {
     }
 }
 
+/// Registers the fields that `columns` names. Retry fields apply only to a sink that sends to a URL.
+fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
+    ColumnSlots {
+        payload: names.field(&config.columns.payload),
+        aggregate_type: names.field(&config.columns.aggregate_type),
+        aggregate_id: names.field(&config.columns.aggregate_id),
+        event_type: names.field(&config.columns.event_type),
+        event_id: names.field(&config.columns.event_id),
+        timestamp: config
+            .columns
+            .timestamp
+            .as_ref()
+            .map(|column| (names.field(&column.name), column.unit)),
+        partition: config.columns.partition.as_ref().map(|name| names.field(name)),
+        headers: config.columns.headers.as_ref().map(|name| names.field(name)),
+        trace: config
+            .columns
+            .trace
+            .as_ref()
+            .map(|name| TraceColumn::new(names.field(name))),
+        retry: match sink.target {
+            SinkTarget::Url(_) => RetrySlots::new(&config.columns.retry, names),
+            SinkTarget::Topic(_) => RetrySlots::new(&pipeline::RetryColumns::default(), names),
+        },
+    }
+}
+
+/// `additional` pairs the name of each additional header with its field.
+fn header_layout(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderLayout {
+    let name = |name: &Option<String>| name.as_deref().map(Arc::from);
+    HeaderLayout {
+        event_id: name(&config.header_names.event_id),
+        aggregate_type: name(&config.header_names.aggregate_type),
+        aggregate_id: name(&config.header_names.aggregate_id),
+        event_type: name(&config.header_names.event_type),
+        additional,
+        on_null: config.on_null,
+        form: config.headers_as,
+        json_as: config.json_as,
+    }
+}
+
 impl OutboxProcessor {
     /// Builds the processor from its configuration and from the sink's templates.
     pub(super) fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
         let mut names = Names::default();
-        let columns = ColumnSlots {
-            payload: names.field(&config.columns.payload),
-            aggregate_type: names.field(&config.columns.aggregate_type),
-            aggregate_id: names.field(&config.columns.aggregate_id),
-            event_type: names.field(&config.columns.event_type),
-            event_id: names.field(&config.columns.event_id),
-            timestamp: config
-                .columns
-                .timestamp
-                .as_ref()
-                .map(|column| (names.field(&column.name), column.unit)),
-            partition: config.columns.partition.as_ref().map(|name| names.field(name)),
-            headers: config.columns.headers.as_ref().map(|name| names.field(name)),
-            trace: config
-                .columns
-                .trace
-                .as_ref()
-                .map(|name| TraceColumn::new(names.field(name))),
-            retry: match sink.target {
-                SinkTarget::Url(_) => RetrySlots::new(&config.columns.retry, &mut names),
-                SinkTarget::Topic(_) => RetrySlots::new(&pipeline::RetryColumns::default(), &mut names),
-            },
-        };
+        let columns = column_slots(config, sink, &mut names);
         let mut compiled =
             |template: Option<&Template>| template.map(|template| Compiled::new(template, |path| names.path(path)));
         let template = compiled(config.topic.as_ref().and_then(TopicRule::template));
@@ -169,17 +189,7 @@ impl OutboxProcessor {
                 names: TopicNames::default(),
             }),
         };
-        let name = |name: &Option<String>| name.as_deref().map(Arc::from);
-        let headers = HeaderLayout {
-            event_id: name(&config.header_names.event_id),
-            aggregate_type: name(&config.header_names.aggregate_type),
-            aggregate_id: name(&config.header_names.aggregate_id),
-            event_type: name(&config.header_names.event_type),
-            additional,
-            on_null: config.on_null,
-            form: config.headers_as,
-            json_as: config.json_as,
-        };
+        let headers = header_layout(config, additional);
         let idempotency = config
             .idempotency
             .as_ref()
