@@ -1,0 +1,275 @@
+//! How the outbox processor chooses the topic of a record.
+
+use super::*;
+
+#[test]
+fn a_field_without_text_fails_the_topic_template() {
+    for value in ["null", "\"\"", "{}", "[]", "{\"a\":1}"] {
+        let content = format!("{{\"payload\":1,\"aggregate_type\":{value},\"topic\":\"own\"}}");
+        assert_eq!(
+            &*process(with_topic("Order.${aggregate_type}"), &content).topic,
+            "own",
+            "{value}"
+        );
+    }
+    assert_eq!(
+        &*process(with_topic("Order.${aggregate_type}"), r#"{"payload":1}"#).topic,
+        "events.default"
+    );
+    for (value, topic) in [
+        ("12", "a.12"),
+        ("true", "a.true"),
+        ("1.50", "a.1.50"),
+        (r#""\u0041""#, "a.A"),
+    ] {
+        let content = format!("{{\"payload\":1,\"t\":{value}}}");
+        assert_eq!(&*process(with_topic("a.${t}"), &content).topic, topic);
+    }
+}
+
+#[test]
+fn the_topic_s_steps_come_in_order() {
+    let full = || Config {
+        default_topic: Some("default".to_owned()),
+        ..with_topic("${t}")
+    };
+    let topic = |config: Config, sink_topic: Option<&str>, content: &'static str| {
+        chain(vec![config], &sink(sink_topic, None)).process(message(content))
+    };
+    let all = r#"{"t":"template","topic":"column","s":"sink","payload":1}"#;
+    let none = r#"{"topic":null,"s":"sink","payload":1}"#;
+    assert_eq!(&*published(topic(full(), Some("${s}"), all)).topic, "template");
+    assert_eq!(
+        &*published(topic(Config { topic: None, ..full() }, Some("${s}"), all)).topic,
+        "column"
+    );
+    assert_eq!(&*published(topic(full(), Some("${s}"), none)).topic, "default");
+    let no_default = || Config {
+        default_topic: None,
+        ..full()
+    };
+    assert_eq!(&*published(topic(no_default(), Some("x.${s}"), none)).topic, "x.sink");
+    assert_eq!(
+        &*published(topic(no_default(), Some("fallback"), "text")).topic,
+        "fallback"
+    );
+
+    let (kind, text) = failed(topic(no_default(), Some("${source.schema}"), none));
+    assert_eq!(kind, ErrorKind::Unroutable);
+    assert!(
+        text.ends_with(
+            "it has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, and the sink's \
+         `topic` finds no text in `source.schema`; set `default_topic` of the outbox processor or `topic` of the sink"
+        ),
+        "{text}"
+    );
+    let (kind, text) = failed(topic(
+        Config {
+            topic: None,
+            ..no_default()
+        },
+        None,
+        none,
+    ));
+    assert_eq!(kind, ErrorKind::Unroutable);
+    assert!(
+        text.contains("the processor has no `topic`") && text.contains("the sink has no `topic`"),
+        "{text}"
+    );
+}
+
+/// Those topics hold changes of rows, in the sink's envelope.
+#[test]
+fn an_outbox_event_never_goes_to_a_topic_that_is_made_for_tables() {
+    let without_topic = || Config {
+        default_topic: None,
+        ..outbox()
+    };
+    let events = [
+        message(r#"{"s":"own","payload":1}"#),
+        outbox_row(&[
+            ("payload", ColumnKind::Text, text("1")),
+            ("s", ColumnKind::Text, text("own")),
+        ]),
+    ];
+    for event in events {
+        let process = |topic: &str| {
+            let topic = sink(Some(topic), None);
+            chain_beside_tables(without_topic(), &topic).process(event.clone())
+        };
+        for topic in [
+            "cdc.${source.table}",
+            "cdc.${source.name}.${source.schema}.${source.table}",
+            "${op}",
+        ] {
+            let (kind, text) = failed(process(topic));
+            assert_eq!(kind, ErrorKind::Unroutable);
+            for part in ["the sink's `topic` uses no field of the event", "default_topic"] {
+                assert!(text.contains(part), "{text}");
+            }
+            assert!(
+                chain(vec![without_topic()], &sink(Some("t.${source.table}"), None))
+                    .process(event.clone())
+                    .is_ok()
+            );
+        }
+        assert_eq!(&*published(process("constant")).topic, "constant");
+        assert!(published(process("${source.table}.${s}")).topic.ends_with(".own"));
+        // The rows' own changes are not touched by it.
+        let topic = sink(Some("cdc.${source.table}"), None);
+        let change = row(
+            Selection::Table,
+            Operation::Insert,
+            &table("orders", &[("id", ColumnKind::Integer)]),
+            None,
+            Some(vec![text("1")]),
+        );
+        assert_eq!(
+            &*published(chain_beside_tables(without_topic(), &topic).process(change)).topic,
+            "cdc.orders"
+        );
+    }
+}
+
+#[test]
+fn the_topic_column_can_have_another_name_and_must_be_text() {
+    let mut config = outbox();
+    config.columns.topic = Some("destination".to_owned());
+    for (value, topic) in [
+        ("\"a\"", "a"),
+        ("7", "7"),
+        ("\"\"", "events.default"),
+        ("{}", "events.default"),
+    ] {
+        let content = format!("{{\"payload\":1,\"destination\":{value},\"topic\":\"not-me\"}}");
+        assert_eq!(&*process(config.clone(), &content).topic, topic);
+    }
+}
+
+#[test]
+fn a_topic_that_kafka_refuses_is_unroutable_and_no_later_step_hides_it() {
+    for value in [" ", "a b", "..", "é", "a/b", &"x".repeat(250)] {
+        let content = format!("{{\"payload\":1,\"t\":\"{value}\",\"topic\":\"fine\"}}");
+        let (kind, text) = error(with_topic("${t}"), &content);
+        assert_eq!(kind, ErrorKind::Unroutable, "{value}");
+        assert!(text.contains("`topic: ${t}`"), "{text}");
+        assert!(value == " " || value == ".." || !text.contains(value), "{text}");
+        let (kind, text) = error(outbox(), &content.replace("fine", value));
+        assert_eq!(kind, ErrorKind::Unroutable);
+        assert!(
+            text.contains("the field `topic` gives a topic that kafka does not allow"),
+            "{text}"
+        );
+    }
+    let blank = Config {
+        default_topic: Some("a, b".to_owned()),
+        ..outbox()
+    };
+    assert_eq!(error(blank, "x").0, ErrorKind::Unroutable);
+}
+
+#[test]
+fn strict_wants_a_topic_of_the_first_two_steps_and_all_fields() {
+    assert_eq!(&*process(strict(Some("${event_type}")), ORDER).topic, "Created");
+    let own = ORDER.replace("\"id\"", "\"topic\":\"own\",\"id\"");
+    assert_eq!(&*process(strict(Some("${x}")), &own).topic, "own");
+
+    let (kind, text) = error(strict(Some("${x}")), ORDER);
+    assert_eq!(kind, ErrorKind::Invalid);
+    assert!(
+        text.contains("`strict` found no topic: the processor's `topic` finds no text in `x`"),
+        "{text}"
+    );
+    assert!(text.ends_with("for `default_topic` and the sink's `topic`"), "{text}");
+    assert_eq!(error(strict(None), ORDER).0, ErrorKind::Invalid);
+
+    for field in ["aggregate_type", "aggregate_id", "event_type", "payload"] {
+        let content = ORDER.replace(&format!("\"{field}\""), "\"other\"");
+        let (kind, text) = error(strict(Some("t")), &content);
+        assert_eq!(kind, ErrorKind::Invalid);
+        assert!(text.contains(&format!("`{field}`")), "{text}");
+    }
+    for value in ["null", "\"\"", "{}"] {
+        assert_eq!(
+            error(strict(Some("t")), &ORDER.replace("42", value)).0,
+            ErrorKind::Invalid
+        );
+    }
+    let (_, text) = error(strict(Some("t")), r#"{"payload":1}"#);
+    assert!(
+        text.contains("in `aggregate_type`, `aggregate_id`, `event_type`: expected"),
+        "{text}"
+    );
+    assert_eq!(error(strict(Some("t")), "no object").0, ErrorKind::Invalid);
+    assert_eq!(
+        process(strict(Some("t")), &ORDER.replace(r#"{"total":1.50}"#, "null")).value,
+        None
+    );
+}
+
+#[test]
+fn a_route_makes_the_topic_of_one_field() {
+    let topic = |event_type: &str| {
+        let config = with_route(r"(?<area>.*)\.(.*)", "${2}.from.${area}");
+        let content = format!(r#"{{"event_type": {event_type}, "payload": 1}}"#);
+        only(config).process(message(content))
+    };
+    assert_eq!(&*published(topic(r#""sales.order""#)).topic, "order.from.sales");
+    assert_eq!(&*published(topic("1.5")).topic, "5.from.1");
+    let (kind, text) = failed(topic(r#""nodots""#));
+    assert_eq!(kind, ErrorKind::Unroutable);
+    assert!(
+        text.contains("`route.regex` does not match the value of `event_type`"),
+        "{text}"
+    );
+    let (kind, text) = failed(topic("null"));
+    assert_eq!(kind, ErrorKind::Unroutable);
+    assert!(text.contains("`route` finds no text in `event_type`"), "{text}");
+    let (kind, text) = failed(topic(r#""a b.c""#));
+    assert_eq!(kind, ErrorKind::Unroutable);
+    assert!(
+        text.contains("the processor's `route` gives a topic that kafka does not allow"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_route_is_the_first_step_and_takes_empty_text() {
+    let topic = |event_type: &str| {
+        let content = format!(r#"{{"event_type": {event_type}, "topic": "own", "payload": 1}}"#);
+        published(only(with_route("(.*)", "event.${1}")).process(message(content))).topic
+    };
+    assert_eq!(&*topic(r#""""#), "event.");
+    assert_eq!(&*topic(r#""a""#), "event.a");
+}
+
+#[test]
+fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() {
+    let topic = |change: fn(&mut Config), event_type: &str| {
+        let mut config = with_route("x", "y");
+        change(&mut config);
+        let others = r#""aggregate_type": "A", "aggregate_id": 1, "topic": "own", "payload": 1"#;
+        let content = format!(r#"{{"event_type": {event_type}, {others}}}"#);
+        chain(vec![config], &sink(Some("of.sink"), None)).process(message(content))
+    };
+    for event_type in [r#""a""#, "null"] {
+        let (kind, text) = failed(topic(|_| {}, event_type));
+        assert_eq!(kind, ErrorKind::Unroutable);
+        assert!(
+            text.ends_with(
+                "in `event_type`; set `default_topic` of the outbox processor, or change its `route` to match"
+            ),
+            "{text}"
+        );
+        let (kind, text) = failed(topic(|config| config.strict = true, event_type));
+        assert_eq!(kind, ErrorKind::Invalid);
+        assert!(!text.contains("`topic`"), "{text}");
+        let of_topic =
+            "in `event_type`; give the event a topic, or set `strict: false` to fall back to `default_topic`";
+        assert!(text.ends_with(of_topic) || event_type == "null", "{text}");
+        let by_default = |config: &mut Config| config.default_topic = Some("default".to_owned());
+        assert_eq!(&*published(topic(by_default, event_type)).topic, "default");
+        let written = |config: &mut Config| config.columns.topic = Some("topic".to_owned());
+        assert_eq!(&*published(topic(written, event_type)).topic, "own");
+    }
+}
