@@ -351,7 +351,7 @@ over_each!(while_the_disk_is_full_nothing_counts: postgres, mysql);
 fn while_the_disk_is_full_nothing_counts(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
-    relay.expect_error("nothing counts as published until its line can be written");
+    relay.expect_error("no event counts as published until its line can be written");
     let path = ledger(&relay);
     fs::create_dir_all(path.parent().expect("a folder")).expect("the folder");
     symlink("/dev/full", &path).expect("a full disk");
@@ -359,8 +359,8 @@ fn while_the_disk_is_full_nothing_counts(db: Db) {
     relay.wait_ready();
     let mut app = bed.app();
     (0..3).for_each(|_| app.emit(&Event::of("1").key("7")));
-    relay.wait_not_ready("audit ledger not writable: write");
-    relay.wait_not_ready("expected a file that takes lines: make room on its disk");
+    relay.wait_not_ready("audit log not writable: cannot write");
+    relay.wait_not_ready("expected a writable file: make room on its disk");
     let mut reader = bed.reader(&["events"]);
     assert_eq!(reader.exactly(3).len(), 3, "the sink has them");
     assert_eq!(relay.published(), 0);

@@ -325,7 +325,7 @@ fn a_partition_without_a_leader_is_waited_for_and_not_taken_for_one_without_a_po
         shelf.positions().saved("p").unwrap_err(),
     ] {
         assert!(
-            error.can_heal() && error.to_string().contains("nobody leads its partition"),
+            error.can_heal() && error.to_string().contains("its partition has no leader"),
             "{error}"
         );
     }

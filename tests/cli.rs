@@ -322,7 +322,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
             "`path` of spec.dead_letter",
         ),
         (
-            format!("audit ledger {}", state.join("audit/ledger.jsonl").display()),
+            format!("audit log {}", state.join("audit/ledger.jsonl").display()),
             "`path` of spec.audit",
         ),
         (
@@ -357,7 +357,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
     for (subject, _) in &places {
         let line = line_of(&said, subject);
         assert!(
-            line.contains(": does not exist; it is made at the start; free on its disk: "),
+            line.contains(": does not exist; it is created at the start; free on its disk: "),
             "{line}"
         );
     }
@@ -374,7 +374,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
     fs::remove_dir_all(&state).unwrap();
     fs::write(&state, "").unwrap();
     let said = check(1);
-    let none = format!("`{}` is no folder, expected one: correct ", state.display());
+    let none = format!("`{}` is not a folder, expected a folder: correct ", state.display());
     for (subject, key) in &places[2..] {
         assert_eq!(line_of(&said, subject), format!("FAIL  {subject}: {none}{key}"));
     }

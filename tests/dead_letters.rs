@@ -443,7 +443,7 @@ fn a_dead_letter_that_is_too_large_for_its_topic_halts_until_that_is_raised() {
         bed.kafka
             .alter_topic(&bed.topic("dead"), &[("max.message.bytes", "1000000")]);
     };
-    halts_until_there_is_room("", TOPIC_LIMIT, raise, "is too large for topic");
+    halts_until_there_is_room("", TOPIC_LIMIT, raise, "is also too large for the dead-letter topic");
 }
 
 #[test]
@@ -453,7 +453,7 @@ fn a_record_that_is_over_the_producers_limit_halts_until_that_is_raised() {
         "message.max.bytes: 50000",
         ROOMY,
         raise,
-        "message.max.bytes, if client_conf has it",
+        "message.max.bytes, if client_conf sets it",
     );
 }
 

@@ -81,7 +81,10 @@ fn an_event_has_attempts_and_delays_of_its_own(db: Db) {
             "wrong poison_message invalid"
         ]
     );
-    assert!(errors.contains("`aggregate_type` is no retry setting"), "{errors}");
+    assert!(
+        errors.contains("`aggregate_type` is not a valid retry setting"),
+        "{errors}"
+    );
     let requests = target.requests();
     let attempts = |id: &str| requests.iter().filter(|request| request.text().contains(id)).count();
     assert_eq!(["four", "two", "plain", "wrong"].map(attempts), [4, 2, 1, 0]);

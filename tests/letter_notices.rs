@@ -105,7 +105,7 @@ fn a_webhook_that_is_away_is_told_with_the_next_and_holds_nothing_back() {
     });
     assert!(relay.metric("tailpost_dead_letter_notices_total", &[("outcome", "failed")]) >= 1.0);
     assert_eq!(
-        relay.count_log("the webhook is told of these dead letters with the next"),
+        relay.count_log("the next notification will include these dead letters"),
         1
     );
     let requests = webhook.requests();

@@ -176,7 +176,7 @@ fn masked_values_leave_by_no_way_and_what_is_not_as_agreed_is_parked(db: Db) {
     for (letter, (reason, error)) in letters.iter().zip([
         (
             "schema_validation_failed",
-            "the payload does not match its schema `order.created/1.0.0`: it lacks `total`, by `/required`",
+            "the payload does not match its schema `order.created/1.0.0`: it lacks `total`, which the schema rule `/required` requires",
         ),
         (
             "poison_message",
@@ -187,7 +187,7 @@ fn masked_values_leave_by_no_way_and_what_is_not_as_agreed_is_parked(db: Db) {
             "there is no schema of version `1.0.0` for `order.unknown`",
         ),
         ("schema_validation_failed", "the payload lacks `cards[*].kind`"),
-        ("schema_validation_failed", "it lacks `aggregate_type`"),
+        ("schema_validation_failed", "the event lacks `aggregate_type`"),
     ]) {
         assert_eq!(
             (said(letter, "reason"), said(letter, "detail")),

@@ -51,8 +51,7 @@ fn a_number_out_of_sequence_is_counted_and_goes_its_way(db: Db) {
     assert_eq!(relay.dead_lettered("schema_validation_failed"), 1);
     let mut dead = bed.kafka.reader(&[format!("{}.dead", bed.name)]);
     let error = dead.exactly(1)[0].header("tailpost-dlq-error").unwrap().to_owned();
-    let expected =
-        "`payload.n` is 8, once more: expected 9, behind the highest of its aggregate (`sequence.on_repeat`)";
+    let expected = "the sequence number `payload.n` is 8, which is a repeat: expected 9, the next number for this aggregate (`sequence.on_repeat`)";
     assert!(error.ends_with(expected), "{error}");
     eventually(DEADLINE, "counts of three kinds", || faults(&relay) == [1, 1, 1]);
     assert_eq!(relay.count_log("out of sequence"), 1, "the gap alone");
@@ -80,7 +79,7 @@ fn survives(bed: &Bed, pipeline: &str, moments: &[&str]) {
     bed.wait_done_to_the_end(&relay);
     assert_eq!(faults(&relay), [0; 3]);
     assert_eq!(relay.count_log("out of sequence"), 0);
-    assert_eq!(relay.count_log("learned anew"), 0);
+    assert_eq!(relay.count_log("sequence numbers are learned again"), 0);
     // What it knows is what was before: the numbers are those of another life.
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
@@ -139,7 +138,7 @@ fn a_position_that_was_set_by_hand_makes_numbers_be_learned_anew() {
     relay.wait_ready();
     write(&bed, 10..12);
     bed.wait_done_to_the_end(&relay);
-    assert_eq!(relay.count_log("learned anew"), 1);
+    assert_eq!(relay.count_log("sequence numbers are learned again"), 1);
     assert_eq!(faults(&relay), [0; 3]);
 }
 

@@ -249,7 +249,7 @@ fn a_poison_message() {
     let words = Words {
         object: "outbox message with prefix `outbox` at ",
         found: "there is no field `payload` for the payload",
-        expected: "expected the member or column that `columns.payload` names",
+        expected: "expected the JSON member or column that `columns.payload` names",
         remedy: "fix the application that writes such events",
     };
     words.are_told(&mut relay, &bed.name, false);
@@ -298,7 +298,7 @@ fn a_full_disk_of_the_state_folder() {
     let words = Words {
         object: &format!("save checkpoint `{}`", relay.checkpoint_file().display()),
         found: "No space left on device",
-        expected: "expected a folder that takes it",
+        expected: "expected a writable folder",
         remedy: "make room on its disk",
     };
     words.are_told(&mut relay, &bed.name, true);
@@ -379,7 +379,7 @@ fn a_payload_that_breaks_its_schema() {
     let words = Words {
         object: "outbox message with prefix `outbox` at ",
         found: "the payload does not match its schema `paid/1`",
-        expected: "`/amount` does not meet `/properties/amount/exclusiveMinimum`",
+        expected: "`/amount` does not meet the schema rule `/properties/amount/exclusiveMinimum`",
         remedy: "fix the application that writes such events",
     };
     words.are_told(&mut relay, &bed.name, false);

@@ -651,7 +651,10 @@ async fn a_record_that_was_refused_in_its_batch_is_parked_and_the_others_go_on()
 async fn a_dead_letter_that_was_refused_halts_and_is_not_sent_for_ever() {
     let (lives, end) = lives(PARK, OversizedDeadLetter::Halt, false, &["2", "letter 2"]).await;
     let error = halted(end);
-    assert!(error.contains("too large for topic `dead` too"), "{error}");
+    assert!(
+        error.contains("also too large for the dead-letter topic `dead`"),
+        "{error}"
+    );
     assert_eq!(lives, [vec!["1", "2", "3"], vec!["1", "2"], vec!["letter 2"], vec![]]);
 }
 
@@ -685,7 +688,10 @@ async fn a_dead_letter_of_an_invalid_event_that_was_refused_follows_no_policy_of
         let errors = ErrorPolicies { rejected, ..PARK };
         let (lives, end) = lives(errors, OversizedDeadLetter::Halt, true, &["letter 2"]).await;
         let error = halted(end);
-        assert!(error.contains("too large for topic `dead` too"), "{error}");
+        assert!(
+            error.contains("also too large for the dead-letter topic `dead`"),
+            "{error}"
+        );
         assert_eq!(lives, [vec!["1", "letter 2", "3"], vec!["1", "letter 2"], vec![]]);
     }
 }

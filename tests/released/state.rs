@@ -84,7 +84,11 @@ impl<'a> Stored<'a> {
             1.0,
             "the stored numbers are known"
         );
-        assert_eq!(self.relay.count_log("it is not known how far events were settled"), 0);
+        assert_eq!(
+            self.relay
+                .count_log("cannot read the file with the furthest delivered position"),
+            0
+        );
         eventually(DEADLINE, "all released metrics and status fields", || {
             self.has_metrics() && has_fields(&json(&self.text("status.json")), &self.relay.status())
         });

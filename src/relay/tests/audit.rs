@@ -132,7 +132,7 @@ async fn nothing_counts_while_the_ledger_cannot_be_written() {
         status
             .snapshot()
             .ready
-            .is_err_and(|why| why.contains("audit ledger not writable: write"))
+            .is_err_and(|why| why.contains("audit log not writable: cannot write"))
     })
     .await;
     let snapshot = status.snapshot();
