@@ -15,7 +15,7 @@ use tailpost::model::batch::LogBatch;
 use tailpost::model::progress::{Fate, Progress};
 use tailpost::processors::{Chain, Outcome};
 use tailpost::relay::window::{InFlightWindow, WindowLimits};
-use tailpost::sinks::kafka::QUEUE_OVERHEAD;
+use tailpost::sinks::RECORD_OVERHEAD;
 use tailpost::sources::{mysql, postgres};
 
 const EVENTS: u64 = 10_000;
@@ -49,7 +49,7 @@ impl Replay {
             let commit_time_us = event.commit_time_us;
             match self.chain.process(event) {
                 Ok(Outcome::Publish(record)) => {
-                    let bytes = record.byte_len() as u64 + QUEUE_OVERHEAD;
+                    let bytes = record.byte_len() as u64 + RECORD_OVERHEAD;
                     black_box(&record);
                     self.ledger.sent(bytes, commit_time_us, sent, Fate::Published);
                 }

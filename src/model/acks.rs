@@ -63,6 +63,20 @@ pub(crate) struct AckBoard {
 }
 
 impl AckBoard {
+    /// Creates a board for at least `records` unsettled records. `commits` says whether the sink is transactional.
+    pub(crate) fn new(records: usize, commits: bool) -> Self {
+        Self {
+            done: (0..records.div_ceil(64)).map(|_| AtomicU64::new(0)).collect(),
+            failures: Mutex::default(),
+            refused: Mutex::default(),
+            keeps_tried: AtomicBool::new(false),
+            tried: Mutex::default(),
+            changed: Notify::new(),
+            told: AtomicBool::new(false),
+            committed: commits.then(|| AtomicU64::new(0)),
+        }
+    }
+
     pub(crate) fn slot(&self, seq: Seq) -> (&AtomicU64, u64) {
         let bits = self.done.len() as u64 * 64;
         let bit = seq.0 % bits;

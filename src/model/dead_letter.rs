@@ -1,8 +1,104 @@
-//! The reasons for a dead letter, and the names of its headers.
+//! A dead letter on its way to a sink, the reasons for one, and the names of its headers.
+
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 
+use crate::model::calendar::rfc3339;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::record::{Header, Record};
+
+/// An event that is put aside, with the reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// The application's key, value and headers, addressed to the dead-letter topic.
+    pub record: Record,
+    pub reason: DeadLetterReason,
+    /// A word that names the cause more exactly than `reason`.
+    pub detail: &'static str,
+    pub error: String,
+    pub pipeline: String,
+    pub source: String,
+    pub sink: String,
+    /// The event's position in the source's log, as text.
+    pub position: String,
+    pub event_id: Bytes,
+    /// The topic or URL that the event was meant for, if it is known.
+    pub target: Option<String>,
+    pub time: SystemTime,
+    pub attempts: u32,
+    /// Where the event came from; `None` if the dead letter holds a finished record.
+    pub origin: Option<RawOrigin>,
+    /// The JSON from which a replay rebuilds an event that never became a record.
+    pub context: Option<Bytes>,
+    /// `Some` if the dead letter lacks the event's value.
+    pub stub: Option<Stub>,
+}
+
+/// The origin of an event that never became a record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RawOrigin {
+    /// The prefix of a logical message.
+    Prefix(String),
+    /// The table of a row, with its schema.
+    Table(String),
+}
+
+/// Describes a value that a dead letter could not keep.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stub {
+    pub bytes: u64,
+    /// The value's hash in hexadecimal; `None` for a tombstone, or if the source discarded the value.
+    pub sha256: Option<Bytes>,
+}
+
+impl DeadLetter {
+    /// The dead letter as a topic stores it: the record, with a header for each other field after its own headers.
+    pub fn to_record(&self) -> Record {
+        use letter_headers::*;
+        let text = |text: &str| Some(Bytes::copy_from_slice(text.as_bytes()));
+        let fields = [
+            (REASON, text(self.reason.label())),
+            (DETAIL, text(self.detail)),
+            (ERROR, text(&self.error)),
+            (PIPELINE, text(&self.pipeline)),
+            (SOURCE, text(&self.source)),
+            (SINK, text(&self.sink)),
+            (POSITION, text(&self.position)),
+            (EVENT_ID, Some(self.event_id.clone())),
+            (TOPIC, self.target.as_deref().and_then(text)),
+            (TIME, text(&rfc3339(self.time))),
+            (ATTEMPTS, text(&self.attempts.to_string())),
+        ];
+        let fields = fields.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        let mut record = self.record.clone();
+        record
+            .headers
+            .extend(fields.chain(self.notes()).map(|(name, value)| Header {
+                name: Arc::from(name),
+                value: Some(value),
+            }));
+        record
+    }
+
+    /// The details that only some dead letters have, under the names of their headers.
+    pub(crate) fn notes(&self) -> Vec<(&'static str, Bytes)> {
+        use letter_headers::*;
+        let mut notes = Vec::new();
+        match &self.origin {
+            Some(RawOrigin::Prefix(prefix)) => notes.push((PREFIX, prefix.clone().into())),
+            Some(RawOrigin::Table(table)) => notes.push((TABLE, table.clone().into())),
+            None => {}
+        }
+        notes.extend(self.context.clone().map(|context| (CONTEXT, context)));
+        if let Some(Stub { bytes, sha256 }) = &self.stub {
+            notes.extend([(STUB, "true".into()), (SIZE, bytes.to_string().into())]);
+            notes.extend(sha256.clone().map(|hash| (SHA256, hash)));
+        }
+        notes
+    }
+}
 
 /// The names of the headers that tailpost adds to a dead letter. `REASON` is always the first of them.
 pub(crate) mod letter_headers {

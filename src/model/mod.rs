@@ -15,6 +15,7 @@ pub mod gtid;
 pub mod hex;
 pub mod histogram;
 pub mod notices;
+pub mod outgoing;
 pub mod position;
 pub mod progress;
 pub mod record;

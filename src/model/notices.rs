@@ -9,8 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 use tokio::sync::Notify;
 
-use crate::model::dead_letter::DeadLetterReason;
-use crate::model::record::Record;
+use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 
 /// The maximum number of dead letters that a webhook notification describes in detail. The rest are only counted.
 pub const MOST: usize = 100;
@@ -58,8 +57,8 @@ impl Untold {
 
 /// Collects durable dead letters until the webhook notifier takes them.
 pub struct Notices {
-    /// Reads a notice from a dead letter's record. Only the store knows that format.
-    describe: Box<dyn Fn(&Record) -> Notice + Send + Sync>,
+    /// Builds the notice for a dead letter. Only the store knows which headers name an event's type and aggregate.
+    describe: Box<dyn Fn(&DeadLetter) -> Notice + Send + Sync>,
     untold: Mutex<Untold>,
     changed: Notify,
 }
@@ -73,7 +72,7 @@ impl fmt::Debug for Notices {
 }
 
 impl Notices {
-    pub(crate) fn new(describe: impl Fn(&Record) -> Notice + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(describe: impl Fn(&DeadLetter) -> Notice + Send + Sync + 'static) -> Self {
         Self {
             describe: Box::new(describe),
             untold: Mutex::default(),
@@ -81,9 +80,8 @@ impl Notices {
         }
     }
 
-    /// Makes the notice for a dead letter's record.
-    pub(crate) fn of_record(&self, record: &Record) -> Notice {
-        (self.describe)(record)
+    pub(crate) fn describe(&self, dead_letter: &DeadLetter) -> Notice {
+        (self.describe)(dead_letter)
     }
 
     /// Adds dead letters that have become durable: the counts of all of them, and the notices of the first ones.

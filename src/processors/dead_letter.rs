@@ -1,6 +1,6 @@
 //! Builds dead letters: records that are put aside in place of events that cannot be delivered.
 //!
-//! A dead letter holds the application's own bytes. Its last headers say why it was made and where the event came from.
+//! A dead letter holds the application's own bytes. It also says why it was made and where the event came from.
 //!
 //! - For a record that the sink rejects for good, it holds the record's key, value and headers.
 //! - For an event that could not become a record, it holds a message's content, an outbox row as JSON, or a change in
@@ -16,6 +16,7 @@ mod place;
 mod revival;
 mod rows;
 
+use std::mem;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -27,20 +28,17 @@ use super::envelope::ChangeWriter;
 use crate::config::pipeline::HeadersAs;
 use crate::config::{OversizedDeadLetter, Pipeline, pipeline};
 use crate::json::{unescaped, write_hex};
-use crate::model::calendar::rfc3339;
-use crate::model::dead_letter::DeadLetterReason;
+use crate::model::dead_letter::{DeadLetter, DeadLetterReason, RawOrigin, Stub};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::event::{Change, ChangeEvent, Origin, Selection};
 use crate::model::position::EventPosition;
-use crate::model::record::{Header, Record};
+use crate::model::record::Record;
 use context::EventContext;
 use masks::AppliedMasks;
 
 pub(crate) use revival::Revived;
 
-use crate::model::dead_letter::letter_headers::*;
-
-/// Maximum size in bytes of a header value that is truncated, such as the error text.
+/// Maximum size in bytes of a text that is truncated, such as the error text.
 const MAX_TEXT: usize = 1024;
 /// The largest key, and the largest total of the record's headers, that a stub keeps, in bytes.
 const MAX_STUB_KEY: usize = 1024;
@@ -52,9 +50,9 @@ pub struct DeadLetters {
     /// The dead-letter topic; empty if dead letters are kept in a file.
     topic: Arc<str>,
     oversized: OversizedDeadLetter,
-    pipeline: Bytes,
-    source: Bytes,
-    sink: Bytes,
+    pipeline: String,
+    source: String,
+    sink: String,
     /// Name and format of the event id header of each outbox processor.
     id_headers: Vec<(String, HeadersAs)>,
     changes: ChangeWriter,
@@ -90,9 +88,9 @@ impl DeadLetters {
         Some(Self {
             topic: Arc::from(config.topic().unwrap_or_default()),
             oversized: config.oversized,
-            pipeline: Bytes::from(pipeline.name.clone()),
-            source: Bytes::from(source.to_owned()),
-            sink: Bytes::from(pipeline.sink.id().to_owned()),
+            pipeline: pipeline.name.clone(),
+            source: source.to_owned(),
+            sink: pipeline.sink.id().to_owned(),
             id_headers: pipeline.processors.iter().filter_map(id_header).collect(),
             changes: ChangeWriter::native(source),
             masks: AppliedMasks::new(&pipeline.processors),
@@ -103,60 +101,63 @@ impl DeadLetters {
     ///
     /// # Errors
     /// When the source discarded the event's bytes and stubs are not allowed.
-    pub fn of_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<Record, Unparkable> {
+    pub fn of_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, Unparkable> {
         let event: &ChangeEvent = &error.change;
         let outline = &error.outline;
-        let (reason, detail) = error.problem.dead_letter_reason();
-        let mut headers = outline.headers.clone();
-        let why = Why {
-            reason,
-            detail,
-            error: error.to_string(),
-            topic: outline.topic.as_deref(),
-            attempts: 0,
-        };
-        self.push_headers(&mut headers, why, &error.position, now);
-        let value = match event.change.salvaged() {
-            Change::Unreadable(_) => Bytes::new(),
-            Change::Message(message) => {
-                push(&mut headers, PREFIX, message.prefix.to_string());
-                message.content.clone()
-            }
+        let mut stub = None;
+        let (origin, value) = match event.change.salvaged() {
+            Change::Unreadable(_) => (None, Bytes::new()),
+            Change::Message(message) => (
+                Some(RawOrigin::Prefix(message.prefix.to_string())),
+                message.content.clone(),
+            ),
             Change::Row(row) => {
-                push(&mut headers, TABLE, format!("{}.{}", row.table.schema, row.table.name));
-                match event.selection {
+                let table = format!("{}.{}", row.table.schema, row.table.name);
+                let value = match event.selection {
                     Selection::Outbox => self.changes.any_row(event, row),
                     Selection::Table => self.changes.any_change(event, row),
-                }
+                };
+                (Some(RawOrigin::Table(table)), value)
             }
             Change::Oversized(oversized) => {
                 if self.oversized == OversizedDeadLetter::Halt {
                     return Err(Unparkable::Discarded);
                 }
-                match &oversized.origin {
-                    Origin::Prefix(prefix) => push(&mut headers, PREFIX, prefix.clone()),
-                    Origin::Table(table) => push(&mut headers, TABLE, table.clone()),
-                }
-                push(&mut headers, STUB, "true");
-                push(&mut headers, SIZE, oversized.bytes.to_string());
-                Bytes::new()
+                stub = Some(Stub {
+                    bytes: oversized.bytes,
+                    sha256: None,
+                });
+                let origin = match &oversized.origin {
+                    Origin::Prefix(prefix) => RawOrigin::Prefix(prefix.clone()),
+                    Origin::Table(table) => RawOrigin::Table(table.clone()),
+                };
+                (Some(origin), Bytes::new())
             }
         };
-        if !matches!(event.change, Change::Oversized(_)) {
-            push(
-                &mut headers,
-                CONTEXT,
-                EventContext::of(error, &value, &self.masks).to_json(),
-            );
-        }
-        Ok(Record {
+        let has_bytes = !matches!(event.change, Change::Oversized(_));
+        let context = has_bytes.then(|| EventContext::of(error, &value, &self.masks).to_json().into());
+        let record = Record {
             topic: Arc::clone(&self.topic),
             key: outline.key.clone(),
             value: Some(value),
-            headers,
+            headers: outline.headers.clone(),
             partition: None,
             timestamp_ms: event.commit_time_us.div_euclid(1000),
             about: outline.about.clone(),
+        };
+        let (reason, detail) = error.problem.dead_letter_reason();
+        let why = Why {
+            reason,
+            detail,
+            error: error.to_string(),
+            target: outline.topic.as_deref().map(str::to_owned),
+            attempts: 0,
+        };
+        Ok(DeadLetter {
+            origin,
+            context,
+            stub,
+            ..self.around(record, why, &error.position, now)
         })
     }
 
@@ -169,105 +170,109 @@ impl DeadLetters {
         at: &EventPosition,
         attempts: u32,
         now: SystemTime,
-    ) -> Record {
+    ) -> DeadLetter {
         let detail = match error.kind {
             DeliveryErrorKind::Record(fault) => fault,
             DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced | DeliveryErrorKind::Refused => {
                 RecordFault::Refused
             }
         };
-        let mut headers = record.headers;
         let why = Why {
             reason: DeadLetterReason::of_delivery(error),
             detail: detail.label(),
             error: error.to_string(),
-            topic: Some(&record.topic),
+            target: Some(record.topic.to_string()),
             attempts,
         };
-        self.push_headers(&mut headers, why, at, now);
-        Record {
+        let record = Record {
             topic: Arc::clone(&self.topic),
             // The record's partition number belongs to its original topic.
             partition: None,
-            headers,
             ..record
-        }
+        };
+        self.around(record, why, at, now)
     }
 
     /// Replaces a dead letter that is too large for its topic by a stub with the size and hash of its value.
     ///
     /// # Errors
     /// When stubs are not allowed, or the dead letter is a stub already.
-    pub fn stub(&self, letter: Record) -> Result<Record, Unparkable> {
-        let bytes = letter.byte_len();
-        let topic = || Arc::clone(&self.topic);
-        let own = letter.headers.iter().rposition(|header| &*header.name == REASON);
-        let (kept, own) = letter.headers.split_at(own.unwrap_or(letter.headers.len()));
-        if own.iter().any(|header| &*header.name == STUB) {
-            return Err(Unparkable::StubTooLarge { topic: topic(), bytes });
+    pub fn stub(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, Unparkable> {
+        let (topic, bytes) = (Arc::clone(&self.topic), dead_letter.to_record().byte_len());
+        if dead_letter.stub.is_some() {
+            return Err(Unparkable::StubTooLarge { topic, bytes });
         }
         if self.oversized == OversizedDeadLetter::Halt {
-            return Err(Unparkable::TooLarge { topic: topic(), bytes });
+            return Err(Unparkable::TooLarge { topic, bytes });
         }
+        let record = &mut dead_letter.record;
         let mut room = MAX_STUB_HEADERS;
-        let kept = kept.iter().filter(|header| {
+        record.headers.retain(|header| {
             let length = header.byte_len();
             let fits = length <= room;
             room -= if fits { length } else { 0 };
             fits
         });
-        let mut headers: Vec<Header> = kept.cloned().collect();
-        // Drop the context header: a replay cannot use it without the value.
-        let own = own.iter().filter(|header| &*header.name != CONTEXT);
-        headers.extend(own.map(|header| Header {
-            name: Arc::clone(&header.name),
-            value: header.value.as_ref().map(cut),
-        }));
-        push(&mut headers, STUB, "true");
-        push(
-            &mut headers,
-            SIZE,
-            letter.value.as_ref().map_or(0, Bytes::len).to_string(),
-        );
-        if let Some(value) = &letter.value {
-            let mut hash = Vec::with_capacity(64);
-            write_hex(&mut hash, &Sha256::digest(value));
-            push(&mut headers, SHA256, hash);
+        record.key.take_if(|key| key.len() > MAX_STUB_KEY);
+        // Empty rather than null, which a compacted topic would take for a deletion.
+        let value = record.value.replace(Bytes::new());
+        dead_letter.stub = Some(Stub {
+            bytes: value.as_ref().map_or(0, |value| value.len() as u64),
+            sha256: value.map(|value| {
+                let mut hash = Vec::with_capacity(64);
+                write_hex(&mut hash, &Sha256::digest(value));
+                hash.into()
+            }),
+        });
+        // A replay cannot use the context without the value.
+        dead_letter.context = None;
+        dead_letter.event_id = cut(&dead_letter.event_id);
+        let DeadLetter {
+            pipeline,
+            source,
+            sink,
+            position,
+            target,
+            origin,
+            ..
+        } = &mut dead_letter;
+        let origin = origin
+            .as_mut()
+            .map(|(RawOrigin::Prefix(text) | RawOrigin::Table(text))| text);
+        for text in [pipeline, source, sink, position]
+            .into_iter()
+            .chain(target)
+            .chain(origin)
+        {
+            *text = cut_text(mem::take(text));
         }
-        Ok(Record {
-            topic: letter.topic,
-            key: letter.key.filter(|key| key.len() <= MAX_STUB_KEY),
-            // Empty rather than null, which a compacted topic would take for a deletion.
-            value: Some(Bytes::new()),
-            headers,
-            partition: None,
-            timestamp_ms: letter.timestamp_ms,
-            about: letter.about,
-        })
+        Ok(dead_letter)
     }
 
-    /// Appends the headers that every dead letter has, after the record's own headers.
-    fn push_headers(&self, headers: &mut Vec<Header>, why: Why<'_>, at: &EventPosition, now: SystemTime) {
-        let at = at.to_string();
-        let mut ids = headers.iter().filter_map(|header| {
+    /// Builds a dead letter around a record, with the fields that every dead letter has.
+    fn around(&self, record: Record, why: Why, at: &EventPosition, now: SystemTime) -> DeadLetter {
+        let position = at.to_string();
+        let event_id = record.headers.iter().find_map(|header| {
             let (_, form) = self.id_headers.iter().find(|(name, _)| **name == *header.name)?;
             header.value.as_ref().map(|value| id_text(value, *form))
         });
-        let event_id = ids.next();
-        let event_id = event_id.unwrap_or_else(|| Bytes::from(at.clone()));
-        push(headers, REASON, why.reason.label());
-        push(headers, DETAIL, why.detail);
-        push(headers, ERROR, cut(&Bytes::from(why.error)));
-        push(headers, PIPELINE, self.pipeline.clone());
-        push(headers, SOURCE, self.source.clone());
-        push(headers, SINK, self.sink.clone());
-        push(headers, POSITION, at);
-        push(headers, EVENT_ID, event_id);
-        if let Some(topic) = why.topic {
-            push(headers, TOPIC, topic.to_owned());
+        DeadLetter {
+            record,
+            reason: why.reason,
+            detail: why.detail,
+            error: cut_text(why.error),
+            pipeline: self.pipeline.clone(),
+            source: self.source.clone(),
+            sink: self.sink.clone(),
+            event_id: event_id.unwrap_or_else(|| Bytes::from(position.clone())),
+            position,
+            target: why.target,
+            time: now,
+            attempts: why.attempts,
+            origin: None,
+            context: None,
+            stub: None,
         }
-        push(headers, TIME, rfc3339(now));
-        push(headers, ATTEMPTS, why.attempts.to_string());
     }
 }
 
@@ -287,21 +292,18 @@ fn id_text(value: &Bytes, form: HeadersAs) -> Bytes {
     text.map_or_else(|| value.clone(), |text| Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// The cause of a dead letter, as its headers state it.
-struct Why<'a> {
+/// The cause of a dead letter.
+struct Why {
     reason: DeadLetterReason,
     detail: &'static str,
     error: String,
     /// The topic that the record was meant for, if it is known.
-    topic: Option<&'a str>,
+    target: Option<String>,
     attempts: u32,
 }
 
-fn push(headers: &mut Vec<Header>, name: &str, value: impl Into<Bytes>) {
-    headers.push(Header {
-        name: Arc::from(name),
-        value: Some(value.into()),
-    });
+fn cut_text(text: String) -> String {
+    String::from_utf8_lossy(&cut(&text.into())).into_owned()
 }
 
 /// Truncates a text to `MAX_TEXT` bytes, and marks the cut with an ellipsis.

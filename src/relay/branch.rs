@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::config::{CommitPolicy, Pipeline};
 use crate::model::status::{PipelineStatus, StatusOutline};
 use crate::processors::DeadLetters;
+use crate::sinks::acks_in_any_order;
 use crate::stores::audit::Journal;
 use crate::stores::dead_letters::notifier::notices_of;
 
@@ -62,6 +63,7 @@ impl PipelineSink {
             counted: 0,
             overtakable,
             is_only_sink: false,
+            acks_in_any_order: acks_in_any_order(&pipeline.sink),
         }
     }
 }

@@ -70,7 +70,9 @@ impl<S: Sink> Relay<S> {
 
     fn begin_commit(&mut self, (position, skipped): ResumePoint) {
         failpoint::hit("before_commit");
-        self.sink.commit(self.window.next_seq(), &position);
+        if let Some(sink) = self.sink.exactly_once() {
+            sink.commit(self.window.next_seq(), &position);
+        }
         self.window.sent(0, i64::MAX, std::time::Instant::now(), Fate::Position);
         self.window.boundary(position, skipped);
         self.sink_busy = true;

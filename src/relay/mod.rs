@@ -122,6 +122,8 @@ pub struct RelayParts<S> {
     pub overtakable: bool,
     /// Whether this relay serves the pipeline's only sink, and so decides the pipeline's position alone.
     pub is_only_sink: bool,
+    /// Whether the sink can acknowledge a record long before the records that were sent earlier.
+    pub acks_in_any_order: bool,
 }
 
 /// Processes the source's events, sends them to one sink and tracks their acknowledgements.
@@ -160,7 +162,7 @@ struct RelaySettings {
 impl<S: Sink> Relay<S> {
     pub fn new(parts: RelayParts<S>) -> Self {
         let RelayParts {
-            sink,
+            mut sink,
             window,
             status,
             delivery,
@@ -169,9 +171,9 @@ impl<S: Sink> Relay<S> {
         let listening = ListenerSettings {
             counted: parts.counted,
             is_only_sink: parts.is_only_sink,
-            acks_in_any_order: sink.refuses_singly(),
+            acks_in_any_order: parts.acks_in_any_order,
         };
-        let longest_open = sink.commits_within();
+        let longest_open = sink.exactly_once().map(|sink| sink.longest_open());
         Self {
             intake: Intake::default(),
             gates: Gates::new(parts.port, parts.chain.sequences(), &window),

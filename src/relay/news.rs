@@ -2,6 +2,8 @@
 
 use crate::model::acks::{Failure, Seq};
 use crate::model::batch::LogBatch;
+use crate::model::dead_letter::DeadLetter;
+use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
 use crate::model::progress::{Fate, Progress};
 use crate::model::record::{About, Record};
@@ -15,7 +17,7 @@ pub(super) enum News<'a> {
     Taken(&'a LogBatch),
     /// Every event of the current batch is sent or skipped. Its records have sequence numbers below `next`.
     BatchHandled { next: Seq },
-    /// The relay hands a record to the sink.
+    /// The relay hands a record or a dead letter to the sink.
     Sent(SentRecord<'a>),
     /// The sink did not take the last record. The same sequence number is used again.
     GivenBack(Seq),
@@ -35,8 +37,7 @@ pub(super) enum News<'a> {
 
 pub(super) struct SentRecord<'a> {
     pub(super) seq: Seq,
-    pub(super) record: &'a Record,
-    pub(super) fate: Fate,
+    pub(super) outgoing: &'a Outgoing,
     pub(super) at: Option<&'a EventPosition>,
     pub(super) commit_time_us: i64,
 }
@@ -58,7 +59,7 @@ pub(super) struct RefusedRecord<'a> {
     pub(super) seq: Seq,
     pub(super) fate: Fate,
     /// The dead letter that replaces the record; `None` if the event is skipped.
-    pub(super) dead_letter: Option<&'a Record>,
+    pub(super) dead_letter: Option<&'a DeadLetter>,
     pub(super) attempts: u32,
     pub(super) error: &'a dyn std::fmt::Display,
 }

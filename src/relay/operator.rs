@@ -111,7 +111,7 @@ impl<S: Sink> Relay<S> {
 
     /// The event whose record the sink has not taken yet.
     fn unsent(&self) -> Option<(EventPosition, WaitingEvent)> {
-        let (record, at) = (&self.unsent.as_ref()?.record, self.intake.at()?.clone());
+        let (record, at) = (self.unsent.as_ref()?.outgoing.record(), self.intake.at()?.clone());
         let event = describe(None, &at, &record.topic, self.processing.chain.event_id(record));
         Some((at, event))
     }
@@ -142,7 +142,7 @@ impl<S: Sink> Relay<S> {
         let is_record = self
             .unsent
             .as_ref()
-            .is_some_and(|unsent| unsent.fate == Fate::Published);
+            .is_some_and(|unsent| unsent.outgoing.fate() == Fate::Published);
         in_flight
             .map(|(sent, event)| (sent.at.clone(), event))
             .chain(self.unsent().filter(|_| is_record))

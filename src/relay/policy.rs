@@ -11,10 +11,12 @@ use tokio::time::Instant;
 
 use crate::clients::schema_registry::RegistryError;
 use crate::config::{ErrorPolicies, ErrorPolicy};
-use crate::model::dead_letter::DeadLetterReason;
+use crate::model::acks::Seq;
+use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
-use crate::model::progress::Fate;
+use crate::model::record::Record;
 use crate::model::skip::SkipReason;
 use crate::model::status::PipelineStatus;
 use crate::processors::{DeadLetters, ProcessError};
@@ -52,6 +54,8 @@ pub(super) struct Policy {
     pub(super) dead_letters: Option<DeadLetters>,
     /// The error of the event that has halted the relay.
     pub(super) halted: Option<HaltError>,
+    /// Refused records whose dead letters are not stored yet. The sink holds their ordering keys until then.
+    pub(super) replaced: Vec<Seq>,
     repeats: Repeats,
     status: Arc<PipelineStatus>,
 }
@@ -62,6 +66,7 @@ impl Policy {
             errors,
             dead_letters,
             halted: None,
+            replaced: Vec::new(),
             repeats: Repeats::default(),
             status: Arc::clone(status),
         }
@@ -112,10 +117,10 @@ impl<S: Sink> Relay<S> {
     pub(super) fn refuse_event(&mut self, error: ProcessError, commit_time_us: i64) {
         match (error.policy(&self.policy.errors), &mut self.policy.dead_letters) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => match dead_letters.of_event(&error, SystemTime::now()) {
-                Ok(record) => {
-                    let reason = error.dead_letter_reason();
-                    self.policy.log_dead_letter(&error.position, reason, None, &error);
-                    self.unsent = Some(UnsentRecord::new(record, commit_time_us, Fate::DeadLettered(reason)));
+                Ok(dead_letter) => {
+                    self.policy
+                        .log_dead_letter(&error.position, dead_letter.reason, None, &error);
+                    self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
                 }
                 Err(reason) => self.halt(HaltError::ProcessUnparkable { error, reason }),
             },
@@ -159,25 +164,33 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    /// Applies the error policy to a record that the sink will never accept.
+    /// Applies the error policy to a record or a dead letter that the sink will never accept.
     pub(super) fn reject(&mut self, mut unsent: UnsentRecord, refusal: Refusal) {
         let Some(at) = self.intake.at().cloned() else { return };
-        if let Fate::DeadLettered(_) = unsent.fate {
-            return self.reject_dead_letter(unsent, &at, refusal);
+        let replacement = match unsent.outgoing {
+            Outgoing::Record(record) => self.reject_record(record, &at, unsent.commit_time_us, &refusal),
+            Outgoing::DeadLetter(dead_letter) => self.reject_dead_letter(*dead_letter, &at, &refusal.error),
+        };
+        if let Some(dead_letter) = replacement {
+            unsent.outgoing = dead_letter.into();
+            unsent.refusals.push(refusal);
+            self.unsent = Some(unsent);
         }
-        let Refusal { error, attempts } = &refusal;
+    }
+
+    /// Returns the dead letter that replaces the record; `None` if the event is skipped or halts the pipeline.
+    fn reject_record(
+        &mut self,
+        record: Record,
+        at: &EventPosition,
+        commit_time_us: i64,
+        Refusal { error, attempts }: &Refusal,
+    ) -> Option<DeadLetter> {
         match (self.policy.for_refusal(error), &self.policy.dead_letters) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
-                let reason = DeadLetterReason::of_delivery(error);
-                self.policy.log_dead_letter(&at, reason, None, error);
-                let letter = dead_letters.of_record(unsent.record, error, &at, *attempts, SystemTime::now());
-                let fate = Fate::DeadLettered(reason);
-                unsent.refusals.push(refusal);
-                self.unsent = Some(UnsentRecord {
-                    record: letter,
-                    fate,
-                    ..unsent
-                });
+                let dead_letter = dead_letters.of_record(record, error, at, *attempts, SystemTime::now());
+                self.policy.log_dead_letter(at, dead_letter.reason, None, error);
+                return Some(dead_letter);
             }
             (ErrorPolicy::Skip, _) => {
                 let reason = SkipReason::Rejected;
@@ -185,41 +198,45 @@ impl<S: Sink> Relay<S> {
                 self.skip_failed(SkippedEvent {
                     next: self.window.next_seq(),
                     reason,
-                    at: &at,
-                    commit_time_us: unsent.commit_time_us,
-                    about: unsent.record.about.as_deref(),
-                    record: Some(&unsent.record),
+                    at,
+                    commit_time_us,
+                    about: record.about.as_deref(),
+                    record: Some(&record),
                     attempts: *attempts,
                     error,
                 });
             }
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => {
-                let (at, error) = (at.to_string(), refusal.error);
+                let (at, error) = (at.to_string(), error.clone());
                 self.halt(HaltError::Rejected { at, error });
             }
         }
+        None
     }
 
-    /// Handles a dead letter that the sink refuses. An oversized dead letter is replaced by a stub. Any other refusal
-    /// halts the pipeline, so that the event is not lost.
-    fn reject_dead_letter(&mut self, mut unsent: UnsentRecord, at: &EventPosition, refusal: Refusal) {
+    /// Returns the stub that replaces an oversized dead letter. Any other refusal halts the pipeline, so that the event
+    /// is not lost.
+    fn reject_dead_letter(
+        &mut self,
+        dead_letter: DeadLetter,
+        at: &EventPosition,
+        error: &DeliveryError,
+    ) -> Option<DeadLetter> {
         let at = at.to_string();
-        match &self.policy.dead_letters {
-            Some(dead_letters) if refusal.error.kind == DeliveryErrorKind::Record(RecordFault::TooLarge) => {
-                match dead_letters.stub(unsent.record) {
-                    Ok(stub) => {
-                        tracing::warn!(at, error = %refusal.error, "the dead letter is parked as a stub");
-                        unsent.refusals.push(refusal);
-                        self.unsent = Some(UnsentRecord { record: stub, ..unsent });
-                    }
-                    Err(reason) => self.halt(HaltError::Unparkable { at, reason }),
-                }
+        let is_too_large = error.kind == DeliveryErrorKind::Record(RecordFault::TooLarge);
+        let dead_letters = self.policy.dead_letters.as_ref().filter(|_| is_too_large);
+        match dead_letters.map(|dead_letters| dead_letters.stub(dead_letter)) {
+            Some(Ok(stub)) => {
+                tracing::warn!(at, %error, "the dead letter is parked as a stub");
+                return Some(stub);
             }
-            _ => {
-                let error = refusal.error;
+            Some(Err(reason)) => self.halt(HaltError::Unparkable { at, reason }),
+            None => {
+                let error = error.clone();
                 self.halt(HaltError::DeadLetter { at, error });
             }
         }
+        None
     }
 
     fn skip_failed(&mut self, skipped: SkippedEvent<'_>) {

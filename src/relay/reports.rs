@@ -9,14 +9,13 @@ use tokio::sync::watch;
 
 use crate::config::ErrorPolicy;
 use crate::model::acks::{Failure, Refused, Seq};
-use crate::model::dead_letter::DeadLetterReason;
+use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::failpoint;
 use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{Fate, Progress};
-use crate::model::record::Record;
 use crate::model::skip::SkipReason;
-use crate::sinks::{SendError, Sink};
+use crate::sinks::{NotTaken, Sink, report_now};
 
 use super::halt::HaltError;
 use super::news::{News, ReachedPoint, RefusedRecord};
@@ -25,9 +24,12 @@ use super::{Relay, RelayEnd};
 impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.
     pub(super) fn settle(&mut self, acked: &watch::Sender<Option<Position>>) -> Option<RelayEnd> {
-        self.sink.take_reports();
+        report_now(&mut self.sink);
         self.move_watermark(acked);
         self.begin_held_commit();
+        for seq in self.policy.replaced.extract_if(.., |seq| self.window.is_settled(*seq)) {
+            self.sink.release(seq);
+        }
         for refused in self.window.take_refused() {
             if let Some(halt) = self.settle_refused(refused) {
                 return Some(RelayEnd::Halted(halt));
@@ -122,7 +124,7 @@ impl<S: Sink> Relay<S> {
                     attempts,
                     error: &error,
                 });
-                self.sink.pass_over(seq);
+                self.sink.release(seq);
                 self.window.acks().acked(seq);
             }
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, ..) => return Some(HaltError::Rejected { at, error }),
@@ -136,11 +138,12 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Sends a dead letter under the sequence number of its refused record. The session ends if the sink has no room.
-    fn send_in_place(&mut self, seq: Seq, dead_letter: Record) {
-        if let Err(given_back) = self.sink.park(seq, dead_letter) {
-            let text = match given_back {
-                SendError::Rejected(_, error) => error.text,
-                SendError::NotReady(_) | SendError::CommitFirst(_) => "no room for a dead letter".to_owned(),
+    fn send_in_place(&mut self, seq: Seq, dead_letter: DeadLetter) {
+        self.policy.replaced.push(seq);
+        if let Err(given_back) = self.sink.send(seq, dead_letter.into()) {
+            let text = match given_back.reason {
+                NotTaken::Rejected(error) => error.text,
+                NotTaken::NoRoom | NotTaken::CommitFirst => "no room for a dead letter".to_owned(),
             };
             let kind = DeliveryErrorKind::Unavailable;
             self.window.acks().broken(DeliveryError { kind, text });

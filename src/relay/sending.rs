@@ -1,13 +1,11 @@
 //! Processes events and sends their records, as far as the sink, the in-flight window and the search for a refused
 //! record allow.
 
-use crate::model::delivery::DeliveryError;
 use crate::model::failpoint;
+use crate::model::outgoing::Outgoing;
 use crate::model::progress::Fate;
-use crate::model::record::Record;
 use crate::processors::Outcome;
-use crate::sinks::kafka::QUEUE_OVERHEAD;
-use crate::sinks::{SendError, Sink};
+use crate::sinks::{GivenBack, NotTaken, RECORD_OVERHEAD, Sink};
 
 use super::Relay;
 use super::intake::ResumePoint;
@@ -19,32 +17,23 @@ use super::transaction::OpenTransaction;
 /// Number of events that the relay handles before it checks for acknowledgements again.
 const TURN: usize = 256;
 
-/// The next record to send, with the event details that the in-flight window needs.
+/// The next record or dead letter to send.
 #[derive(Debug)]
 pub(super) struct UnsentRecord {
-    pub(super) record: Record,
+    pub(super) outgoing: Outgoing,
     pub(super) commit_time_us: i64,
-    pub(super) fate: Fate,
     /// Refusals of the records that this record replaces, such as the original record of a dead letter.
     pub(super) refusals: Vec<Refusal>,
 }
 
 impl UnsentRecord {
-    pub(super) fn new(record: Record, commit_time_us: i64, fate: Fate) -> Self {
+    pub(super) fn new(outgoing: Outgoing, commit_time_us: i64) -> Self {
         Self {
-            record,
+            outgoing,
             commit_time_us,
-            fate,
             refusals: Vec::new(),
         }
     }
-}
-
-/// Why the sink gave a record back.
-pub(super) enum GivenBack {
-    NotReady,
-    CommitFirst,
-    Rejected(DeliveryError),
 }
 
 impl<S: Sink> Relay<S> {
@@ -86,7 +75,7 @@ impl<S: Sink> Relay<S> {
             match processed {
                 Ok(Outcome::Wait) => return false,
                 Ok(Outcome::Publish(record)) => {
-                    self.unsent = Some(UnsentRecord::new(record, commit_time_us, Fate::Published));
+                    self.unsent = Some(UnsentRecord::new(Outgoing::Record(record), commit_time_us));
                 }
                 Ok(Outcome::Skip(reason)) => self.intake.skip(reason),
                 Err(error) => self.refuse_event(error, commit_time_us),
@@ -101,7 +90,7 @@ impl<S: Sink> Relay<S> {
 
     /// Sends a record. Returns false if the record must wait for room and was kept for a later try.
     fn send(&mut self, unsent: UnsentRecord) -> bool {
-        let bytes = unsent.record.byte_len() as u64 + QUEUE_OVERHEAD;
+        let bytes = unsent.outgoing.byte_len() as u64 + RECORD_OVERHEAD;
         let travel = self.search.travel(&unsent);
         if self.window.event_count() as u64 >= travel.most() || !self.window.has_room(bytes) {
             self.unsent = Some(unsent);
@@ -110,28 +99,18 @@ impl<S: Sink> Relay<S> {
         let seq = self.window.next_seq();
         self.announce(&unsent);
         let UnsentRecord {
-            record,
+            outgoing,
             commit_time_us,
-            fate,
             refusals,
         } = unsent;
-        let taken = match fate {
-            Fate::DeadLettered(_) => self.sink.park(seq, record),
-            Fate::Published | Fate::Skipped(_) | Fate::Position => self.sink.send(seq, record),
-        };
-        if let Err(given_back) = taken {
-            let (record, given_back) = match given_back {
-                SendError::NotReady(record) => (record, GivenBack::NotReady),
-                SendError::CommitFirst(record) => (record, GivenBack::CommitFirst),
-                SendError::Rejected(record, error) => (record, GivenBack::Rejected(error)),
-            };
+        let fate = outgoing.fate();
+        if let Err(GivenBack { outgoing, reason }) = self.sink.send(seq, outgoing) {
             let unsent = UnsentRecord {
-                record: *record,
+                outgoing: *outgoing,
                 commit_time_us,
-                fate,
                 refusals,
             };
-            return self.take_back(unsent, given_back);
+            return self.take_back(unsent, reason);
         }
         self.window.sent(bytes, commit_time_us, std::time::Instant::now(), fate);
         failpoint::hit("send");
@@ -149,7 +128,7 @@ impl<S: Sink> Relay<S> {
 
     /// Announces the next record. This comes before the sending, because the sink keeps a record that it takes.
     fn announce(&mut self, unsent: &UnsentRecord) {
-        let (seq, record, at) = (self.window.next_seq(), &unsent.record, self.intake.at());
+        let (seq, record, at) = (self.window.next_seq(), unsent.outgoing.record(), self.intake.at());
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
         if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(OpenTransaction::has_records)) {
             let id = self.processing.chain.event_id(record);
@@ -157,8 +136,7 @@ impl<S: Sink> Relay<S> {
         }
         let news = News::Sent(SentRecord {
             seq,
-            record,
-            fate: unsent.fate,
+            outgoing: &unsent.outgoing,
             at,
             commit_time_us: unsent.commit_time_us,
         });
@@ -167,24 +145,24 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Handles a record that the sink did not take. Returns false if the record must wait.
-    fn take_back(&mut self, unsent: UnsentRecord, reason: GivenBack) -> bool {
+    fn take_back(&mut self, unsent: UnsentRecord, reason: NotTaken) -> bool {
         let seq = self.window.next_seq();
         self.sent.take_back(seq);
         self.tell(&News::GivenBack(seq));
         match reason {
-            GivenBack::NotReady => {
+            NotTaken::NoRoom => {
                 self.unsent = Some(unsent);
                 self.sink_busy = true;
                 false
             }
-            GivenBack::CommitFirst => {
+            NotTaken::CommitFirst => {
                 self.unsent = Some(unsent);
                 // A commit needs a position, which exists once a record was sent. Without a position, wait for the
                 // sink, which then reports what is wrong.
                 self.sink_busy |= !self.commit();
                 false
             }
-            GivenBack::Rejected(error) => {
+            NotTaken::Rejected(error) => {
                 self.reject_unsent(unsent, error);
                 true
             }

@@ -679,8 +679,8 @@ impl<P: Parts> Supervisor<P> {
             return Claimed::NotMade(None);
         }
         let claiming = async {
-            if let Some(sink) = leading {
-                sink.claim().await?;
+            if let Some(sink) = leading.and_then(Sink::exactly_once) {
+                sink.fence().await?;
             }
             let from = store.load().await?;
             self.journal.recover(self.pipeline.sink.id(), from.as_ref()).await;

@@ -40,7 +40,7 @@ pub(crate) async fn tail(
         // Use a unique name for the MySQL lock, because the real pipeline may be running and holding its own lock.
         name: format!("{} tail {:08x}", pipeline.name, rand::random::<u32>()),
         source: SourceMaker::new(&pipeline.source),
-        sink: SinkParts::for_looking(closed),
+        sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),
     };
     let supervisor = Supervisor {

@@ -20,12 +20,13 @@ use crate::model::acks::{Acks, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::event::{Change, ChangeEvent, LogMessage, Selection};
+use crate::model::outgoing::Outgoing;
 use crate::model::position::{
     EventPosition, LogHistory, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition,
 };
 use crate::model::record::Record;
 use crate::model::skip::{SkipCounts, SkipReason};
-use crate::sinks::{KafkaSinkError, SendError};
+use crate::sinks::{ExactlyOnce, Fencing, GivenBack, KafkaSinkError, NotTaken, send_as_record};
 use crate::stores::audit::Journal;
 
 /// What the sink took, and what it will say when it is asked whether it is ready.
@@ -48,38 +49,52 @@ struct Script {
 #[derive(Debug, Clone, Default)]
 struct ScriptedSink(Arc<Mutex<Script>>);
 
-impl Sink for ScriptedSink {
-    fn commits_within(&self) -> Option<Duration> {
-        self.0.lock().unwrap().commits.then_some(Duration::from_secs(30))
+impl ExactlyOnce for ScriptedSink {
+    fn fence(&mut self) -> Fencing<'_> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn longest_open(&self) -> Duration {
+        Duration::from_secs(30)
     }
 
     fn commit(&mut self, seq: Seq, position: &Position) {
         self.0.lock().unwrap().committing.push((seq, position.clone()));
     }
+}
 
-    fn send(&mut self, seq: Seq, record: Record) -> Result<(), SendError> {
+impl ScriptedSink {
+    fn take(&self, seq: Seq, record: &Record) -> Result<(), NotTaken> {
         let mut script = self.0.lock().unwrap();
-        let key = label(&record);
+        let key = label(record);
         let fault = script.rejected.iter().find(|(rejected, _)| *rejected == key);
         if let Some((_, fault)) = fault {
-            return Err(SendError::Rejected(
-                Box::new(record),
-                refused(DeliveryErrorKind::Record(*fault)),
-            ));
+            return Err(NotTaken::Rejected(refused(DeliveryErrorKind::Record(*fault))));
         }
         if let Some(index) = script.not_ready.iter().position(|waiting| *waiting == key) {
             script.not_ready.remove(index);
-            return Err(SendError::NotReady(Box::new(record)));
+            return Err(NotTaken::NoRoom);
         }
         if let Some(index) = script.commit_first.iter().position(|waiting| *waiting == key) {
             script.commit_first.remove(index);
-            return Err(SendError::CommitFirst(Box::new(record)));
+            return Err(NotTaken::CommitFirst);
         }
         script.sent.push((seq, key));
         Ok(())
     }
+}
 
-    fn hurry(&mut self) {
+impl Sink for ScriptedSink {
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        send_as_record(outgoing, |record| self.take(seq, record))
+    }
+
+    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+        let commits = self.0.lock().unwrap().commits;
+        commits.then_some(self)
+    }
+
+    fn flush(&mut self) {
         let mut script = self.0.lock().unwrap();
         let sent = script.sent.len();
         script.hurried.push(sent);
@@ -221,6 +236,7 @@ fn start_with(
         left,
         counted: 0,
         overtakable: false,
+        acks_in_any_order: false,
         is_only_sink,
     });
     let (sender, receiver) = mpsc::channel(4);

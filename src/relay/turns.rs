@@ -85,7 +85,7 @@ impl<S: Sink> Relay<S> {
                 continue;
             }
             if paused || !self.may_linger() {
-                self.sink.hurry();
+                self.sink.flush();
             }
             let ending = around.source_ended || around.drain_until.is_some();
             let commit_at = self.commit_at(ending, paused, around.batches.is_empty());
@@ -249,6 +249,6 @@ async fn ready_or_reported(sink: &mut impl Sink, busy: bool, gather: bool) -> Re
     if gather {
         sleep(GATHER).await;
     }
-    sink.reported().await;
+    sink.report().await;
     Ok(())
 }

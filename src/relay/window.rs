@@ -9,11 +9,10 @@
 
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::config::Delivery;
@@ -120,17 +119,7 @@ struct Boundary {
 impl InFlightWindow {
     pub fn new(limits: WindowLimits) -> Self {
         // Reserve one extra bit for the checkpoint record that is committed with the events.
-        let words = limits.entries().saturating_add(1).div_ceil(64);
-        let shared = AckBoard {
-            done: (0..words).map(|_| AtomicU64::new(0)).collect(),
-            failures: Mutex::new(Vec::new()),
-            refused: Mutex::new(Vec::new()),
-            keeps_tried: AtomicBool::new(false),
-            tried: Mutex::new(Vec::new()),
-            changed: Notify::new(),
-            told: AtomicBool::new(false),
-            committed: limits.uncommitted.map(|_| AtomicU64::new(0)),
-        };
+        let shared = AckBoard::new(limits.entries().saturating_add(1), limits.uncommitted.is_some());
         Self {
             shared: Arc::new(shared),
             limits,

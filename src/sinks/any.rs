@@ -2,24 +2,23 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{self, DeadLetterPlace, LetterFile, Pipeline};
 use crate::model::acks::{Acks, Seq};
-use crate::model::position::Position;
-use crate::model::record::Record;
+use crate::model::dead_letter::DeadLetter;
+use crate::model::outgoing::Outgoing;
 use crate::model::status::PipelineStatus;
 use crate::sinks::kafka::parts::kafka_parts;
 
+use super::dead_letter_file::DeadLetterMedium;
 use super::http::{HttpSink, HttpSinkParts};
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopics};
-use super::letters::LetterMedium;
 use super::lines::{FileLines, StdoutLines};
 use super::worker::Worker;
-use super::{SendError, Sink, SinkError};
+use super::{ExactlyOnce, GivenBack, Sink, SinkError};
 
 /// The settings from which a pipeline's sink is created for each session.
 pub(crate) struct SinkParts {
@@ -60,7 +59,7 @@ impl SinkParts {
 
     /// Settings for printing records to standard output instead of sending them. `closed` is cancelled when the reader
     /// goes away.
-    pub(crate) fn for_looking(closed: CancellationToken) -> Self {
+    pub(crate) fn for_tail(closed: CancellationToken) -> Self {
         Self {
             target: TargetParts::Shown(closed),
             letters: None,
@@ -99,163 +98,91 @@ impl SinkParts {
     pub(crate) fn make(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
         // Clear the previous sink's error from the status, because the problem may be over.
         status.sink_trouble(None);
+        let (of_target, shown) = (acks.clone(), Arc::clone(status));
         let target = match &self.target {
-            TargetParts::Kafka(parts) => AnyTarget::Kafka(Box::new(KafkaSink::new(
-                parts.as_ref().clone(),
-                acks.clone(),
-                Arc::clone(status),
-            )?)),
-            TargetParts::Http(parts) => AnyTarget::Http(HttpSink::new(parts, acks.clone(), Arc::clone(status))?),
-            TargetParts::File(path) => AnyTarget::Lines(Worker::start(
-                FileLines::open(path)?,
-                acks.clone(),
-                Arc::clone(status),
-                |_| {},
-            )),
-            TargetParts::Stdout | TargetParts::Shown(_) => {
-                let lines = match &self.target {
-                    TargetParts::Shown(closed) => StdoutLines::telling(closed.clone()),
-                    _ => StdoutLines::default(),
-                };
-                AnyTarget::Lines(Worker::start(lines, acks.clone(), Arc::clone(status), |_| {}))
+            TargetParts::Kafka(parts) => {
+                AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
+            }
+            TargetParts::Http(parts) => AnyTarget::Http(HttpSink::new(parts, of_target, shown)?),
+            TargetParts::File(path) => AnyTarget::Thread(Worker::start(FileLines::open(path)?, of_target, shown)),
+            TargetParts::Stdout => AnyTarget::Thread(Worker::start(StdoutLines::default(), of_target, shown)),
+            TargetParts::Shown(closed) => {
+                AnyTarget::Thread(Worker::start(StdoutLines::telling(closed.clone()), of_target, shown))
             }
         };
-        let letters = match &self.letters {
-            Some(file) => {
-                let passer = match &target {
-                    AnyTarget::Http(http) => Some(http.passer()),
-                    AnyTarget::Kafka(_) | AnyTarget::Lines(_) => None,
-                };
-                let written = move |seq| {
-                    if let Some(passer) = &passer {
-                        passer.pass_over(seq);
-                    }
-                };
-                Some(Worker::start(
-                    LetterMedium::open(file)?,
-                    acks,
-                    Arc::clone(status),
-                    written,
-                ))
-            }
-            None => None,
-        };
-        Ok(AnySink { target, letters })
+        let file = self.letters.as_ref().map(DeadLetterMedium::open).transpose()?;
+        Ok(AnySink {
+            target,
+            dead_letter_file: file.map(|file| Worker::start(file, acks, Arc::clone(status))),
+        })
     }
 }
 
 /// A sink of any type, with its optional dead letter file.
 pub(crate) struct AnySink {
     target: AnyTarget,
-    /// Writes dead letters to their file; `None` if they go to the sink's own target.
-    letters: Option<Worker>,
+    /// `None` if dead letters go to the sink's own target.
+    dead_letter_file: Option<Worker<DeadLetter>>,
 }
 
 enum AnyTarget {
     Kafka(Box<KafkaSink>),
     Http(HttpSink),
-    Lines(Worker),
+    /// A target with blocking writes, behind a writer thread.
+    Thread(Worker),
+}
+
+/// Evaluates `$call` with `$sink` bound to the target, whatever its type is.
+macro_rules! with_target {
+    ($target:expr, $sink:ident => $call:expr) => {
+        match $target {
+            AnyTarget::Kafka($sink) => $call,
+            AnyTarget::Http($sink) => $call,
+            AnyTarget::Thread($sink) => $call,
+        }
+    };
 }
 
 impl Sink for AnySink {
-    async fn claim(&mut self) -> Result<(), SinkError> {
-        match &mut self.target {
-            AnyTarget::Kafka(kafka) => kafka.claim().await,
-            AnyTarget::Http(_) | AnyTarget::Lines(_) => Ok(()),
-        }
-    }
-
-    fn commits_within(&self) -> Option<Duration> {
-        match &self.target {
-            AnyTarget::Kafka(kafka) => kafka.commits_within(),
-            AnyTarget::Http(_) | AnyTarget::Lines(_) => None,
-        }
-    }
-
-    fn commit(&mut self, seq: Seq, position: &Position) {
-        if let AnyTarget::Kafka(kafka) = &mut self.target {
-            kafka.commit(seq, position);
-        }
-    }
-
     #[inline]
-    fn send(&mut self, seq: Seq, record: Record) -> Result<(), SendError> {
-        match &mut self.target {
-            AnyTarget::Kafka(kafka) => kafka.send(seq, record),
-            AnyTarget::Http(http) => http.send(seq, record),
-            AnyTarget::Lines(lines) => {
-                lines.give(seq, record);
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        match (outgoing, &self.dead_letter_file) {
+            (Outgoing::DeadLetter(dead_letter), Some(file)) => {
+                file.give(seq, *dead_letter);
                 Ok(())
             }
-        }
-    }
-
-    fn park(&mut self, seq: Seq, letter: Record) -> Result<(), SendError> {
-        match &self.letters {
-            Some(letters) => {
-                letters.give(seq, letter);
-                Ok(())
-            }
-            None => self.send(seq, letter),
-        }
-    }
-
-    fn pass_over(&mut self, seq: Seq) {
-        if let AnyTarget::Http(http) = &self.target {
-            http.pass_over(seq);
-        }
-    }
-
-    fn withdraw(&mut self, seq: Seq) -> bool {
-        let AnyTarget::Http(http) = &self.target else {
-            return false;
-        };
-        http.withdraw(seq);
-        true
-    }
-
-    fn refuses_singly(&self) -> bool {
-        matches!(self.target, AnyTarget::Http(_))
-    }
-
-    fn hurry(&mut self) {
-        if let AnyTarget::Kafka(kafka) = &mut self.target {
-            kafka.hurry();
-        }
-    }
-
-    fn take_reports(&mut self) {
-        if let AnyTarget::Kafka(kafka) = &mut self.target {
-            kafka.take_reports();
-        }
-    }
-
-    async fn reported(&self) {
-        match &self.target {
-            AnyTarget::Kafka(kafka) => kafka.reported().await,
-            AnyTarget::Http(_) | AnyTarget::Lines(_) => std::future::pending().await,
+            (outgoing, _) => with_target!(&mut self.target, sink => sink.send(seq, outgoing)),
         }
     }
 
     async fn ready(&mut self) -> Result<(), SinkError> {
-        match &mut self.target {
-            AnyTarget::Kafka(kafka) => kafka.ready().await,
-            // These sinks never give a record back, so they are always ready.
-            AnyTarget::Http(_) | AnyTarget::Lines(_) => Ok(()),
-        }
+        with_target!(&mut self.target, sink => sink.ready().await)
+    }
+
+    async fn report(&mut self) {
+        with_target!(&mut self.target, sink => sink.report().await);
+    }
+
+    fn flush(&mut self) {
+        with_target!(&mut self.target, sink => sink.flush());
+    }
+
+    fn release(&mut self, seq: Seq) {
+        with_target!(&mut self.target, sink => sink.release(seq));
+    }
+
+    fn withdraw(&mut self, seq: Seq) -> bool {
+        with_target!(&mut self.target, sink => sink.withdraw(seq))
+    }
+
+    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+        with_target!(&mut self.target, sink => sink.exactly_once())
     }
 
     async fn close(self, deadline: Instant) -> Result<(), SinkError> {
-        if let Some(letters) = self.letters {
-            letters.close().await;
+        if let Some(file) = self.dead_letter_file {
+            file.stop().await;
         }
-        match self.target {
-            AnyTarget::Kafka(kafka) => kafka.close(deadline).await,
-            AnyTarget::Http(http) => http.close(deadline).await,
-            AnyTarget::Lines(lines) => {
-                lines.close().await;
-                Ok(())
-            }
-        }
+        with_target!(self.target, sink => sink.close(deadline).await)
     }
 }

@@ -8,10 +8,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::model::acks::{Acks, Seq};
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::outgoing::Outgoing;
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
 
-use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use super::{GivenBack, Sink, SinkError};
 
 /// Maximum number of records per write.
 const MOST: usize = 1000;
@@ -22,31 +24,37 @@ const LONGEST_RETRY: Duration = Duration::from_secs(10);
 const CLOSING: Duration = Duration::from_secs(10);
 
 /// The destination that a writer thread writes to.
-pub(super) trait Medium: Send + 'static {
+pub(super) trait Medium<T = Record>: Send + 'static {
     /// Writes all records. On return they are as durable as the destination allows.
     ///
     /// # Errors
     /// No record counts as written. The write is retried if the target is only
-    /// [unavailable](super::DeliveryErrorKind::Unavailable).
-    fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError>;
+    /// [unavailable](DeliveryErrorKind::Unavailable).
+    fn write(&mut self, records: &[T]) -> Result<(), DeliveryError>;
 }
 
 /// The handle to a writer thread.
 #[derive(Debug)]
-pub(super) struct Worker {
-    queue: Sender<(Seq, Record)>,
+pub(super) struct Worker<T = Record> {
+    queue: Sender<(Seq, T)>,
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
-impl Worker {
-    /// Starts the writer thread. It calls `written` for each record that it has written.
-    pub(super) fn start(
-        medium: impl Medium,
-        acks: Acks,
-        status: Arc<PipelineStatus>,
-        written: impl Fn(Seq) + Send + 'static,
-    ) -> Self {
+impl Sink for Worker {
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        self.give(seq, outgoing.into_record());
+        Ok(())
+    }
+
+    async fn close(self, _deadline: tokio::time::Instant) -> Result<(), SinkError> {
+        self.stop().await;
+        Ok(())
+    }
+}
+
+impl<T: Send + 'static> Worker<T> {
+    pub(super) fn start(medium: impl Medium<T>, acks: Acks, status: Arc<PipelineStatus>) -> Self {
         #[expect(clippy::disallowed_methods, reason = "what may be in flight bounds it")]
         let (queue, given) = channel();
         let stop = Arc::new(AtomicBool::new(false));
@@ -56,18 +64,18 @@ impl Worker {
             stop: Arc::clone(&stop),
         };
         let here = tracing::Span::current();
-        let thread = thread::spawn(move || here.in_scope(|| job.run(medium, &given, &written)));
+        let thread = thread::spawn(move || here.in_scope(|| job.run(medium, &given)));
         Self { queue, stop, thread }
     }
 
-    pub(super) fn give(&self, seq: Seq, record: Record) {
+    pub(super) fn give(&self, seq: Seq, record: T) {
         // Sending fails only if the thread has ended after a failed write, which it has already reported.
         let _ = self.queue.send((seq, record));
     }
 
     /// Stops the thread after its current write, so that a new thread can write to the same place without reordering
     /// records. A write that hangs is abandoned after a timeout.
-    pub(super) async fn close(self) {
+    pub(super) async fn stop(self) {
         let Self { queue, stop, thread } = self;
         stop.store(true, Ordering::Release);
         drop(queue);
@@ -90,7 +98,7 @@ struct WorkerThread {
 }
 
 impl WorkerThread {
-    fn run(self, mut medium: impl Medium, given: &Receiver<(Seq, Record)>, written: &impl Fn(Seq)) {
+    fn run<T>(self, mut medium: impl Medium<T>, given: &Receiver<(Seq, T)>) {
         let (mut seqs, mut records) = (Vec::new(), Vec::new());
         while let Ok((seq, record)) = given.recv() {
             seqs.push(seq);
@@ -104,14 +112,13 @@ impl WorkerThread {
             }
             for seq in seqs.drain(..) {
                 self.acks.acked(seq);
-                written(seq);
             }
             records.clear();
         }
     }
 
     /// Writes the records, and retries while the target is unavailable. Returns false if the thread must end.
-    fn write(&self, medium: &mut impl Medium, records: &[Record]) -> bool {
+    fn write<T>(&self, medium: &mut impl Medium<T>, records: &[T]) -> bool {
         let mut wait = RETRY;
         let mut failed = false;
         while !self.stop.load(Ordering::Acquire) {

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
+use crate::model::outgoing::Outgoing;
 use crate::model::progress::{Fate, Progress};
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
 use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::sinks::{AnySink, SendError, Sink, SinkError, SinkParts};
+use crate::sinks::{AnySink, GivenBack, NotTaken, Sink, SinkError, SinkParts, report_now};
 
 /// The outcome of sending one record.
 #[derive(Debug)]
@@ -94,21 +95,21 @@ impl Session {
         Ok(Self { sink, window })
     }
 
-    async fn deliver(&mut self, mut record: Record) -> Result<ReplayDelivery, SinkError> {
+    async fn deliver(&mut self, record: Record) -> Result<ReplayDelivery, SinkError> {
         let bytes = record.byte_len() as u64;
         let commit_time_us = record.timestamp_ms.saturating_mul(1000);
-        loop {
-            match self.sink.send(self.window.next_seq(), record) {
-                Ok(()) => break,
-                Err(SendError::NotReady(back) | SendError::CommitFirst(back)) => record = *back,
-                Err(SendError::Rejected(_, error)) => return Ok(ReplayDelivery::Refused(error)),
+        let mut next = Outgoing::Record(record);
+        while let Err(GivenBack { outgoing, reason }) = self.sink.send(self.window.next_seq(), next) {
+            if let NotTaken::Rejected(error) = reason {
+                return Ok(ReplayDelivery::Refused(error));
             }
+            next = *outgoing;
             self.sink.ready().await?;
         }
         self.window.sent(bytes, commit_time_us, Instant::now(), Fate::Published);
-        self.sink.hurry();
+        self.sink.flush();
         loop {
-            self.sink.take_reports();
+            report_now(&mut self.sink);
             if let Some(refused) = self.window.take_refused().pop() {
                 return Ok(ReplayDelivery::Refused(refused.error));
             }
@@ -121,7 +122,7 @@ impl Session {
             }
             tokio::select! {
                 () = self.window.changed() => {}
-                () = self.sink.reported() => {}
+                () = self.sink.report() => {}
             }
         }
     }

@@ -4,10 +4,13 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::pipeline;
+use crate::model::dead_letter::letter_headers::*;
 use crate::model::event::{Operation, Oversized};
+use crate::model::record::Header;
 use crate::model::row::{ColumnKind, Value};
 use crate::processors::Chain;
 use crate::processors::sample::*;
+use crate::stores::dead_letters::Letter;
 
 const POSITION_TEXT: &str = "00000016B374D848-00000016B374D800-2";
 const CONTEXT_TEXT: &str =
@@ -17,9 +20,9 @@ fn letters(oversized: OversizedDeadLetter) -> DeadLetters {
     DeadLetters {
         topic: Arc::from("events.dead"),
         oversized,
-        pipeline: Bytes::from_static(b"orders"),
-        source: Bytes::from_static(b"pg1"),
-        sink: Bytes::from_static(b"k"),
+        pipeline: "orders".to_owned(),
+        source: "pg1".to_owned(),
+        sink: "k".to_owned(),
         id_headers: vec![("df-event-id".to_owned(), HeadersAs::Text)],
         changes: ChangeWriter::native("pg1"),
         masks: AppliedMasks::default(),
@@ -44,7 +47,10 @@ fn error(mut chain: Chain, event: ChangeEvent) -> ProcessError {
 
 fn parked(chain: Chain, event: ChangeEvent) -> Record {
     let error = error(chain, event);
-    letters(OversizedDeadLetter::Halt).of_event(&error, now()).unwrap()
+    letters(OversizedDeadLetter::Halt)
+        .of_event(&error, now())
+        .unwrap()
+        .to_record()
 }
 
 fn value(letter: &Record) -> &str {
@@ -80,6 +86,10 @@ fn record() -> Record {
 }
 
 fn of_record(record: Record) -> Record {
+    rejected(record).to_record()
+}
+
+fn rejected(record: Record) -> DeadLetter {
     let at = message("").position;
     letters(OversizedDeadLetter::Stub).of_record(record, &too_large(), &at, 2, now())
 }
@@ -316,7 +326,7 @@ fn of_discarded_bytes_only_a_stub_can_be_parked() {
     let halted = letters(OversizedDeadLetter::Halt).of_event(&error, now());
     assert_eq!(halted, Err(Unparkable::Discarded));
     let mut letters = letters(OversizedDeadLetter::Stub);
-    let letter = letters.of_event(&error, now()).unwrap();
+    let letter = letters.of_event(&error, now()).unwrap().to_record();
     assert_eq!((letter.value.as_deref(), &letter.key), (Some(&b""[..]), &None));
     let wanted = ["detail", "prefix", "stub", "size"].map(|name| format!("tailpost-dlq-{name}"));
     assert_eq!(
@@ -326,15 +336,16 @@ fn of_discarded_bytes_only_a_stub_can_be_parked() {
     assert_eq!(header(&letter, "tailpost-dlq-sha256"), None);
     let error = oversized(Origin::Table("shop.outbox".to_owned()));
     let letter = letters.of_event(&error, now()).unwrap();
-    assert_eq!(header(&letter, "tailpost-dlq-table"), Some("shop.outbox"));
+    assert_eq!(header(&letter.to_record(), "tailpost-dlq-table"), Some("shop.outbox"));
     let refused = letters.stub(letter);
     assert!(matches!(refused, Err(Unparkable::StubTooLarge { .. })), "{refused:?}");
 }
 
 #[test]
 fn a_stub_says_what_it_stands_for() {
-    let letter = of_record(record());
+    let letter = rejected(record());
     let stub = letters(OversizedDeadLetter::Stub).stub(letter.clone()).unwrap();
+    let (letter, stub) = (letter.to_record(), stub.to_record());
     assert_eq!(stub.value.as_deref(), Some(&b""[..]));
     assert_eq!(
         (&stub.topic, &stub.key, stub.timestamp_ms),
@@ -357,7 +368,7 @@ fn a_stub_says_what_it_stands_for() {
 
 #[test]
 fn a_stub_is_made_once_and_only_where_it_is_wanted() {
-    let letter = of_record(record());
+    let letter = rejected(record());
     let halted = letters(OversizedDeadLetter::Halt).stub(letter.clone()).unwrap_err();
     for word in [
         "`events.dead`",
@@ -371,20 +382,40 @@ fn a_stub_is_made_once_and_only_where_it_is_wanted() {
     assert!(matches!(letters.stub(stub), Err(Unparkable::StubTooLarge { .. })));
     // The application's own header of that name makes no stub.
     let mut record = record();
-    push(&mut record.headers, STUB, "true");
-    assert!(letters.stub(of_record(record)).is_ok());
+    record.headers.push(Header {
+        name: Arc::from(STUB),
+        value: Some("true".into()),
+    });
+    assert!(letters.stub(rejected(record)).is_ok());
 }
 
 #[test]
 fn a_stub_of_a_tombstone_has_a_size_and_no_hash() {
-    let letter = of_record(Record {
+    let letter = rejected(Record {
         value: None,
         ..record()
     });
-    let stub = letters(OversizedDeadLetter::Stub).stub(letter).unwrap();
+    let stub = letters(OversizedDeadLetter::Stub).stub(letter).unwrap().to_record();
     assert_eq!(header(&stub, "tailpost-dlq-size"), Some("0"));
     assert_eq!(header(&stub, "tailpost-dlq-sha256"), None);
     assert_eq!(stub.value.as_deref(), Some(&b""[..]));
+}
+
+/// A file gets the typed dead letter, and a topic gets its record. An operator must see the same in both.
+#[test]
+fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
+    let mut letters = letters(OversizedDeadLetter::Stub);
+    let invalid = letters
+        .of_event(&error(only(outbox()), message("no JSON")), now())
+        .unwrap();
+    let discarded = letters.of_event(&oversized(Origin::Table("shop.outbox".to_owned())), now());
+    let stubs = [invalid.clone(), rejected(record())].map(|letter| letters.stub(letter).unwrap());
+    for letter in [invalid, discarded.unwrap(), rejected(record())]
+        .into_iter()
+        .chain(stubs)
+    {
+        assert_eq!(Letter::from(&letter), Letter::of_record(&letter.to_record()));
+    }
 }
 
 proptest! {
@@ -403,7 +434,7 @@ proptest! {
             headers: named.map(|(name, value)| Header { name: Arc::from(name), value: Some(value.into()) }).collect(),
             ..record()
         };
-        let stub = letters(OversizedDeadLetter::Stub).stub(of_record(record.clone())).unwrap();
+        let stub = letters(OversizedDeadLetter::Stub).stub(rejected(record.clone())).unwrap().to_record();
         prop_assert!(stub.byte_len() < 8 << 10, "{}", stub.byte_len());
         prop_assert!(stub.key.is_none() || stub.key == record.key);
         let kept = stub.headers.iter().position(|header| &*header.name == REASON).unwrap();

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::model::acks::{Failure, Seq, Tried};
-use crate::model::dead_letter::letter_headers;
+use crate::model::outgoing::Outgoing;
 use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{Fate, Progress};
 use crate::model::record::{About, Record};
@@ -81,22 +81,14 @@ impl AuditGate {
     }
 
     fn sent(&mut self, sent: &SentRecord<'_>) {
-        let SentRecord { record, fate, .. } = *sent;
-        let (Some(outcome), Some(at)) = (outcome(fate), sent.at) else {
+        let (Some(outcome), Some(at)) = (outcome(sent.outgoing.fate()), sent.at) else {
             return;
         };
-        // A dead letter carries its event's attempt count and last error in its headers.
-        let of_letter = |name: &str| {
-            let header = record.headers.iter().rev().find(|header| &*header.name == name)?;
-            String::from_utf8(header.value.as_ref()?.to_vec()).ok()
+        let (attempts, last_error) = match sent.outgoing {
+            Outgoing::Record(_) => (1, None),
+            Outgoing::DeadLetter(dead_letter) => (dead_letter.attempts, Some(dead_letter.error.clone())),
         };
-        let (attempts, last_error) = match fate {
-            Fate::DeadLettered(_) => {
-                let attempts = of_letter(letter_headers::ATTEMPTS).and_then(|text| text.parse().ok());
-                (attempts.unwrap_or(0), of_letter(letter_headers::ERROR))
-            }
-            Fate::Published | Fate::Skipped(_) | Fate::Position => (1, None),
-        };
+        let record = sent.outgoing.record();
         let entry = AuditEntry {
             attempts,
             last_error,

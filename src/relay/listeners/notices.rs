@@ -5,9 +5,10 @@ use std::mem;
 use std::sync::Arc;
 
 use crate::model::acks::Seq;
+use crate::model::dead_letter::DeadLetter;
 use crate::model::notices::{self, Notice, Notices};
-use crate::model::progress::{Fate, Progress};
-use crate::model::record::Record;
+use crate::model::outgoing::Outgoing;
+use crate::model::progress::Progress;
 use crate::relay::news::News;
 
 use super::Listener;
@@ -28,9 +29,9 @@ impl PendingNotices {
         }
     }
 
-    fn note(&mut self, seq: Seq, dead_letter: &Record) {
+    fn note(&mut self, seq: Seq, dead_letter: &DeadLetter) {
         if self.pending.len() < notices::MOST {
-            self.pending.insert(seq, self.notices.of_record(dead_letter));
+            self.pending.insert(seq, self.notices.describe(dead_letter));
         }
     }
 
@@ -47,7 +48,11 @@ impl PendingNotices {
 impl Listener for PendingNotices {
     fn hear(&mut self, news: &News<'_>) {
         match news {
-            News::Sent(sent) if matches!(sent.fate, Fate::DeadLettered(_)) => self.note(sent.seq, sent.record),
+            News::Sent(sent) => {
+                if let Outgoing::DeadLetter(dead_letter) = sent.outgoing {
+                    self.note(sent.seq, dead_letter);
+                }
+            }
             News::GivenBack(seq) => drop(self.pending.remove(seq)),
             News::Refused(refused) => {
                 if let Some(dead_letter) = refused.dead_letter {

@@ -91,8 +91,8 @@ impl Spans {
 
     /// Starts the span for a record, if its event carries a sampled trace context.
     fn sent(&mut self, sent: &SentRecord<'_>) {
-        let SentRecord { seq, fate, .. } = *sent;
-        let span = Span::send(self.tracer.origin(), sent.record, sent.commit_time_us, self.current);
+        let (seq, record, fate) = (sent.seq, sent.outgoing.record(), sent.outgoing.fate());
+        let span = Span::send(self.tracer.origin(), record, sent.commit_time_us, self.current);
         self.sends.extend(span.map(|span| OpenSend { seq, fate, span }));
     }
 
@@ -166,6 +166,7 @@ mod tests {
     use super::*;
     use crate::clients::otlp::tests::tracer;
     use crate::model::dead_letter::DeadLetterReason;
+    use crate::model::outgoing::Outgoing;
     use crate::model::progress::Progress;
     use crate::model::record::{Header, Record};
     use crate::model::trace::span::SpanKind;
@@ -212,8 +213,7 @@ mod tests {
                 let (seq, fate) = (fixture.window.next_seq(), Fate::Published);
                 fixture.spans.sent(&SentRecord {
                     seq,
-                    record: &record(parent),
-                    fate,
+                    outgoing: &Outgoing::Record(record(parent)),
                     at: None,
                     commit_time_us: 0,
                 });

@@ -18,8 +18,8 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::position::Position;
 use crate::model::record::Record;
 use crate::relay::window::WindowLimits;
-use crate::sinks::kafka::QUEUE_OVERHEAD;
-use crate::sinks::{KafkaSinkError, SendError, SinkError};
+use crate::sinks::RECORD_OVERHEAD;
+use crate::sinks::{KafkaSinkError, NotTaken, SinkError};
 
 /// The last one is the topic of dead letters.
 const PARTITIONS: u64 = 4;
@@ -286,17 +286,17 @@ impl World {
         self.schedule(after, Event::Delivery(delivery));
     }
 
-    pub(super) fn send(&mut self, number: u64, seq: Seq, record: Record) -> Result<(), SendError> {
+    pub(super) fn send(&mut self, number: u64, seq: Seq, record: &Record) -> Result<(), NotTaken> {
         let process = self.broker.process(number);
         if self.is_dead(process) {
             return Ok(());
         }
         let once = self.is_exactly_once();
-        let (change, topic) = self.target(&record);
+        let (change, topic) = self.target(record);
         let kind = match (topic, self.log.changes()[change].kind) {
             (Topic::Events, kind) => kind,
             // A stub is small enough.
-            (Topic::DeadLetters, Kind::TooLargeToPark) if header(&record, "tailpost-dlq-stub").is_none() => {
+            (Topic::DeadLetters, Kind::TooLargeToPark) if header(record, "tailpost-dlq-stub").is_none() => {
                 Kind::TooLarge
             }
             (Topic::DeadLetters, _) => Kind::Good,
@@ -307,15 +307,15 @@ impl World {
         let producer = self.broker.get(number);
         if producer.broken || producer.waiting {
             producer.waiting = true;
-            return Err(SendError::NotReady(Box::new(record)));
+            return Err(NotTaken::NoRoom);
         }
         if matches!(kind, Kind::TooLarge | Kind::TooLargeToPark) {
             let error = failed(DeliveryErrorKind::Record(RecordFault::TooLarge));
-            return Err(SendError::Rejected(Box::new(record), error));
+            return Err(NotTaken::Rejected(error));
         }
         let open = self.broker.get(number).open > 0;
         if once && open && self.fault(|odds| odds.not_ready) {
-            return Err(SendError::CommitFirst(Box::new(record)));
+            return Err(NotTaken::CommitFirst);
         }
         let unknown = kind == Kind::UnknownTopic;
         if unknown || self.fault(|odds| odds.not_ready) {
@@ -328,9 +328,9 @@ impl World {
                     unknown,
                 },
             );
-            return Err(SendError::NotReady(Box::new(record)));
+            return Err(NotTaken::NoRoom);
         }
-        let bytes = record.byte_len() as u64 + QUEUE_OVERHEAD;
+        let bytes = record.byte_len() as u64 + RECORD_OVERHEAD;
         self.check_sent(number, seq, change, bytes);
         if !self.step(
             process,

@@ -12,11 +12,11 @@ use super::log::Cursor;
 use super::scenario::Mode;
 use super::world::{Millis, ProcessId, Shared, World};
 use crate::model::acks::{Acks, Seq};
+use crate::model::outgoing::Outgoing;
 use crate::model::position::Position;
-use crate::model::record::Record;
 use crate::relay::parts::Parts;
 use crate::relay::reach::SinkIndex;
-use crate::sinks::{KafkaSinkError, SendError, Sink, SinkError};
+use crate::sinks::{ExactlyOnce, Fencing, GivenBack, KafkaSinkError, Sink, SinkError, send_as_record};
 use crate::sources::{LogChannel, PostgresError, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, FileStoreError, KafkaStoreError};
 
@@ -173,11 +173,8 @@ pub(super) struct SimulatedSink {
     commits: bool,
 }
 
-impl Sink for SimulatedSink {
+impl SimulatedSink {
     async fn claim(&mut self) -> Result<(), SinkError> {
-        if !self.commits {
-            return Ok(());
-        }
         self.place.delay().await;
         self.place.step("claim").await;
         {
@@ -192,17 +189,29 @@ impl Sink for SimulatedSink {
         self.place.delay().await;
         Ok(())
     }
+}
 
-    fn commits_within(&self) -> Option<Duration> {
-        self.commits.then_some(COMMITS_WITHIN)
+impl ExactlyOnce for SimulatedSink {
+    fn fence(&mut self) -> Fencing<'_> {
+        Box::pin(self.claim())
+    }
+
+    fn longest_open(&self) -> Duration {
+        COMMITS_WITHIN
     }
 
     fn commit(&mut self, seq: Seq, position: &Position) {
         self.place.world().begin_commit(self.producer, seq, position);
     }
+}
 
-    fn send(&mut self, seq: Seq, record: Record) -> Result<(), SendError> {
-        self.place.world().send(self.producer, seq, record)
+impl Sink for SimulatedSink {
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        send_as_record(outgoing, |record| self.place.world().send(self.producer, seq, record))
+    }
+
+    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+        self.commits.then_some(self)
     }
 
     async fn ready(&mut self) -> Result<(), SinkError> {

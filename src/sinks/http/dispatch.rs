@@ -32,7 +32,7 @@ const BATCH_ATTEMPTS: u32 = 5;
 pub(super) enum DispatchCommand {
     Item(QueuedRecord),
     /// The refused record with this sequence number has been stored as a dead letter or skipped.
-    PassedOver(Seq),
+    Released(Seq),
     /// An operator gave this record up.
     Withdrawn(Seq),
 }
@@ -113,7 +113,7 @@ impl Dispatcher {
         let seq = match given {
             DispatchCommand::Item(item) => return self.queues.push(item),
             DispatchCommand::Withdrawn(seq) => return self.withdraw(seq),
-            DispatchCommand::PassedOver(seq) => seq,
+            DispatchCommand::Released(seq) => seq,
         };
         let Some(index) = self.refused.iter().position(|refused| refused.open.contains(&seq)) else {
             return;

@@ -31,10 +31,10 @@ use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::model::record::Record;
+use crate::model::outgoing::Outgoing;
 use crate::model::status::PipelineStatus;
 
-use super::{SendError, SinkError};
+use super::{GivenBack, Sink, SinkError};
 use crate::sinks::http::ordering_queues::{BatchLimits, OrderingQueues, QueuedRecord};
 use answer::Rules;
 use dispatch::{DispatchCommand, Dispatcher};
@@ -102,42 +102,31 @@ impl HttpSink {
         let dispatcher = tokio::spawn(dispatcher.run(taken).in_current_span());
         Ok(Self { given, dispatcher })
     }
+}
 
-    pub(super) fn send(&mut self, seq: Seq, record: Record) -> Result<(), SendError> {
-        // Sending fails only if the dispatcher has ended, and it has then already reported the sink as broken.
-        let _ = self.given.send(DispatchCommand::Item(QueuedRecord::new(seq, record)));
+// A command can only fail to arrive if the dispatcher has ended, and it has then already reported the sink as broken.
+impl Sink for HttpSink {
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        let record = QueuedRecord::new(seq, outgoing.into_record());
+        let _ = self.given.send(DispatchCommand::Item(record));
         Ok(())
     }
 
-    pub(super) fn pass_over(&self, seq: Seq) {
-        let _ = self.given.send(DispatchCommand::PassedOver(seq));
+    fn release(&mut self, seq: Seq) {
+        let _ = self.given.send(DispatchCommand::Released(seq));
     }
 
-    pub(super) fn withdraw(&self, seq: Seq) {
+    fn withdraw(&mut self, seq: Seq) -> bool {
         let _ = self.given.send(DispatchCommand::Withdrawn(seq));
-    }
-
-    pub(super) fn passer(&self) -> Passer {
-        Passer(self.given.clone())
+        true
     }
 
     /// Aborts all running requests. The target may still process a request that it has already received.
-    pub(super) async fn close(mut self, _deadline: Instant) -> Result<(), SinkError> {
+    async fn close(mut self, _deadline: Instant) -> Result<(), SinkError> {
         self.dispatcher.abort();
         // Ignore the result: the task was either just cancelled or had already ended.
         let _ = (&mut self.dispatcher).await;
         Ok(())
-    }
-}
-
-/// Tells the HTTP sink that a refused record is settled, so that later records with its key can be sent.
-#[derive(Debug)]
-pub(super) struct Passer(mpsc::UnboundedSender<DispatchCommand>);
-
-impl Passer {
-    pub(super) fn pass_over(&self, seq: Seq) {
-        // Ignore a send error: a sink that has ended holds no records back.
-        let _ = self.0.send(DispatchCommand::PassedOver(seq));
     }
 }
 

@@ -122,12 +122,6 @@ impl Transactions {
         self.open = true;
     }
 
-    /// How long records may wait for a commit: half of the transaction timeout. The other half is left for the commit
-    /// itself.
-    pub(super) fn commit_within(&self) -> Duration {
-        self.timeout / 2
-    }
-
     /// Whether the transaction holds uncommitted records.
     pub(super) fn is_open(&self) -> bool {
         self.open

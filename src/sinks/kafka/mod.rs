@@ -12,6 +12,7 @@ mod committing;
 mod compression;
 mod diagnosis;
 mod error;
+mod exactly_once;
 mod linger;
 pub mod parts;
 mod preflight;
@@ -36,15 +37,15 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer as _, PurgeConfig};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::config::{self, CheckpointTopic};
+use crate::config;
 use crate::model::acks::{Acks, Seq};
-use crate::model::position::Position;
+use crate::model::outgoing::Outgoing;
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
 
-use super::{SendError, Sink, SinkError};
+use super::{ExactlyOnce, GivenBack, NotTaken, Sink, SinkError, send_as_record};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 use crate::clients::kafka::admin::AdminOnDemand;
@@ -57,7 +58,6 @@ use reports::Reports;
 use size::{Measurement, SizeVerdict};
 use topics::{Topic, prepare};
 
-use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
 use crate::clients::kafka::obstacle::LookupError;
 use crate::clients::kafka::transaction::is_fenced;
 pub use committing::PositionTarget;
@@ -65,8 +65,6 @@ pub use error::KafkaSinkError;
 pub use preflight::preflight;
 pub use topics::UnknownTopics;
 
-/// Bytes that librdkafka needs for each queued record, in addition to the record's own bytes.
-pub const QUEUE_OVERHEAD: u64 = 700;
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -106,7 +104,7 @@ pub struct KafkaSink {
     /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
     /// transactions.
     hurry: Option<Hurry>,
-    /// Whether a record was sent since the last call of `hurry`.
+    /// Whether a record was sent since the last call of `flush`.
     lingers: bool,
     /// `None` if the producer does not compress.
     codec: Option<Codec>,
@@ -178,11 +176,71 @@ impl KafkaSink {
         })
     }
 
-    /// Hands back a record that must wait for a slow step. Asks for a commit first if a transaction is open.
-    fn later(&self, record: Record) -> SendError {
+    /// Puts a copy of the record into the producer's queue.
+    fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), NotTaken> {
+        if self.next_batch_size.is_some() {
+            return Err(self.later());
+        }
+        if self.queue_full {
+            return Err(NotTaken::NoRoom);
+        }
+        let now_ms = timestamps::now_ms();
+        let topic = self.topics.get_mut(&record.topic);
+        let Some(topic) = topic.filter(|topic| !topic.timestamps.is_stale_for(record, now_ms)) else {
+            if self.preparing.is_none() {
+                self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
+            }
+            return Err(self.later());
+        };
+        topic.timestamps.apply(record, now_ms, &self.timestamp_field);
+        let topic = *topic;
+        let size = match self.judge_size(record, topic) {
+            SizeVerdict::Fits(size) => size,
+            SizeVerdict::Later => return Err(self.later()),
+            SizeVerdict::TooLarge(error) => return Err(NotTaken::Rejected(error)),
+        };
+        // The sequence number travels in librdkafka's pointer-sized opaque value. On a 32-bit machine only 30 bits of
+        // it fit.
+        let context = self.producer.context();
+        let opaque = context.pulse.sending(seq.0 as usize);
+        if size > DEFAULT_BATCH_SIZE {
+            context.pulse.note_large(opaque, size);
+        }
+        let Err((error, _)) = self.producer.send(message(record, opaque)) else {
+            if let Some(transactions) = &mut self.transactions {
+                transactions.taken();
+            }
+            self.lingers = true;
+            return Ok(());
+        };
+        context.pulse.ended(opaque);
+        if error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull) {
+            self.queue_full = true;
+            return Err(NotTaken::NoRoom);
+        }
+        let error = context.delivery_error(&error, &record.topic);
+        match error.kind {
+            DeliveryErrorKind::Record(_) => Err(NotTaken::Rejected(error)),
+            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
+                // Either the topic is gone, or the producer or its transaction failed, which the next commit reports.
+                // Look the topic up again.
+                let name = Arc::clone(&record.topic);
+                self.topics.remove(&name);
+                self.start_preparing(name, Duration::ZERO);
+                Err(self.later())
+            }
+            DeliveryErrorKind::Refused => {
+                self.refused = Some(error);
+                Err(NotTaken::NoRoom)
+            }
+        }
+    }
+
+    /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.
+    fn later(&self) -> NotTaken {
         match self.transactions.as_ref().is_some_and(Transactions::is_open) {
-            true => SendError::CommitFirst(Box::new(record)),
-            false => SendError::NotReady(Box::new(record)),
+            true => NotTaken::CommitFirst,
+            false => NotTaken::NoRoom,
         }
     }
 
@@ -232,33 +290,6 @@ impl KafkaSink {
                 reason: format!("{code}: {reason}"),
             },
         })
-    }
-
-    /// Waits until the checkpoint topic exists.
-    async fn checkpoint_topic(&self, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
-        let context = self.producer.context();
-        loop {
-            let (admin, wanted) = (self.admin.clone(), topic.clone());
-            let looked = tokio::task::spawn_blocking(move || {
-                let admin = admin.get()?;
-                ensure_checkpoint_topic(&admin, &wanted).map(|()| admin.service())
-            });
-            let error = match looked.await {
-                Ok(Ok(service)) => {
-                    context.asking.set_service(service);
-                    context.note_topic(&Arc::from(topic.name.as_str()));
-                    context.report(None);
-                    return Ok(());
-                }
-                Ok(Err(error)) => error,
-                Err(panic) => crate::clients::kafka::metadata::unavailable(panic.to_string()).into(),
-            };
-            if let Some(refusal) = context.refusal() {
-                return Err(refusal);
-            }
-            context.report(Some(error.into_obstacle()?));
-            sleep(RETRY).await;
-        }
     }
 
     /// Replaces the producer by one with smaller batches, once no record is in flight.
@@ -316,91 +347,15 @@ fn message(record: &Record, opaque: usize) -> BaseRecord<'_, [u8], [u8], usize> 
 }
 
 impl Sink for KafkaSink {
-    async fn claim(&mut self) -> Result<(), SinkError> {
-        let Some(transactions) = &self.transactions else {
-            return Ok(());
-        };
-        // Check the checkpoint topic before fencing: an instance without access must not stop an instance that works.
-        let ready = self.checkpoint_topic(&transactions.positions.topic);
-        self.reports.during(ready).await?;
-        if let Some(transactions) = &mut self.transactions {
-            transactions.init(&self.producer);
-            let settled = transactions.settled(&self.producer, &self.settings.acks);
-            self.reports.during(settled).await?;
-        }
-        Ok(())
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        send_as_record(outgoing, |record| self.produce(seq, record))
     }
 
-    fn commits_within(&self) -> Option<Duration> {
-        self.transactions.as_ref().map(Transactions::commit_within)
+    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+        self.transactions.is_some().then_some(self)
     }
 
-    fn commit(&mut self, seq: Seq, position: &Position) {
-        if let Some(transactions) = &mut self.transactions {
-            transactions.commit(&self.producer, seq, position);
-        }
-    }
-
-    fn send(&mut self, seq: Seq, mut record: Record) -> Result<(), SendError> {
-        if self.next_batch_size.is_some() {
-            return Err(self.later(record));
-        }
-        if self.queue_full {
-            return Err(SendError::NotReady(Box::new(record)));
-        }
-        let now_ms = timestamps::now_ms();
-        let topic = self.topics.get_mut(&record.topic);
-        let Some(topic) = topic.filter(|topic| !topic.timestamps.is_stale_for(&record, now_ms)) else {
-            if self.preparing.is_none() {
-                self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
-            }
-            return Err(self.later(record));
-        };
-        topic.timestamps.apply(&mut record, now_ms, &self.timestamp_field);
-        let topic = *topic;
-        let size = match self.judge_size(&record, topic) {
-            SizeVerdict::Fits(size) => size,
-            SizeVerdict::Later => return Err(self.later(record)),
-            SizeVerdict::TooLarge(error) => return Err(SendError::Rejected(Box::new(record), error)),
-        };
-        // The sequence number travels in librdkafka's pointer-sized opaque value. On a 32-bit machine only 30 bits of
-        // it fit.
-        let context = self.producer.context();
-        let opaque = context.pulse.sending(seq.0 as usize);
-        if size > DEFAULT_BATCH_SIZE {
-            context.pulse.note_large(opaque, size);
-        }
-        let Err((error, _)) = self.producer.send(message(&record, opaque)) else {
-            if let Some(transactions) = &mut self.transactions {
-                transactions.taken();
-            }
-            self.lingers = true;
-            return Ok(());
-        };
-        context.pulse.ended(opaque);
-        if error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull) {
-            self.queue_full = true;
-            return Err(SendError::NotReady(Box::new(record)));
-        }
-        let error = context.delivery_error(&error, &record.topic);
-        match error.kind {
-            DeliveryErrorKind::Record(_) => Err(SendError::Rejected(Box::new(record), error)),
-            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
-                // Either the topic is gone, or the producer or its transaction failed, which the next commit reports.
-                // Look the topic up again.
-                let name = Arc::clone(&record.topic);
-                self.topics.remove(&name);
-                self.start_preparing(name, Duration::ZERO);
-                Err(self.later(record))
-            }
-            DeliveryErrorKind::Refused => {
-                self.refused = Some(error);
-                Err(SendError::NotReady(Box::new(record)))
-            }
-        }
-    }
-
-    fn hurry(&mut self) {
+    fn flush(&mut self) {
         if let Some(hurry) = &self.hurry
             && std::mem::take(&mut self.lingers)
         {
@@ -408,11 +363,8 @@ impl Sink for KafkaSink {
         }
     }
 
-    fn take_reports(&mut self) {
+    async fn report(&mut self) {
         self.reports.take();
-    }
-
-    async fn reported(&self) {
         self.reports.arrived().await;
     }
 
@@ -472,7 +424,7 @@ impl Sink for KafkaSink {
                 !transactions.is_open()
             }
         };
-        let commits = self.commits();
+        let commits = self.transactions.is_some();
         let count = self.producer.context().pulse.outstanding();
         // Purge the queue: other threads may hold the producer for a while, and it would go on sending.
         self.producer.purge(PurgeConfig::default().queue().inflight());

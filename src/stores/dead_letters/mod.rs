@@ -13,7 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::{DeadLetterPlace, Pipeline};
-use crate::model::dead_letter::{StoredEvent, letter_headers as names};
+use crate::model::calendar::rfc3339;
+use crate::model::dead_letter::{DeadLetter, StoredEvent, letter_headers as names};
 use crate::model::finding::Finding;
 use crate::model::record::{About, Header, OrderingKey, Record};
 use crate::stores::disk::DiskPlace;
@@ -146,8 +147,40 @@ pub struct Letter {
     pub notes: Vec<(String, String)>,
 }
 
+impl From<&DeadLetter> for Letter {
+    fn from(new: &DeadLetter) -> Self {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let (record, about) = (&new.record, new.record.about.as_deref());
+        let notes = new
+            .notes()
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), text(&value)));
+        Self {
+            pipeline: new.pipeline.clone(),
+            source: new.source.clone(),
+            sink: new.sink.clone(),
+            position: new.position.clone(),
+            event_id: text(&new.event_id),
+            event_type: about.and_then(|about| about.event_type.clone()),
+            aggregate_type: about.and_then(|about| about.aggregate_type.clone()),
+            aggregate_id: about.and_then(|about| about.aggregate_id.clone()),
+            reason: new.reason.label().to_owned(),
+            detail: new.detail.to_owned(),
+            error: new.error.clone(),
+            attempts: new.attempts,
+            target: new.target.clone(),
+            parked_at: rfc3339(new.time),
+            record_timestamp_ms: record.timestamp_ms,
+            key: record.key.clone(),
+            value: record.value.clone(),
+            headers: record.headers.clone(),
+            notes: notes.collect(),
+        }
+    }
+}
+
 impl Letter {
-    /// Parses a dead letter from its record, as it is given to a sink.
+    /// Parses a dead letter from the record that a topic stores.
     pub fn of_record(record: &Record) -> Self {
         let own = record.headers.iter().rposition(|header| &*header.name == names::REASON);
         let (headers, own) = record.headers.split_at(own.unwrap_or(record.headers.len()));

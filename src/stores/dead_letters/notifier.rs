@@ -19,9 +19,9 @@ use super::{FieldNames, Letter};
 use crate::clients::http;
 use crate::config::url::parse_url;
 use crate::config::{Notify, Pipeline};
+use crate::model::dead_letter::DeadLetter;
 use crate::model::error_text::error_chain;
 use crate::model::notices::{Notice, Notices, Untold};
-use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
 
 /// The timeout of a webhook request.
@@ -81,13 +81,13 @@ impl Notifier {
 pub(crate) fn notices_of(pipeline: &Pipeline) -> Option<Notices> {
     pipeline.dead_letter.as_ref()?.notify.as_ref()?;
     let fields = FieldNames::of(pipeline);
-    Some(Notices::new(move |record| notice(record, &fields)))
+    Some(Notices::new(move |dead_letter| notice(dead_letter, &fields)))
 }
 
-fn notice(record: &Record, fields: &FieldNames) -> Notice {
-    let letter = Letter::of_record(record);
+fn notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
+    let letter = Letter::from(dead_letter);
     // A record for Kafka describes its event only in its headers.
-    let about = match &record.about {
+    let about = match &dead_letter.record.about {
         Some(about) => about.as_ref().clone(),
         None => fields.about(&letter.headers),
     };

@@ -42,7 +42,7 @@ fn park(processors: &[&str], event: ChangeEvent) -> Letter {
     let pipeline = pipeline(processors);
     let error = Chain::new(&pipeline).process(event).unwrap_err();
     let mut letters = DeadLetters::new(&pipeline).unwrap();
-    Letter::of_record(&letters.of_event(&error, SystemTime::now()).unwrap())
+    Letter::from(&letters.of_event(&error, SystemTime::now()).unwrap())
 }
 
 fn without_context(mut letter: Letter) -> Letter {

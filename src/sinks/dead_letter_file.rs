@@ -1,25 +1,25 @@
 //! Writes dead letters to an SQLite file.
 
 use crate::config::LetterFile;
+use crate::model::dead_letter::DeadLetter;
 use crate::model::error_text::error_chain;
-use crate::model::record::Record;
 use crate::stores::dead_letters::{Letter, LetterStore, LetterStoreError};
 
 use super::worker::Medium;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 /// The SQLite file that stores a pipeline's dead letters.
-pub(super) struct LetterMedium(LetterStore);
+pub(super) struct DeadLetterMedium(LetterStore);
 
-impl LetterMedium {
+impl DeadLetterMedium {
     pub(super) fn open(file: &LetterFile) -> Result<Self, LetterStoreError> {
         Ok(Self(LetterStore::open(file)?))
     }
 }
 
-impl Medium for LetterMedium {
-    fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError> {
-        let letters: Vec<Letter> = records.iter().map(Letter::of_record).collect();
+impl Medium<DeadLetter> for DeadLetterMedium {
+    fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
+        let letters: Vec<Letter> = dead_letters.iter().map(Letter::from).collect();
         self.0.park(&letters).map_err(|error| DeliveryError {
             kind: match error.can_heal() {
                 true => DeliveryErrorKind::Unavailable,

@@ -1,0 +1,51 @@
+//! The two things that a sink is given: records and dead letters.
+
+use crate::model::dead_letter::DeadLetter;
+use crate::model::progress::Fate;
+use crate::model::record::Record;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outgoing {
+    Record(Record),
+    DeadLetter(Box<DeadLetter>),
+}
+
+impl From<DeadLetter> for Outgoing {
+    fn from(dead_letter: DeadLetter) -> Self {
+        Self::DeadLetter(Box::new(dead_letter))
+    }
+}
+
+impl Outgoing {
+    /// The record, or the part of a dead letter that came from the application.
+    pub fn record(&self) -> &Record {
+        match self {
+            Self::Record(record) => record,
+            Self::DeadLetter(dead_letter) => &dead_letter.record,
+        }
+    }
+
+    /// The record, or the dead letter [as a record](DeadLetter::to_record).
+    pub fn into_record(self) -> Record {
+        match self {
+            Self::Record(record) => record,
+            Self::DeadLetter(dead_letter) => dead_letter.to_record(),
+        }
+    }
+
+    /// The size of [`Self::into_record`]'s result, in bytes.
+    pub fn byte_len(&self) -> usize {
+        match self {
+            Self::Record(record) => record.byte_len(),
+            Self::DeadLetter(dead_letter) => dead_letter.to_record().byte_len(),
+        }
+    }
+
+    /// The outcome under which the event is counted once this is acknowledged.
+    pub fn fate(&self) -> Fate {
+        match self {
+            Self::Record(_) => Fate::Published,
+            Self::DeadLetter(dead_letter) => Fate::DeadLettered(dead_letter.reason),
+        }
+    }
+}
