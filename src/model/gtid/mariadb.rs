@@ -14,7 +14,7 @@ use super::excerpt;
 pub enum ParseMariadbGtidError {
     #[error("`{text}` is not a MariaDB GTID: expected domain-server-sequence, such as 0-1-100")]
     Form { text: String },
-    #[error("domain {} is named twice, by {first} and {second}: expected one GTID a domain", first.domain)]
+    #[error("the GTID list names domain {} twice, in {first} and {second}: expected one GTID for each domain", first.domain)]
     DomainTwice { first: MariadbGtid, second: MariadbGtid },
 }
 

@@ -25,18 +25,19 @@ const MAX_NUMBER: u64 = i64::MAX.unsigned_abs() - 1;
 pub enum ParseGtidError {
     #[error("`{text}` is not a GTID: expected uuid:number or uuid:tag:number")]
     Form { text: String },
-    #[error("`{text}` is not a server's UUID: expected one such as 3e11fa47-71ca-11e1-9e33-c80aa9429562")]
+    #[error("`{text}` is not a server UUID: expected a value such as 3e11fa47-71ca-11e1-9e33-c80aa9429562")]
     Source { text: String },
     #[error(
-        "`{text}` is not a GTID's tag: expected a letter or _, then letters, digits or _, {} at most",
+        "`{text}` is not a GTID tag: expected a letter or _, then letters, digits or _, at most {} characters in \
+         total",
         Tag::MAX_LEN
     )]
     Tag { text: String },
-    #[error("`{text}` is not a transaction's number: expected 1 to {MAX_NUMBER}, without leading zeros")]
+    #[error("`{text}` is not the transaction number of a GTID: expected 1 to {MAX_NUMBER}, without leading zeros")]
     Number { text: String },
-    #[error("interval `{text}` ends before it starts")]
+    #[error("the GTID interval `{text}` ends before it starts")]
     Reversed { text: String },
-    #[error("`{text}` has no transaction's number behind its UUID or tag")]
+    #[error("the GTID `{text}` has no transaction number after its UUID or tag")]
     NumberMissing { text: String },
 }
 

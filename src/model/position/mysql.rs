@@ -249,7 +249,7 @@ impl fmt::Display for TransactionId {
 
 /// The error for text that is not a transaction id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no transaction: expected a GTID or file:position")]
+#[error("`{text}` is not a transaction id: expected a GTID or file:position")]
 pub struct ParseTransactionIdError {
     text: String,
 }

@@ -310,7 +310,7 @@ impl BinlogAssembler {
             None => {
                 self.payload = None;
                 if self.group.is_some() {
-                    return Err(self.unexpected("the end of a compressed transaction", "its XID or COMMIT before it"));
+                    return Err(self.unexpected("the end of a compressed transaction", "an XID or COMMIT event first"));
                 }
             }
         }
@@ -357,7 +357,10 @@ impl BinlogAssembler {
             return Ok(false);
         }
         if size > MAX_EVENT_BYTES {
-            return Err(self.unexpected("an event of more than 1 GiB", "no more than a server can write"));
+            return Err(self.unexpected(
+                "an event of more than 1 GiB",
+                "at most 1 GiB, the largest event that a server can write",
+            ));
         }
         Ok(true)
     }
@@ -453,7 +456,7 @@ impl BinlogAssembler {
             BinlogEvent::Heartbeat(heartbeat) => self.heartbeat(heartbeat),
             BinlogEvent::Incident(incident) => {
                 if self.is_accepted() {
-                    tracing::warn!(place = %self.place, message = incident.message, "an incident in the binlog was accepted by the operator");
+                    tracing::warn!(place = %self.place, message = incident.message, "skipped an incident event in the binlog because of --accept-gap; changes may be missing");
                     if let Some(group) = self.group.take() {
                         self.end(group);
                     }

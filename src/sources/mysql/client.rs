@@ -123,9 +123,9 @@ impl MysqlClient {
     }
 
     async fn log_in(mut self, dsn: &MysqlDsn, host: &MysqlHost, tls: &Arc<ClientConfig>) -> Result<Self, MysqlError> {
-        let greeting = self.packet("log in").await?;
+        let greeting = self.packet("log in to the server").await?;
         if let Some(error) = MysqlServerError::parse(&greeting) {
-            return Err(MysqlError::server("connect", error));
+            return Err(MysqlError::server("connect to the server", error));
         }
         // The greeting's first byte must be protocol version 10. Older versions are not supported, and the parser does
         // not check the length.
@@ -133,7 +133,7 @@ impl MysqlClient {
             return Err(malformed("a greeting of protocol version 10"));
         }
         if has_absurd_nonce(&greeting) {
-            return Err(malformed("a nonce of a sound length"));
+            return Err(malformed("a greeting with a valid nonce length"));
         }
         let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&greeting))
             .map_err(|_| malformed("the server's greeting"))?
@@ -200,7 +200,7 @@ impl MysqlClient {
         // Reject plaintext that follows the greeting. An attacker could have injected it, and it would be read as if it
         // came over TLS.
         if !self.buffer.is_empty() {
-            return Err(malformed("nothing before the TLS handshake"));
+            return Err(malformed("no data between the greeting and the TLS handshake"));
         }
         let Transport::Tcp(stream) = self.transport else {
             return Err(malformed("TLS over TCP"));
@@ -260,10 +260,10 @@ impl MysqlClient {
         response.serialize(&mut out);
         self.send(&out).await?;
         loop {
-            let mut packet = self.packet("log in").await?;
+            let mut packet = self.packet("log in to the server").await?;
             match packet.first() {
                 Some(0x00) => return Ok(()),
-                Some(0xFF) => return Err(MysqlError::server("log in", server_error(&packet))),
+                Some(0xFF) => return Err(MysqlError::server("log in to the server", server_error(&packet))),
                 Some(0xFE) => {
                     let request = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
                         .map_err(|_| malformed("a request for an authentication method"))?;
@@ -275,7 +275,7 @@ impl MysqlClient {
                 Some(0x01) => {
                     packet.advance(1);
                     if packet.starts_with(PEM) && !is_rsa_key(&packet) {
-                        return Err(malformed("an RSA key to encrypt the password with"));
+                        return Err(malformed("an RSA public key for encrypting the password"));
                     }
                     let response = method
                         .run(&login, &packet)
@@ -286,7 +286,7 @@ impl MysqlClient {
                         self.send(data).await?;
                     }
                 }
-                _ => return Err(malformed("an answer to the log-in")),
+                _ => return Err(malformed("a response to the login request")),
             }
         }
     }
@@ -350,11 +350,11 @@ impl MysqlClient {
         let columns = match first.first() {
             Some(0xFF) => return Err(MysqlError::server(action, server_error(&first))),
             Some(0x00) => return Ok(Default::default()),
-            _ => length_encoded(&mut first.as_ref()).ok_or_else(|| malformed("a result"))?,
+            _ => length_encoded(&mut first.as_ref()).ok_or_else(|| malformed("a query result"))?,
         };
         let mut names = Vec::new();
         for _ in 0..columns {
-            names.push(column_name(&self.packet(action).await?).ok_or_else(|| malformed("a column's description"))?);
+            names.push(column_name(&self.packet(action).await?).ok_or_else(|| malformed("a column definition"))?);
         }
         // Skip the packet that ends the column descriptions.
         self.packet(action).await?;
@@ -364,7 +364,7 @@ impl MysqlClient {
             match packet.first() {
                 Some(0xFF) => return Err(MysqlError::server(action, server_error(&packet))),
                 Some(0xFE) if packet.len() < 9 => return Ok((names, rows)),
-                _ => rows.push(text_row(&packet, columns).ok_or_else(|| malformed("a row"))?),
+                _ => rows.push(text_row(&packet, columns).ok_or_else(|| malformed("a result row"))?),
             }
         }
     }
@@ -377,7 +377,7 @@ impl MysqlClient {
             match packet.first() {
                 Some(0x00) => Ok(()),
                 Some(0xFF) => Err(MysqlError::server(action, server_error(&packet))),
-                _ => Err(malformed("OK or an error")),
+                _ => Err(malformed("an OK packet or an error packet")),
             }
         };
         timeout(QUERY_TIMEOUT, answered)
@@ -388,10 +388,10 @@ impl MysqlClient {
     /// Waits until the idle connection ends and returns the cause. Between statements, a server sends only its reason
     /// for disconnecting. Cancel safe.
     pub(super) async fn ended(&mut self) -> MysqlError {
-        let action = "keep the connection";
+        let action = "keep the connection to the server open";
         match self.packet(action).await {
             Ok(packet) if packet.first() == Some(&0xFF) => MysqlError::server(action, server_error(&packet)),
-            Ok(_) => malformed("nothing between two statements"),
+            Ok(_) => malformed("no data between two statements"),
             Err(error) => error,
         }
     }
@@ -529,7 +529,7 @@ fn server_error(packet: &Bytes) -> MysqlServerError {
     MysqlServerError::parse(packet).unwrap_or_else(|| MysqlServerError {
         code: 0,
         state: String::new(),
-        message: "an error packet that is cut short".to_owned(),
+        message: "the server's error packet is truncated".to_owned(),
     })
 }
 
@@ -539,7 +539,7 @@ fn malformed(expected: &'static str) -> MysqlError {
 
 fn writing(source: io::Error) -> MysqlError {
     MysqlError::Io {
-        action: "send to the server",
+        action: "send data to the server",
         source,
     }
 }

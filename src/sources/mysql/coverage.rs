@@ -75,7 +75,9 @@ pub(super) async fn watch(
         };
         match compared.await {
             Ok((comparison, _)) => report.update(&view, comparison),
-            Err(error) => tracing::debug!(error = %error_chain(&error), "the selected tables could not be looked at"),
+            Err(error) => {
+                tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured")
+            }
         }
     }
 }
@@ -186,13 +188,20 @@ async fn explain_unmatched(
     if let Some(near) = tables.iter().find(is_near) {
         let name = near.full_name();
         comparison.faults.push(match near.engine {
-            None => format!("`{name}` is a view, whose rows are never in the binlog: list the tables that are written to in its place"),
-            Some(_) => format!("`{pattern}` matches no table, since this server tells upper case from lower case: spell it as in `{name}`"),
+            None => format!(
+                "`{name}` is a view, and the binlog never has rows of a view: list the underlying tables in the \
+                 pipeline file instead"
+            ),
+            Some(_) => format!(
+                "`{pattern}` matches no table, because this server distinguishes upper case from lower case in table \
+                 names: spell the name as in `{name}`"
+            ),
         });
         return Ok(());
     }
     let text = format!(
-        "`{pattern}` matches no table that the DSN's user can see: create it, GRANT SELECT on it, or correct its name in the pipeline file"
+        "`{pattern}` matches no table that the DSN's user can see: create the table, GRANT SELECT on it, or correct \
+         its name in the pipeline file"
     );
     let is_gone = match pattern.names_one() {
         true => {
@@ -223,7 +232,7 @@ async fn compare_columns(
         quote(name)
     );
     let mut columns = Vec::new();
-    for row in client.query("list an outbox's columns", &statement).await? {
+    for row in client.query("list the columns of an outbox table", &statement).await? {
         let [Some(column), extra] = &row[..] else { continue };
         if extra.as_ref().is_some_and(|extra| extra.contains("auto_increment")) {
             table.counter = Some(column.clone());

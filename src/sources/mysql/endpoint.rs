@@ -118,7 +118,7 @@ fn check_node(variables: &Variables, wanted: Option<&str>) -> Result<(), MysqlEr
     match (variables.galera_node(), wanted) {
         (Some(node), None) => Err(MysqlError::Galera { node: node.to_owned() }),
         (found, Some(expected)) if found != wanted => Err(MysqlError::OtherNode {
-            found: found.map_or_else(|| "no Galera node".to_owned(), |node| format!("the node `{node}`")),
+            found: found.map_or_else(|| "not a Galera node".to_owned(), |node| format!("the node `{node}`")),
             expected: expected.to_owned(),
         }),
         _ => Ok(()),
@@ -174,8 +174,9 @@ mod tests {
         let tried = vec![tried("db1", refused()), tried("db2", MysqlError::ReadOnly)];
         assert_eq!(
             MysqlError::NoServer { tried }.to_string(),
-            "none of the DSN's servers is the one that takes writes: connect to db1:3306: connection refused; \
-             db2:3306: the server takes no writes (read_only or innodb_read_only), as a replica does that was not promoted"
+            "none of the DSN's servers is a writable primary: cannot connect to db1:3306: connection refused; \
+             db2:3306: the server is read-only (read_only or innodb_read_only is on), like a replica that has not been \
+             promoted"
         );
     }
 

@@ -18,96 +18,117 @@ use super::xid::XidError;
 /// person must act.
 #[derive(Debug, thiserror::Error)]
 pub enum MysqlError {
-    #[error("connect to {address}: no answer within {} s", timeout.as_secs())]
+    #[error("cannot connect to {address}: no answer within {} s", timeout.as_secs())]
     ConnectTimeout { address: String, timeout: Duration },
-    #[error("connect to {address}")]
+    #[error("cannot connect to {address}")]
     Connect { address: String, source: io::Error },
-    #[error("the server takes no writes (read_only or innodb_read_only), as a replica does that was not promoted")]
+    #[error("the server is read-only (read_only or innodb_read_only is on), like a replica that has not been promoted")]
     ReadOnly,
-    #[error("none of the DSN's servers is the one that takes writes: {}", list(tried))]
+    #[error("none of the DSN's servers is a writable primary: {}", list(tried))]
     NoServer { tried: Vec<TriedServer> },
-    #[error("set up TLS for the connection")]
+    #[error("cannot set up TLS for the database connection")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
-        "the server at {address} offers no TLS, which ssl-mode={mode} asks for: set up TLS there, or ssl-mode=preferred here"
+        "the server at {address} offers no TLS, but ssl-mode={mode} requires TLS: set up TLS on the server, or set \
+         ssl-mode=preferred in the DSN"
     )]
     TlsRefused { address: String, mode: &'static str },
-    #[error("TLS with the server at {address}; check ssl-mode, ssl-ca, ssl-cert and the server's certificate")]
+    #[error(
+        "the TLS connection to the server at {address} failed; check ssl-mode, ssl-ca, ssl-cert and the server's \
+         certificate"
+    )]
     Tls { address: String, source: io::Error },
     #[error(
-        "the server asks for authentication by `{method}`, which is not supported: ALTER USER ... IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
+        "the server asks for the authentication method `{method}`, which tailpost does not support: ALTER USER ... \
+         IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
     )]
     AuthenticationMethod { method: String },
-    #[error("authenticate: {reason}; check the password")]
+    #[error("cannot authenticate to the server: {reason}; check the password")]
     Authentication { reason: String },
-    #[error("{action}")]
+    #[error("cannot {action}")]
     Server {
         action: &'static str,
         source: Box<MysqlServerError>,
     },
-    #[error("{action}")]
+    #[error("cannot {action}")]
     Io { action: &'static str, source: io::Error },
     #[error("the server closed the connection")]
     Closed,
     #[error("the server was silent for {} s", silence.as_secs())]
     Silent { silence: Duration },
     #[error(
-        "the server's binlog grows and nothing of it came for {} s behind {place}, though heartbeats did: the connection is made anew", waited.as_secs()
+        "the server's binlog grows, but only heartbeats arrived for {} s, and no event after {place}: tailpost \
+         reconnects", waited.as_secs()
     )]
     NoProgress { place: BinlogPlace, waited: Duration },
-    #[error("nothing could be handed over for {} s, so the connection was closed until there is room", stalled.as_secs())]
+    #[error("nothing could be handed over to the sink for {} s, so tailpost closed the database connection until the \
+         in-flight window has room", stalled.as_secs())]
     Stalled { stalled: Duration },
-    #[error("bytes from the server that are not its protocol: expected {expected}")]
+    #[error("the server sent data that does not follow the MySQL protocol: expected {expected}")]
     Malformed { expected: &'static str },
-    #[error("{found} where the binlog does not allow it, at {place}: expected {expected}")]
+    #[error("the binlog has unexpected content at {place}: found {found}, expected {expected}")]
     Unexpected {
         found: String,
         place: BinlogPlace,
         expected: &'static str,
     },
-    #[error("the server's answer to {what} is `{found}`: expected {expected}")]
+    #[error("the server returned `{found}` for {what}: expected {expected}")]
     Answer {
         what: &'static str,
         found: String,
         expected: &'static str,
     },
 
-    #[error("the server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
+    #[error("the database server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
     Version { found: String },
     #[error(
-        "the DSN's user may not replicate (the server says {code}: {message}): GRANT REPLICATION SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
+        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}): GRANT REPLICATION \
+         SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
     )]
     MayNotReplicate { code: u16, message: String },
     #[error("log_bin is off, so the server writes no binlog: {}", managed::switch_binlog_on(*hosting))]
     BinlogOff { hosting: Hosting },
     #[error(
-        "binlog_storage_engine is `{found}`, expected a binlog in plain files: tailpost cannot read one that an engine keeps; {}, or read a replica that has a plain binlog",
+        "binlog_storage_engine is `{found}`, and tailpost cannot read a binlog inside a storage engine; expected a \
+         binlog in plain files: {}, or read a replica that has a plain binlog",
         managed::change_and_restart(*hosting, "unset binlog_storage_engine")
     )]
     BinlogInEngine { found: String, hosting: Hosting },
     #[error(
-        "binlog_format is `{found}`, expected `ROW`: {}, which holds for new connections of the application",
+        "binlog_format is `{found}`, expected `ROW`: {}; the change applies only to new connections of the \
+         application",
         managed::set_global(*hosting, "binlog_format", "'ROW'")
     )]
     BinlogFormat { found: String, hosting: Hosting },
     #[error(
-        "binlog_row_image is `{found}`, expected `FULL`: an INSERT leaves out columns that have their default, so an outbox event could lack some; {}, which holds for new connections of the application",
+        "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
+         default, so an outbox event could lack columns; {}; the change applies only to new connections of the \
+         application",
         managed::set_global(*hosting, "binlog_row_image", "'FULL'")
     )]
     RowImage { found: String, hosting: Hosting },
 
-    #[error("the source is in use by connection {connection} of the server: waiting until it is free")]
+    #[error(
+        "the source is in use by connection {connection}, which holds the pipeline's lock on the server: waiting \
+         until the lock is free"
+    )]
     InUse { connection: String },
-    #[error("the server denies GET_LOCK, which keeps other instances of the pipeline out ({message}): {remedy}")]
+    #[error(
+        "the server refuses GET_LOCK ({message}), which tailpost needs so that only one instance of the pipeline \
+         runs: {remedy}"
+    )]
     LockDenied { message: String, remedy: &'static str },
-    #[error("the lock that keeps other instances out was lost: {reason}")]
+    #[error("the lock that keeps other instances of the pipeline out was lost: {reason}")]
     LockLost { reason: String },
     #[error(
-        "another replica with server_id {server_id} has connected, and the server ended this connection for it; expected to be the only one with it: give each its own, by `server_id` of spec.source.config"
+        "another replica with server_id {server_id} has connected, so the server closed tailpost's connection; \
+         expected a unique server_id for each replica: set another `server_id` in spec.source.config"
     )]
     DuplicateServerId { server_id: u32 },
     #[error(
-        "the server has purged binlog that is still needed: {detail}. The saved position is {saved}; the oldest that the server has is {oldest}. Remedy: start once with --accept-gap to go on from there, events in between are lost; {}",
+        "the server has purged binlog files that tailpost still needs: {detail}. The saved position is {saved}; the \
+         oldest position on the server is {oldest}. Remedy: start once with --accept-gap to continue from the oldest \
+         position; the events in between are lost. For the future, {}",
         managed::keep_binlog_longer(*hosting)
     )]
     Purged {
@@ -117,65 +138,72 @@ pub enum MysqlError {
         detail: String,
     },
     #[error(
-        "the position {saved} has transactions that the server does not have ({missing}): it lost them, was restored, or is another one. Remedy: point the DSN at the right server, or start once with --accept-gap to go on with what it has"
+        "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
+         was restored from a backup, or is a different server. Remedy: point the DSN at the right server, or start \
+         once with --accept-gap to continue with the transactions that this server has"
     )]
     Ahead { saved: Box<MysqlPosition>, missing: String },
     #[error(
-        "the server is another one: {found}, and the checkpoint is of {saved}, whose binlog files it does not have. Remedy: point the DSN at the right server, or start once with --accept-gap to go on from its oldest binlog"
+        "the DSN leads to a different server: found {found}, but the checkpoint refers to binlog files of {saved}, \
+         which this server does not have. Remedy: point the DSN at the right server, or start once with --accept-gap \
+         to continue from this server's oldest binlog file"
     )]
     OtherServer {
         found: ServerIdentity,
         saved: ServerIdentity,
     },
     #[error(
-        "the checkpoint is by {saved}, and the server {found}. Remedy: undo the change, or start once with --accept-gap to go on from its oldest binlog"
+        "the checkpoint uses {saved}, but the server {found}. Remedy: undo the change of the server or its settings, \
+         or start once with --accept-gap to continue from the server's oldest binlog file"
     )]
     OtherKind { saved: &'static str, found: &'static str },
-    #[error("the place to begin at is a {given}, and the server {found}")]
+    #[error("the start position is a {given}, but the server {found}")]
     StartKind { given: &'static str, found: &'static str },
-    #[error("the place to begin at is behind the GTIDs {start}, of which the server lacks {missing}: {reason}")]
+    #[error("the start position is after the GTIDs {start}, but the server lacks {missing}: {reason}")]
     StartMissing {
         start: String,
         missing: String,
         reason: &'static str,
     },
     #[error(
-        "the place to begin at is {place}, where no event begins (the server says {code}: {message}): SHOW BINLOG EVENTS and mysqlbinlog tell where they do"
+        "the start position {place} is not the start of a binlog event (the server says {code}: {message}): find a \
+         valid position with SHOW BINLOG EVENTS or mysqlbinlog"
     )]
     StartInside {
         place: BinlogPlace,
         code: u16,
         message: String,
     },
-    #[error(
-        "the place to begin at is {place}, which the server does not have; its binlog goes from {oldest} to {newest}"
-    )]
+    #[error("the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}")]
     StartPlace {
         place: BinlogPlace,
         oldest: BinlogPlace,
         newest: BinlogPlace,
     },
     #[error(
-        "the position {place} lies beyond 4 GiB in its file, where the protocol cannot begin. Remedy: run FLUSH BINARY LOGS there, then start once with --accept-gap to go on from the next file; turn GTIDs on (gtid_mode), and set the checkpoint aside with --from-slot to use them"
+        "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
+         Remedy: run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the next \
+         file. For the future, turn GTIDs on (gtid_mode), and start once with --from-slot, which sets the checkpoint \
+         aside so that tailpost uses GTIDs"
     )]
     BeyondProtocol { place: BinlogPlace },
 
-    #[error("decode the binlog at {place}")]
+    #[error("cannot decode the binlog at {place}")]
     Binlog {
         place: BinlogPlace,
         source: Box<BinlogError>,
     },
-    #[error("decode the description of a table at {place}")]
+    #[error("cannot decode the TABLE_MAP event at {place}")]
     TableMap { place: BinlogPlace, source: TableMapError },
-    #[error("read an XA transaction's name at {place}")]
+    #[error("cannot read the XA transaction id at {place}")]
     Xid { place: BinlogPlace, source: XidError },
-    #[error("table `{table}` at {place}")]
+    #[error("cannot decode the rows of table `{table}` at {place}")]
     Plan {
         table: String,
         place: BinlogPlace,
         source: Box<PlanError>,
     },
-    #[error("decode a row of `{table}` in transaction {transaction}, which ends at or after {place}")]
+    #[error("cannot decode a row of `{table}` in transaction {transaction}, which ends at or after {place}")]
     Row {
         table: String,
         transaction: String,
@@ -183,7 +211,10 @@ pub enum MysqlError {
         source: Box<RowError>,
     },
     #[error(
-        "`{verb}` on table `{table}` was written to the binlog as a statement, at {place}: its rows cannot be read. A session or the server has binlog_format = STATEMENT or MIXED: set it to ROW. What transaction {transaction} changed there must be sent by hand; then start once with --accept-gap, which passes over it and its like up to the binlog's end at that start"
+        "`{verb}` on table `{table}` was written to the binlog as a statement, at {place}, so tailpost cannot read \
+         its rows. A session or the server has binlog_format = STATEMENT or MIXED. Remedy: set binlog_format to ROW, \
+         and send the changes of transaction {transaction} in that table by hand. Then start once with --accept-gap, \
+         which skips all such statements that are in the binlog at that time"
     )]
     StatementForm {
         verb: String,
@@ -192,7 +223,10 @@ pub enum MysqlError {
         transaction: String,
     },
     #[error(
-        "row of `{table}` at {place} came without its column `{column}`: a connection of the application, or the server, has a binlog_row_image other than FULL; set it to FULL. What the row was must be sent by hand; then start once with --accept-gap, which passes over it and its like up to the binlog's end at that start"
+        "a row of `{table}` at {place} came without its column `{column}`: a connection of the application, or the \
+         server, has a binlog_row_image other than FULL. Remedy: set binlog_row_image to FULL, and send the row's \
+         event by hand. Then start once with --accept-gap, which skips all such rows that are in the binlog at that \
+         time"
     )]
     RowIncomplete {
         table: String,
@@ -200,7 +234,11 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document `{column}`, and the binlog has that part alone: a connection of the application, or the server, has PARTIAL_JSON in binlog_row_value_options; unset it. What such rows are now must be sent by hand; then start once with --accept-gap, which passes over it and its like up to the binlog's end at that start"
+        "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
+         `{column}`, and the binlog has only that part: a connection of the application, or the server, has \
+         PARTIAL_JSON in binlog_row_value_options. Remedy: unset that option, and send the current values of the \
+         affected rows by hand. Then start once with --accept-gap, which skips all such updates that are in the \
+         binlog at that time"
     )]
     PartialUpdate {
         table: String,
@@ -209,7 +247,12 @@ pub enum MysqlError {
         transaction: String,
     },
     #[error(
-        "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was written, or the DSN's user may not see it; the database alone knows whether its {bytes} bytes are a UUID, an INET4, an INET6 or BINARY: the record's key could change its form. Remedy: GRANT SELECT on the table, if that is missing; else give the column its name and type back until tailpost has read up to their change; or start once with --accept-gap, which publishes it and its like as bytes, `\\x…`, up to the binlog's end at that start"
+        "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
+         written, or the DSN's user may not see the column. The binlog does not say whether its {bytes} bytes are a \
+         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change. Remedy: GRANT SELECT on \
+         the table, if that privilege is missing. Otherwise restore the column's old name and type until tailpost \
+         has read up to the ALTER TABLE. Or start once with --accept-gap, which publishes such keys as bytes \
+         (`\\x…`) for all rows that are in the binlog at that time"
     )]
     KeyForm {
         table: String,
@@ -218,7 +261,11 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "key column `{column}` of `{table}` at {place} is `{now}` in the database, and was `{before}` when it was last read: the record's key changes its form. Remedy: where rows from before that change may still be unread, give the column its type back until tailpost has read up to it; then, or if the new form is meant from here on, start again: the column is read as it is in the database then"
+        "key column `{column}` of `{table}` at {place} is `{now}` in the database, but was `{before}` when it was \
+         last read, so the format of the record's key would change. Remedy: if rows from before the type change may \
+         still be unread, restore the column's old type until tailpost has read up to that change. After that, or if \
+         you want the new format from this position on, start again: tailpost then uses the type that the column has \
+         in the database"
     )]
     KeyRetyped {
         table: String,
@@ -228,15 +275,20 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "the binlog does not name the columns of `{table}`, and the DSN's user may not see them: GRANT SELECT on the table to that user{OR_BY_ROLE}"
+        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns: GRANT \
+         SELECT on the table to that user{OR_BY_ROLE}"
     )]
     ColumnsHidden { table: String },
     #[error(
-        "the binlog does not name columns, and has more than {limit} DDL statements to trace them through: start later in the binlog, and set binlog_row_metadata = FULL"
+        "the binlog has no column names, and tailpost would have to follow more than {limit} DDL statements to find \
+         them: start at a later binlog position, and set binlog_row_metadata = FULL"
     )]
     TooMuchDdl { limit: usize },
     #[error(
-        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. It was reset, or the server was rebuilt, restored or is another one, so events that followed the position in the old binlog are missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all that this binlog has"
+        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was \
+         reset, or the server was rebuilt, restored or replaced, so the events after that position in the old binlog \
+         are missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all \
+         events of this binlog"
     )]
     OtherLog {
         saved: Box<MysqlPosition>,
@@ -247,11 +299,15 @@ pub enum MysqlError {
     )]
     Galera { node: String },
     #[error(
-        "the server is {found}, expected the Galera node `{expected}` (galera_node): waiting for the DSN to lead there"
+        "the server is {found}, expected the Galera node `{expected}` (galera_node): waiting until the DSN leads to \
+         that node"
     )]
     OtherNode { found: String, expected: String },
     #[error(
-        "transaction {transaction} took back rows at {place}, of which {events} are published already, since it is too large to be held. Remedy: check what they were, then start once with --accept-gap to go on behind it; keep such transactions free of tables without transactions"
+        "transaction {transaction} rolled back rows at {place}, but {events} of its events are published already, \
+         because the transaction is too large to buffer. Remedy: check which events were published, then start once \
+         with --accept-gap to continue after the transaction. Do not write to non-transactional tables in such large \
+         transactions"
     )]
     RolledBack {
         transaction: String,
@@ -259,15 +315,21 @@ pub enum MysqlError {
         events: u64,
     },
     #[error(
-        "XA transaction {xid} holds more than {limit} bytes of events, with those that are prepared too: use smaller ones. To pass over its rows, start once with --accept-gap"
+        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of \
+         events, which is the most that tailpost buffers. Remedy: use smaller XA transactions. Start once with \
+         --accept-gap to skip the rows of this transaction"
     )]
     XaTooLarge { xid: String, limit: usize },
     #[error(
-        "the server wrote an incident into its binlog at {place}: `{message}`; changes may be missing from it. Remedy: check what was lost, then start once with --accept-gap"
+        "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
+         binlog. Remedy: check which changes were lost, then start once with --accept-gap"
     )]
     Incident { place: BinlogPlace, message: String },
     #[error(
-        "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), which tailpost cannot read: raise binlog_row_event_fragment_threshold above the largest row. If they are rows of this pipeline, send them by hand; then start once with --accept-gap, which passes over such rows up to the binlog's end at that start"
+        "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), \
+         which tailpost cannot read. Remedy: raise binlog_row_event_fragment_threshold above the size of the largest \
+         row. If the rows belong to this pipeline, send them by hand. Then start once with --accept-gap, which skips \
+         all such rows that are in the binlog at that time"
     )]
     Fragments { place: BinlogPlace, transaction: String },
 }

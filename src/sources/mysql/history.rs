@@ -60,12 +60,13 @@ impl Resolved {
     /// names of those columns; `None` means any name.
     fn in_part(columns: Vec<Option<DescribedColumn>>, doubtful: Option<Vec<String>>, cause: &str) -> Self {
         let which = doubtful.as_ref().map_or_else(
-            || "its columns".to_owned(),
+            || "the table's columns".to_owned(),
             |names| format!("the columns `{}`", names.join("`, `")),
         );
         let reason = format!(
-            "{which} cannot be told apart, since the binlog has no column names and {cause}; `tailpost check` names the `start` \
-             that leaves such rows out, and binlog_row_metadata=FULL prevents this for new rows"
+            "{which} cannot be told apart, because the binlog has no column names and {cause}; `tailpost check` \
+             prints a `start` position that skips such rows, and binlog_row_metadata=FULL prevents this error for \
+             new rows"
         );
         let numbered = columns
             .into_iter()

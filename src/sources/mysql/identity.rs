@@ -67,7 +67,8 @@ pub(super) async fn compare(
         && (!is_same_server || saved.mark.galera_node.as_deref().is_some_and(|saved| saved != node))
     {
         return Ok(mismatch(format!(
-            "it was saved on another server than the Galera node `{node}`, and nodes can number their transactions differently"
+            "the position was saved on another server than the Galera node `{node}`, and nodes can number their \
+             transactions differently"
         )));
     }
     // Leave a MySQL position on a MariaDB server, or the reverse, to `setup`, which has a clearer message.
@@ -90,7 +91,7 @@ pub(super) async fn compare(
         .filter(|_| is_same_server);
     let Some(file_end) = file_end else {
         if is_same_server && place.file_number() >= server.oldest().file_number() {
-            return Ok(mismatch(format!("it has no file {}", place.file)));
+            return Ok(mismatch(format!("the server has no binlog file {}", place.file)));
         }
         return by_gtid(endpoint, server, saved).await;
     };
@@ -109,14 +110,19 @@ pub(super) async fn compare(
     };
     match found {
         Ok(None) if is_short => Ok(Some(BinlogMismatch {
-            evidence: format!("the position is at {place}, and that file ends at {}", file_end.pos),
+            evidence: format!(
+                "the position is at {place}, but that binlog file ends at {}",
+                file_end.pos
+            ),
             is_truncation: saved.mark.last_file.is_some() && *file_end != server.end(),
         })),
         Err(MysqlError::Server { source, .. }) if source.code == CANNOT_STREAM => {
             Ok(match source.message.contains("GTID_MODE") {
                 // This is no mismatch: the server refuses to send transactions from before a change of `gtid_mode`.
                 true => None,
-                false => mismatch(format!("the last transaction before {place} is not there")),
+                false => mismatch(format!(
+                    "the last transaction before {place} is missing from the binlog"
+                )),
             })
         }
         found => found,
@@ -150,7 +156,10 @@ async fn by_mark(
         .await?
         .is_none_or(|(header, _)| header.timestamp != file.created)
     {
-        return Ok(mismatch(format!("its file {} was created at another time", file.name)));
+        return Ok(mismatch(format!(
+            "the binlog file {} has a different creation time than the checkpoint records",
+            file.name
+        )));
     }
     let Some((last, _)) = last else { return Ok(None) };
     Ok(match next_transaction(&mut reader).await? {
@@ -158,7 +167,7 @@ async fn by_mark(
             None
         }
         _ => mismatch(format!(
-            "the transaction {} that was read at {place} is not there",
+            "the transaction {} that tailpost read at {place} is no longer there",
             last.id
         )),
     })
@@ -201,7 +210,7 @@ async fn by_gtid(
     let mut reader = LogReader::behind(endpoint, (&all_but_last, &server.oldest())).await?;
     match next_transaction(&mut reader).await {
         Ok(Some(found)) if found.id == last.id && found.commit_time_us > last.commit_time_us => Ok(mismatch(format!(
-            "its transaction {} was committed later than the one that was read",
+            "transaction {} has a later commit time on this server than when tailpost read it",
             last.id
         ))),
         // The binlog no longer contains that transaction, so there is nothing to compare.
@@ -246,7 +255,10 @@ async fn by_place(endpoint: &MysqlEndpoint, saved: &MysqlPosition) -> Result<Opt
     let fits = is_between
         && (is_prepared || is_done(&saved.base, &before) != Some(false))
         && behind.is_none_or(|behind| is_done(&saved.base, &behind) != Some(true));
-    Ok(mismatch(format!("the saved transactions do not end at {place}")).filter(|_| !fits))
+    Ok(mismatch(format!(
+        "the transactions that the checkpoint covers do not end at {place}"
+    ))
+    .filter(|_| !fits))
 }
 
 /// Whether the position's GTIDs include the transaction. Returns `None` for a position without GTIDs.

@@ -64,7 +64,12 @@ impl Lock {
     /// Returns [`MysqlError::InUse`] if another connection holds the lock.
     pub(super) async fn take(self, mut client: MysqlClient) -> Result<HeldLock, MysqlError> {
         let timeout = format!("SET SESSION wait_timeout = {}", PATIENCE.as_secs());
-        client.query("set the lock's timeout", &timeout).await?;
+        client
+            .query(
+                "set wait_timeout for the connection that holds the pipeline's lock",
+                &timeout,
+            )
+            .await?;
         let seen = SeenAt::now();
         let name = quote(&self.name);
         // Wait up to one second for the lock, because our own previous connection may still be closing.
@@ -103,7 +108,7 @@ impl Lock {
     /// Whether any connection holds the lock.
     pub(super) async fn is_taken(&self, client: &mut MysqlClient) -> Result<bool, MysqlError> {
         let statement = format!("SELECT IS_USED_LOCK({}) IS NOT NULL", quote(&self.name));
-        let rows = client.query("look at the pipeline's lock", &statement).await?;
+        let rows = client.query("check the pipeline's lock", &statement).await?;
         let taken = rows.first().and_then(|row| row.first()).and_then(Option::as_deref);
         Ok(taken == Some("1"))
     }
@@ -111,7 +116,7 @@ impl Lock {
     /// Whether this connection still holds the lock.
     async fn is_held(&self, client: &mut MysqlClient) -> Result<bool, MysqlError> {
         let statement = format!("SELECT IS_USED_LOCK({}) = CONNECTION_ID()", quote(&self.name));
-        let rows = client.query("look at the pipeline's lock", &statement).await?;
+        let rows = client.query("check the pipeline's lock", &statement).await?;
         let held = rows.first().and_then(|row| row.first()).and_then(Option::as_deref);
         Ok(held == Some("1"))
     }
@@ -155,7 +160,7 @@ impl HeldLock {
                 self.seen = seen;
                 Ok(seen)
             }
-            Ok(Ok(false)) => Err(lost("the server gave it to another connection".to_owned())),
+            Ok(Ok(false)) => Err(lost("the server gave the lock to another connection".to_owned())),
             Ok(Err(error)) => Err(lost(error_chain(&error))),
             Err(_) => Err(lost(silent())),
         }

@@ -60,7 +60,9 @@ impl LogReader {
     ) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
         for statement in dump::settings(flavor(client.version())?, begin.0, SILENCE) {
-            client.query("prepare for the binlog", &statement).await?;
+            client
+                .query("prepare the connection for reading the binlog", &statement)
+                .await?;
         }
         let connection = client.start(&dump::command(dump::UP_TO_THE_END, begin)).await?;
         Ok(Self {
@@ -111,7 +113,7 @@ impl LogReader {
                     (_, Some(error)) => return Err(MysqlError::server("read the binlog", error)),
                     _ => {
                         return Err(MysqlError::Malformed {
-                            expected: "an event, an error or the stream's end",
+                            expected: "a binlog event, an error or the end of the stream",
                         });
                     }
                 }

@@ -45,10 +45,10 @@ pub(super) fn keep_binlog_longer(hosting: Hosting) -> String {
     const RAISE: &str = "raise binlog_expire_logs_seconds";
     match hosting {
         Hosting::Rds | Hosting::Aurora => {
-            format!("on Amazon RDS and Aurora, keep the binlog longer by {SET_RDS_RETENTION}")
+            format!("on Amazon RDS and Aurora, keep the binlog longer with {SET_RDS_RETENTION}")
         }
         Hosting::CloudSql => {
-            "on Cloud SQL, raise the days of transaction logs (--retained-transaction-log-days)".to_owned()
+            "on Cloud SQL, keep transaction logs for more days (--retained-transaction-log-days)".to_owned()
         }
         _ => hosting.remedy(RAISE, RAISE),
     }

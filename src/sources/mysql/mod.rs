@@ -186,7 +186,7 @@ impl MysqlSource {
         let result = Box::pin(stream.run(log, watched, &options)).await;
         stop_monitor.cancel();
         if let Err(error) = watching.await {
-            tracing::error!(error = %error, "the task that watches the server failed");
+            tracing::error!(error = %error, "the task that monitors the database server failed");
         }
         let saved = log.confirmed.borrow().clone();
         let saved = match &saved {

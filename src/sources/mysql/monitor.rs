@@ -152,7 +152,7 @@ impl MysqlMonitor {
 pub(super) async fn gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidSwitch>, MysqlError> {
     let rows = client
         .query(
-            "ask for the GTIDs",
+            "read the server's GTIDs",
             "SELECT @@GLOBAL.gtid_executed FROM DUAL WHERE @@GLOBAL.gtid_mode = 'ON'",
         )
         .await?;
@@ -214,7 +214,7 @@ impl LockView {
         let reason = match &self.0.borrow().lock {
             LockState::Lost { reason } => reason.clone(),
             LockState::Held(seen) if self.0.has_changed().is_ok() => return Ok(seen.is_fresh()),
-            LockState::Held(_) => "the task that watches it has ended".to_owned(),
+            LockState::Held(_) => "the task that monitors the lock has ended".to_owned(),
         };
         Err(MysqlError::LockLost { reason })
     }

@@ -68,7 +68,8 @@ impl MysqlServerError {
 
 /// Text that is appended to any advice to GRANT a privilege, because a granted role is not automatically active after
 /// login.
-pub(super) const OR_BY_ROLE: &str = "; if one of its roles has that right, activate the role with SET DEFAULT ROLE";
+pub(super) const OR_BY_ROLE: &str =
+    "; if a role of the user has that privilege, activate the role with SET DEFAULT ROLE";
 
 impl fmt::Display for MysqlServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -95,21 +96,22 @@ impl MysqlServerError {
             1045 | 1698 => Some(
                 "expected the password that the server has for that user and host: check the user and password in the DSN, and from which hosts the user may connect",
             ),
-            1044 | 1049 => Some("check the database's name in the DSN and the user's rights"),
-            1130 => Some("let the user connect from this host"),
+            1044 | 1049 => Some("check the database's name in the DSN, and the user's privileges"),
+            1130 => Some("allow the DSN's user to connect from this host"),
             1142 | 1143 => Some("GRANT SELECT on the pipeline's tables to the DSN's user"),
             1227 if self.message.contains("REPLICATION SLAVE") => {
                 Some("GRANT REPLICATION SLAVE ON *.* to the DSN's user")
             }
             1227 if self.message.contains("BINLOG MONITOR") => Some("GRANT BINLOG MONITOR ON *.* to the DSN's user"),
             1227 => Some("GRANT REPLICATION CLIENT ON *.* to the DSN's user"),
-            1129 => {
-                Some("run FLUSH HOSTS (or TRUNCATE performance_schema.host_cache) once what kept failing is mended")
-            }
+            1129 => Some(
+                "fix the cause of the failed connections, then run FLUSH HOSTS (or TRUNCATE \
+                     performance_schema.host_cache)",
+            ),
             1820 | 1862 => Some("set a new password for the DSN's user"),
             3118 | 4151 => Some("unlock the DSN's user: ALTER USER ... ACCOUNT UNLOCK"),
-            3159 => Some("the server takes TLS only: set ssl-mode=required or stricter in the DSN"),
-            1040 | 1203 | 1226 => Some("raise max_connections or the user's limits"),
+            3159 => Some("the server accepts only TLS connections: set ssl-mode=required or stricter in the DSN"),
+            1040 | 1203 | 1226 => Some("raise max_connections or the resource limits of the DSN's user"),
             _ => None,
         }
     }

@@ -95,22 +95,34 @@ async fn successors(
             let writes = Variables::ask(&mut client).await?.takes_writes();
             Ok::<_, MysqlError>((writes, MysqlFacts::ask(&mut client).await?))
         };
-        let subject = format!("successor {}", other.host());
+        let subject = format!("fail-over server {}", other.host());
         findings.push(match asked.await {
             Err(error) => Finding::warning(subject, error_chain(&error)),
             Ok((true, facts)) => Finding::warning(
                 subject,
-                format!("it takes writes as well: where both do, which of them is read depends on their order; for the replica, {}", managed::set_global(facts.variables.hosting(), "read_only", "ON")),
+                format!(
+                    "this server also accepts writes, so the order of the servers in the DSN decides which server \
+                     tailpost reads; on the server that is the replica, {}",
+                    managed::set_global(facts.variables.hosting(), "read_only", "ON")
+                ),
             ),
             Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
                 subject,
-                "without gtid_mode = ON the pipeline cannot go on with it; set gtid_mode = ON on all servers",
+                "the pipeline cannot fail over to this server without gtid_mode = ON; set gtid_mode = ON on all \
+                 servers",
             ),
             Ok((false, facts)) if !facts.variables.logs_what_it_replicates() => Finding::warning(
                 subject,
-                format!("log_replica_updates (log_slave_updates) is off, so its binlog has nothing of what it replicates; {}", managed::change_and_restart(facts.variables.hosting(), "set it")),
+                format!(
+                    "log_replica_updates (log_slave_updates) is off, so this server's binlog lacks the changes that \
+                     it replicates; {}",
+                    managed::change_and_restart(facts.variables.hosting(), "turn that setting on")
+                ),
             ),
-            Ok((false, _)) => Finding::good(subject, "a replica that the pipeline can go on with once it takes writes"),
+            Ok((false, _)) => Finding::good(
+                subject,
+                "the pipeline can fail over to this replica once it accepts writes",
+            ),
         });
     }
     Ok(())
@@ -160,8 +172,9 @@ async fn other_replica(
     Some(Finding::warning(
         "server_id",
         format!(
-            "{wanted} is that of a replica which is connected now (it calls itself `{}`), expected an id of the pipeline's own: the \
-             server ends one of two with the same; give each its own, by `server_id` of spec.source.config",
+            "{wanted} is also the server_id of a connected replica (which reports the host `{}`), and the server \
+             disconnects one of two replicas with the same id; expected a unique id: set another `server_id` in \
+             spec.source.config",
             cell(&found, 1)
         ),
     ))
@@ -174,11 +187,16 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
     findings.push(match setting("binlog_format") {
         "ROW" | "" => Finding::good(
             "binlog_format",
-            "ROW; a connection of the application can still set another: a row that comes as a statement halts the pipeline",
+            "ROW; a connection of the application can still set another format, and a change that is logged as a \
+             statement halts the pipeline",
         ),
         found => Finding::bad(
             "binlog_format",
-            MysqlError::BinlogFormat { found: found.to_owned(), hosting }.to_string(),
+            MysqlError::BinlogFormat {
+                found: found.to_owned(),
+                hosting,
+            }
+            .to_string(),
         ),
     });
     findings.push(match setting("binlog_row_image") {
@@ -186,7 +204,11 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
         found if is_whole(found) => Finding::good("binlog_row_image", found),
         found if config.outbox.is_empty() => Finding::warning(
             "binlog_row_image",
-            format!("{found}: columns that an INSERT leaves to their default, and those that an UPDATE does not change, are missing from the records; {}", set("binlog_row_image", "'FULL'")),
+            format!(
+                "{found}: the records lack the columns that an INSERT leaves at their default, and the columns that \
+                 an UPDATE does not change; {}",
+                set("binlog_row_image", "'FULL'")
+            ),
         ),
         found => Finding::bad(
             "binlog_row_image",
@@ -201,7 +223,12 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
         "FULL" => Finding::good("binlog_row_metadata", "FULL"),
         found => Finding::warning(
             "binlog_row_metadata",
-            format!("{found}: the binlog does not name columns, so tailpost follows them through its DDL; rows around an ALTER TABLE that the binlog does not have can become invalid; {}", set("binlog_row_metadata", "'FULL'")),
+            format!(
+                "{found}: the binlog does not name columns, so tailpost derives the names from the DDL statements in \
+                 the binlog; if an ALTER TABLE is missing from the binlog, rows before or after it can become \
+                 invalid events; {}",
+                set("binlog_row_metadata", "'FULL'")
+            ),
         ),
     });
     if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
@@ -216,12 +243,13 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
         });
     }
     if facts.variables.is_on("log_bin_compress") {
-        findings.push(Finding::good("log_bin_compress", "ON: rows are decompressed here"));
+        findings.push(Finding::good("log_bin_compress", "ON: tailpost decompresses the rows"));
     }
     if facts.variables.is_on("binlog_transaction_compression") {
         findings.push(Finding::good(
             "binlog_transaction_compression",
-            "ON: transactions are decompressed here; each is held in memory as it was compressed",
+            "ON: tailpost decompresses the transactions, and holds each compressed transaction in memory while it \
+             reads it",
         ));
     }
 }
@@ -238,7 +266,8 @@ fn fragments(variables: &Variables) -> Option<Finding> {
         .filter(|bytes| *bytes < DEFAULT)?;
     let remedy = managed::set_global(variables.hosting(), SETTING, &DEFAULT.to_string());
     let text = format!(
-        "{bytes}: the server splits larger rows of any table into fragments, which halt the pipeline; {remedy}"
+        "{bytes}: the server splits rows above this size into fragments, and a fragment from any table halts the \
+         pipeline; {remedy}"
     );
     Some(Finding::warning(SETTING, text))
 }
@@ -246,11 +275,12 @@ fn fragments(variables: &Variables) -> Option<Finding> {
 fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     findings.push(match (&facts.gtids, facts.variables.get("gtid_mode")) {
         (LogGtids::Mysql { .. }, _) => Finding::good("gtid_mode", "ON"),
-        (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("at {newest}")),
+        (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("the newest is {newest}")),
         (LogGtids::Off, mode) => Finding::warning(
             "gtid_mode",
             format!(
-                "{}: positions are places in this server's files, so the pipeline can't follow to another server, nor begin beyond 4 GiB in a file; set gtid_mode = ON",
+                "{}: positions are offsets in this server's binlog files, so the pipeline cannot fail over to \
+                 another server, and cannot start beyond 4 GiB in a file; set gtid_mode = ON",
                 mode.unwrap_or("OFF")
             ),
         ),
@@ -258,7 +288,10 @@ fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>
     if facts.identity.id == config.server_id {
         findings.push(Finding::bad(
             "server_id",
-            format!("{} is the server's own: set another by `server_id`", config.server_id),
+            format!(
+                "{} is the database server's own id: set another `server_id` in spec.source.config",
+                config.server_id
+            ),
         ));
     }
 }
@@ -267,16 +300,26 @@ fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>
 /// published.
 fn durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     const SEMI_SYNC: &str = "semi-synchronous replication";
-    findings.extend(WaitPoint::of(&facts.variables).map(|wait_point| match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
-        true => Finding::good(SEMI_SYNC, "events wait until their transaction is committed"),
-        false => Finding::warning(SEMI_SYNC, "the server does not show which transactions wait for a replica, so an event can be published a moment too early; use the wait point AFTER_SYNC, and on MySQL gtid_mode = ON"),
+    findings.extend(WaitPoint::of(&facts.variables).map(|wait_point| {
+        match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
+            true => Finding::good(
+                SEMI_SYNC,
+                "tailpost publishes an event only after its transaction is committed",
+            ),
+            false => Finding::warning(
+                SEMI_SYNC,
+                "the server does not show which transactions wait for a replica, so an event can be published just \
+             before a replica has its transaction; use the wait point AFTER_SYNC, and on MySQL set gtid_mode = ON",
+            ),
+        }
     }));
     findings.push(match facts.variables.get("sync_binlog") {
         Some("1") => Finding::good("sync_binlog", "1"),
         found => Finding::warning(
             "sync_binlog",
             format!(
-                "{}: when the server's machine fails, the binlog can lose transactions whose events were published, and others can get their GTIDs; set sync_binlog = 1",
+                "{}: if the server's machine crashes, the binlog can lose transactions whose events were published, \
+                 and new transactions can reuse their GTIDs; set sync_binlog = 1",
                 found.unwrap_or("unknown")
             ),
         ),

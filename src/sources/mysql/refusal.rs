@@ -17,7 +17,7 @@ pub(super) fn refusal(packet: &Bytes, options: &BinlogStreamOptions) -> MysqlErr
             // An end-of-stream packet. The server may send it when it shuts down or kills the connection.
             Some(0xFE) => MysqlError::Closed,
             _ => MysqlError::Malformed {
-                expected: "an event, an error or the stream's end",
+                expected: "a binlog event, an error or the end of the stream",
             },
         };
     };

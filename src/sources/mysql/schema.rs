@@ -57,7 +57,7 @@ pub(super) async fn describe(endpoint: &MysqlEndpoint, table: &str) -> Result<Ta
 
 impl SchemaConnection {
     pub(super) async fn connect(endpoint: &MysqlEndpoint) -> Result<Self, MysqlError> {
-        const ACTION: &str = "prepare to ask for tables";
+        const ACTION: &str = "prepare the connection for reading table definitions";
         let mut client = endpoint.connect().await?;
         client
             .query(ACTION, "SET SESSION time_zone = '+00:00', lock_wait_timeout = 20")
@@ -85,7 +85,7 @@ impl SchemaConnection {
     }
 
     pub(super) async fn table(&mut self, table: &str) -> Result<Presence, MysqlError> {
-        const ACTION: &str = "ask information_schema for a table's columns";
+        const ACTION: &str = "read a table's columns from information_schema";
         let (schema, name) = split_name(table);
         let condition = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", quote(schema), quote(name));
         let statement = format!(
@@ -126,7 +126,7 @@ impl SchemaConnection {
         let schema = quote(split_name(table).0);
         let statement =
             format!("SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {schema}");
-        let rows = self.0.query("ask for a schema's charset", &statement).await?;
+        let rows = self.0.query("read a schema's default charset", &statement).await?;
         Ok(rows.into_iter().flatten().flatten().next())
     }
 
@@ -158,7 +158,7 @@ impl SchemaConnection {
             .ok_or_else(|| MysqlError::Answer {
                 what: "SHOW BINARY LOGS",
                 found: String::new(),
-                expected: "a file",
+                expected: "at least one binlog file",
             })
     }
 }
@@ -167,7 +167,7 @@ impl SchemaConnection {
 /// the user. information_schema alone cannot tell these two cases apart.
 pub(super) async fn open(client: &mut MysqlClient, table: &str) -> Result<Option<Presence>, MysqlError> {
     let statement = format!("SELECT 1 FROM {} LIMIT 0", quoted_table(table));
-    match client.query("ask whether a table is there", &statement).await {
+    match client.query("check whether a table exists", &statement).await {
         Ok(_) => Ok(None),
         Err(MysqlError::Server { source, .. }) if NOT_THERE.contains(&source.code) => Ok(Some(Presence::Gone)),
         Err(MysqlError::Server { source, .. }) if !source.heals() => Ok(Some(Presence::Hidden)),

@@ -170,7 +170,7 @@ impl CommitGate {
         match (wait_point, self.flavor) {
             (WaitPoint::AfterSync, Flavor::Mysql) if has_gtids => {
                 let rows = client
-                    .query("ask for the GTIDs", "SELECT @@GLOBAL.gtid_executed")
+                    .query("read the server's GTIDs", "SELECT @@GLOBAL.gtid_executed")
                     .await?;
                 self.committed = Committed::Gtids(cell(&rows, 0, "gtid_executed", "a GTID set")?);
             }

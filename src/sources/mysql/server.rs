@@ -92,7 +92,7 @@ impl MysqlFacts {
             Flavor::Mysql if variables.get("gtid_mode") == Some("ON") => {
                 let rows = client
                     .query(
-                        "ask for the GTIDs",
+                        "read the server's GTIDs",
                         "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged",
                     )
                     .await?;
@@ -109,7 +109,7 @@ impl MysqlFacts {
                     quote(&oldest.file),
                     BinlogPlace::FILE_START
                 );
-                let rows = client.query("ask for the GTIDs", &statement).await?;
+                let rows = client.query("read the server's GTIDs", &statement).await?;
                 LogGtids::Mariadb {
                     oldest: cell(&rows, 0, "BINLOG_GTID_POS", "GTIDs")?,
                     newest: cell(&rows, 1, "gtid_binlog_pos", "GTIDs")?,
@@ -146,7 +146,7 @@ impl MysqlFacts {
 
 /// The binlog's files, oldest first, each with its size.
 pub(super) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogPlace>, MysqlError> {
-    let rows = client.query("list the binlog's files", "SHOW BINARY LOGS").await?;
+    let rows = client.query("list the binlog files", "SHOW BINARY LOGS").await?;
     let file = |row: &[Option<String>]| {
         let [Some(file), Some(size), ..] = row else {
             return None;
@@ -161,7 +161,7 @@ pub(super) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogP
             file(row).ok_or_else(|| MysqlError::Answer {
                 what: "SHOW BINARY LOGS",
                 found: format!("{row:?}"),
-                expected: "a file and its size",
+                expected: "a file name and a size",
             })
         })
         .collect()
@@ -173,7 +173,7 @@ pub(super) async fn gtids_at(
     place: &BinlogPlace,
 ) -> Result<Option<MariadbGtids>, MysqlError> {
     let statement = format!("SELECT BINLOG_GTID_POS({}, {})", quote(&place.file), place.pos);
-    let rows = client.query("ask for the GTIDs of a place", &statement).await?;
+    let rows = client.query("read the GTIDs at a binlog position", &statement).await?;
     match rows.first().and_then(|row| row.first()) {
         Some(Some(_)) => cell(&rows, 0, "BINLOG_GTID_POS", "GTIDs").map(Some),
         _ => Ok(None),
@@ -191,7 +191,10 @@ pub(super) async fn check_event_at(client: &mut MysqlClient, place: BinlogPlace)
         quote(&place.file),
         place.pos
     );
-    match client.query("look for an event at a place", &statement).await {
+    match client
+        .query("check whether an event starts at a binlog position", &statement)
+        .await
+    {
         Err(MysqlError::Server { source, .. }) if source.code == WRONG_OFFSET => Err(MysqlError::StartInside {
             place,
             code: source.code,

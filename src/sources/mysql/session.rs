@@ -128,7 +128,9 @@ pub(super) async fn open(
     };
     let mut replication = endpoint.connect().await?;
     for statement in dump::settings(facts.flavor, plan.position.begin().0, options.stall_timeout) {
-        replication.query("prepare for the binlog", &statement).await?;
+        replication
+            .query("prepare the connection for reading the binlog", &statement)
+            .await?;
     }
     register(&mut replication, config.server_id).await?;
     let command = dump::command(config.server_id, plan.position.begin());
@@ -226,10 +228,13 @@ async fn warn_of_prepared(client: &mut MysqlClient) {
     match client.query("list prepared XA transactions", "XA RECOVER").await {
         Ok(prepared) if !prepared.is_empty() => tracing::warn!(
             transactions = prepared.len(),
-            "XA transactions are prepared on the server; rows that they wrote before this start are not published, whatever becomes of them"
+            "the server has prepared XA transactions; the rows that they wrote before this start are not published, \
+             even if the transactions commit later"
         ),
         Ok(_) => {}
         // On MySQL, XA RECOVER needs an extra privilege, so a failure is expected.
-        Err(error) => tracing::debug!(error = %error_chain(&error), "prepared XA transactions are not known"),
+        Err(error) => {
+            tracing::debug!(error = %error_chain(&error), "cannot check the server for prepared XA transactions")
+        }
     }
 }

@@ -17,8 +17,9 @@ use super::server::{LogGtids, MysqlFacts};
 /// The largest file offset at which a stream can start, because the protocol's field has 32 bits.
 const LARGEST_OFFSET: u64 = u32::MAX as u64;
 
-const NEVER_HAD: &str = "it never had them";
-const WERE_PURGED: &str = "they come after the start and were purged; add them to it to do without them";
+const NEVER_HAD: &str = "the server never had them";
+const WERE_PURGED: &str = "these transactions come after the start position and were purged; add their GTIDs to the start position to skip \
+     them";
 
 /// The decision where to start reading the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +52,7 @@ pub(super) fn plan(
     let Some(saved) = saved.filter(|_| !aside) else {
         return Ok(MysqlStartPlan {
             position: first_start(server, start, start_gtids)?,
-            gap: aside.then(|| "--from-slot: the checkpoint is set aside".to_owned()),
+            gap: aside.then(|| "the checkpoint is set aside because of --from-slot".to_owned()),
         });
     };
     match resume(saved, server) {
@@ -169,7 +170,8 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
     tracing::warn!(
         server = %server.identity,
         saved = %saved.server,
-        "another server than at the last save; it has the transactions that are done, and all that follow"
+        "the checkpoint was saved on another server; this server has all transactions up to the checkpoint and all \
+         later transactions, so the pipeline continues"
     );
     // The saved file offset, log mark and table ids belong to the previous server's binlog, so reset them.
     let mut tables = saved.tables.clone();
@@ -404,8 +406,8 @@ fn has_place(server: &MysqlFacts, place: &BinlogPlace) -> bool {
 fn oldest_text(server: &MysqlFacts) -> String {
     let oldest = server.oldest();
     match earliest(server) {
-        MysqlBase::Gtids(purged) if !purged.is_empty() => format!("{oldest}, behind {purged}"),
-        MysqlBase::Mariadb(gtids) if !gtids.is_empty() => format!("{oldest}, behind {gtids}"),
+        MysqlBase::Gtids(purged) if !purged.is_empty() => format!("{oldest}, after {purged}"),
+        MysqlBase::Mariadb(gtids) if !gtids.is_empty() => format!("{oldest}, after {gtids}"),
         _ => oldest.to_string(),
     }
 }

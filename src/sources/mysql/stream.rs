@@ -292,7 +292,8 @@ impl BinlogStream {
                 }
             }
             if since.elapsed() >= COMMIT_PATIENCE {
-                let reason = "a transaction waits for a semi-synchronous replica, and its events wait with it: bring that replica back";
+                let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet: \
+                     bring that replica back online";
                 self.troubled = true;
                 if log.view.trouble(Some(reason.to_owned())) {
                     tracing::warn!("{reason}");
@@ -338,7 +339,7 @@ impl BinlogStream {
         if self.troubled && self.progress.is_made() {
             self.troubled = false;
             if log.view.trouble(None) {
-                tracing::info!("something comes again");
+                tracing::info!("replication resumed");
             }
         }
         Ok(())
@@ -391,7 +392,7 @@ impl BinlogStream {
         log: &mut LogChannel,
         watched: &mut Watched,
     ) -> Result<BinlogStreamEnd, MysqlError> {
-        tracing::warn!(error = %error, "connection closed until there is room");
+        tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
         log.view.waiting(error.to_string());
         drop(self);
         let lock = watched.lock();

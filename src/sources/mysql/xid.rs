@@ -16,13 +16,13 @@ const MAX_PART_LEN: usize = 64;
 /// must check which software wrote this binlog.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum XidError {
-    #[error("`{text}` is not the name of an XA transaction: expected one such as X'6162',X'',1")]
+    #[error("`{text}` is not an XA transaction id: expected an id such as X'6162',X'',1")]
     Malformed { text: String },
-    #[error("the {part} of an XA transaction's name has {length} bytes: expected {MAX_PART_LEN} at most")]
+    #[error("the {part} of an XA transaction id has {length} bytes: expected {MAX_PART_LEN} at most")]
     TooLong { part: &'static str, length: usize },
-    #[error("XA_PREPARE event is cut short: found {found} bytes more, expected {expected}")]
+    #[error("binlog event XA_PREPARE is truncated: found {found} remaining bytes, expected {expected}")]
     Short { found: usize, expected: usize },
-    #[error("XA_PREPARE event goes on behind its end: found {found} bytes more")]
+    #[error("binlog event XA_PREPARE has {found} unexpected bytes after its end")]
     Trailing { found: usize },
 }
 

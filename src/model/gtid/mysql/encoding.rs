@@ -23,7 +23,7 @@ const INTERVAL_LEN: usize = 8 + 8;
 /// The error for bytes that are not a valid binary GTID set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeGtidSetError {
-    #[error("binary GTID set is cut short: found {found} bytes more, expected {expected}")]
+    #[error("binary GTID set is truncated: found {found} remaining bytes, expected {expected}")]
     Short { found: usize, expected: usize },
     #[error("binary GTID set has the unknown format {format}: expected 0 or 1")]
     UnknownFormat { format: u8 },
@@ -31,11 +31,14 @@ pub enum DecodeGtidSetError {
     TagLength { found: u8 },
     #[error("binary GTID set has a malformed tag")]
     Tag(#[source] ParseGtidError),
-    #[error("binary GTID set names {count} intervals and has {found} bytes more")]
+    #[error("binary GTID set declares {count} intervals, but only {found} bytes remain")]
     IntervalCount { count: u64, found: usize },
-    #[error("binary GTID set has the interval from {start} to before {end}: expected one behind {previous}")]
+    #[error(
+        "binary GTID set has an invalid interval from {start} to {end} (exclusive): expected a non-empty range of \
+         transaction numbers that starts after {previous}"
+    )]
     Interval { start: u64, end: u64, previous: u64 },
-    #[error("binary GTID set goes on behind its end: found {found} bytes more")]
+    #[error("binary GTID set has {found} unexpected bytes after its end")]
     Trailing { found: usize },
 }
 

@@ -169,7 +169,8 @@ impl BinlogAssembler {
                 transaction = %group.id,
                 place = %self.place,
                 rows = differences,
-                "updates of which the log has differences of JSON documents, not the whole ones, were passed over, as the operator accepted"
+                "skipped updates because of --accept-gap: the binlog has only the changed parts of their JSON \
+                 documents, not the whole documents"
             );
         }
         Ok(())
@@ -194,7 +195,7 @@ impl BinlogAssembler {
         if !self.is_accepted() {
             return Err(error);
         }
-        tracing::warn!(error = %error, "passed over, as the operator accepted");
+        tracing::warn!(error = %error, "skipped an incomplete outbox row because of --accept-gap");
         Ok(true)
     }
 
@@ -281,7 +282,8 @@ impl BinlogAssembler {
             // Skip the whole XA transaction, including its remaining rows. They are counted as rolled back.
             group.passed_over = true;
             let _ = self.held.roll_back();
-            tracing::warn!(xid = %xid, transaction = %group.id, "rows of an XA transaction that is too large were passed over, as the operator accepted");
+            tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
+                 buffer");
         } else if self.held.bytes() > self.options.max_held_bytes || self.held.is_handed_on() {
             self.release();
             self.held.hand_on(&mut self.events, &mut self.skipped);
@@ -358,7 +360,8 @@ impl BinlogAssembler {
                     transaction = %group.id,
                     place = %self.place,
                     table = %table,
-                    "a change in statement form was passed over, as the operator accepted: its rows are not published"
+                    "skipped a change because of --accept-gap: the binlog has it in statement format, so its rows \
+                     are not published"
                 );
                 self.held.skip(SkipReason::StatementForm, 1);
             }
@@ -367,7 +370,9 @@ impl BinlogAssembler {
                     tracing::warn!(
                         transaction = %group.id,
                         place = %self.place,
-                        "a change was written to the binlog as a statement: if it reached a table of this pipeline, by a trigger or a function, its rows are not published; set binlog_format = ROW in all of the application's connections"
+                        "a change was written to the binlog as a statement: if it changed a table of this pipeline \
+                         through a trigger or a function, those rows are not published; set binlog_format = ROW in \
+                         all of the application's connections"
                     );
                 }
                 self.held.skip(SkipReason::StatementForm, 1);
@@ -410,12 +415,12 @@ impl BinlogAssembler {
         }
         if !ignorable {
             return Err(self.unexpected(
-                &format!("an event of the unknown kind {}", kind.0),
-                "a kind that this version of tailpost knows",
+                &format!("an event of the unknown type {}", kind.0),
+                "an event type that this version of tailpost knows",
             ));
         }
         if !self.warned.unknown_events.contains(&kind.0) {
-            tracing::warn!(kind = kind.0, place = %self.place, "binlog events of an unknown kind are passed over, as the server says is safe");
+            tracing::warn!(kind = kind.0, place = %self.place, "skipping binlog events of an unknown type; the server marks them as safe to ignore");
             self.warned.unknown_events.push(kind.0);
         }
         match self.group {
@@ -431,7 +436,7 @@ impl BinlogAssembler {
     /// Handles a fragment of a rows event that MariaDB split because of its size. tailpost cannot read fragments.
     fn fragment(&mut self) -> Result<(), MysqlError> {
         let Some(group) = &self.group else {
-            return Err(self.unexpected("a fragment of rows", "the start of a transaction before it"));
+            return Err(self.unexpected("a fragment of a rows event", "the start of a transaction first"));
         };
         if group.done {
             return Ok(());
@@ -442,7 +447,7 @@ impl BinlogAssembler {
                 transaction: group.id.to_string(),
             });
         }
-        tracing::warn!(transaction = %group.id, place = %self.place, "a fragment of rows was passed over, as the operator accepted");
+        tracing::warn!(transaction = %group.id, place = %self.place, "skipped a fragment of a large rows event because of --accept-gap");
         self.held.skip(SkipReason::UnknownEvent, 1);
         Ok(())
     }

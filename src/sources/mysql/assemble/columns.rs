@@ -116,7 +116,7 @@ impl BinlogAssembler {
             return Ok(None);
         }
         let Some(described) = self.tables.get(head.table_id) else {
-            return Err(self.unexpected("rows", "the description of their table before them"));
+            return Err(self.unexpected("rows", "a TABLE_MAP event for their table first"));
         };
         let Some(selection) = described.selection else {
             self.held.skip(SkipReason::UnlistedTable, 1);
@@ -228,7 +228,8 @@ impl BinlogAssembler {
                 table = %table,
                 column = column.name,
                 place = %self.place,
-                "the database does not have the column any more as it was when rows were written, or hides it from the DSN's user: its values are published as bytes, be they those of a UUID, INET4 or INET6"
+                "the database no longer has the column as it was when the rows were written, or the DSN's user may \
+                 not see the column: its values are published as bytes, even if they are UUID, INET4 or INET6 values"
             );
         }
         Ok(())
@@ -243,7 +244,8 @@ impl BinlogAssembler {
                 column = column.name,
                 key = column.key,
                 place = %self.place,
-                "the table is not in the database any more: the column's values are published as bytes, in a record's key too (`\\x…`), be they those of a UUID, INET4 or INET6"
+                "the table is not in the database any more, so the column's type is unknown: its values are \
+                 published as bytes (`\\x…`), also in a record's key, even if they are UUID, INET4 or INET6 values"
             );
         }
     }
@@ -270,7 +272,8 @@ impl BinlogAssembler {
                 before = column.before,
                 now = column.now,
                 place = %self.place,
-                "the column has another type in the database than it had before: its values are published as the new one's, be they from before its change"
+                "the column has another type in the database than before: its values are published with the new \
+                 type, even if they were written before the type changed"
             );
         }
         Ok(())

@@ -41,6 +41,6 @@ impl BinlogAssembler {
         executed.union_with(&mem::take(&mut self.seen_gtids));
         self.position.base = MysqlBase::Gtids(executed);
         self.position.reread = None;
-        tracing::info!(position = %self.position, "the server has GTIDs, so the position uses them from now on");
+        tracing::info!(position = %self.position, "the server now has GTIDs, so tailpost tracks its binlog position by GTID from now on");
     }
 }

@@ -476,7 +476,11 @@ fn rows_that_a_transaction_took_back_are_counted_and_not_published() {
             .find_map(|event| apply(&mut assembler, event).err())
             .unwrap()
             .to_string();
-        for part in ["3 are published already", &log.groups[0].id.to_string(), "--accept-gap"] {
+        for part in [
+            "3 of its events are published already",
+            &log.groups[0].id.to_string(),
+            "--accept-gap",
+        ] {
             assert!(error.contains(part), "{part}: {error}");
         }
     }
@@ -647,7 +651,7 @@ fn an_xa_transaction_that_is_too_large_halts_and_is_passed_over_as_a_whole_when_
             applied.map(|_| one_batch(&mut assembler))
         };
         let error = read(None).unwrap_err().to_string();
-        assert!(error.contains("holds more than 1000 bytes"), "{error}");
+        assert!(error.contains("hold more than 1000 bytes"), "{error}");
         let batch = read(Some(log.groups[2].end.clone())).unwrap();
         assert_eq!(numbers(std::slice::from_ref(&batch)), [10], "{naming:?}");
         assert_eq!(batch.skipped.iter().collect::<Vec<_>>(), [(SkipReason::RolledBack, 9)]);

@@ -27,10 +27,10 @@ impl BinlogAssembler {
         let done = match (&self.position.base, event.gtid) {
             (MysqlBase::Gtids(set), Some(gtid)) => set.contains(&gtid),
             (MysqlBase::Gtids(_), None) => {
-                return Err(self.unexpected("a transaction without a GTID", "gtid_mode=ON throughout"));
+                return Err(self.unexpected("a transaction without a GTID", "gtid_mode=ON for all transactions"));
             }
             (MysqlBase::File(_), _) => self.is_before(&start),
-            (MysqlBase::Mariadb(_), _) => return Err(self.unexpected("a GTID of MySQL", "one of MariaDB")),
+            (MysqlBase::Mariadb(_), _) => return Err(self.unexpected("a MySQL GTID", "a MariaDB GTID")),
         };
         let commit_time_us = event.committed_us(header);
         self.begin(Beginning {
@@ -51,7 +51,7 @@ impl BinlogAssembler {
         let done = match &self.position.base {
             MysqlBase::Mariadb(_) => self.behind.get(gtid.domain).is_some(),
             MysqlBase::File(_) => self.is_before(&start),
-            MysqlBase::Gtids(_) => return Err(self.unexpected("a GTID of MariaDB", "one of MySQL")),
+            MysqlBase::Gtids(_) => return Err(self.unexpected("a MariaDB GTID", "a MySQL GTID")),
         };
         self.begin(Beginning {
             id: TransactionId::Mariadb(gtid),
@@ -67,9 +67,9 @@ impl BinlogAssembler {
 
     fn begin(&mut self, beginning: Beginning) -> Result<(), MysqlError> {
         if let Some(open) = &self.group {
-            let found = format!("the beginning of transaction {}", beginning.id);
-            tracing::debug!(open = %open.id, "a transaction has no end");
-            return Err(self.unexpected(&found, "the end of the one before it"));
+            let found = format!("the start of transaction {}", beginning.id);
+            tracing::debug!(open = %open.id, "a new transaction starts in the binlog before the open transaction has ended");
+            return Err(self.unexpected(&found, "the end of the previous transaction first"));
         }
         // The server silently skips already processed transactions, so the read position may have jumped ahead.
         if self.history.reach(&beginning.start) {
@@ -90,10 +90,12 @@ impl BinlogAssembler {
             tracing::error!(
                 transaction = %group.id,
                 events = published,
-                "the server crashed in the middle of writing this transaction, which was not committed; events of it were published already, since it is too large to be held"
+                "the server crashed while it wrote this transaction to the binlog, so the transaction was not \
+                 committed; some of its events were published already, because it is too large to buffer"
             );
         } else {
-            tracing::warn!(transaction = %group.id, "the server crashed in the middle of writing this transaction: it was not committed");
+            tracing::warn!(transaction = %group.id, "the server crashed while it wrote this transaction to the binlog, so the transaction was not \
+                 committed");
         }
         self.moved = true;
     }
@@ -101,7 +103,7 @@ impl BinlogAssembler {
     pub(super) fn open_group(&mut self, found: &str) -> Result<Group, MysqlError> {
         match self.group.take() {
             Some(group) => Ok(group),
-            None => Err(self.unexpected(found, "a GTID before it")),
+            None => Err(self.unexpected(found, "a GTID event first")),
         }
     }
 
@@ -218,7 +220,7 @@ impl BinlogAssembler {
             return Ok(());
         }
         if !mem::replace(&mut self.warned.xa, true) {
-            tracing::info!(xid = %prepare.xid, "an XA transaction with events is prepared; they wait for XA COMMIT");
+            tracing::info!(xid = %prepare.xid, "an XA transaction is prepared; its events are held back until XA COMMIT");
         }
         // A GTID set omits the prepared transaction until its outcome is known, so that the server resends it after a
         // restart.

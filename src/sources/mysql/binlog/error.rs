@@ -12,9 +12,12 @@ use super::rows::RowsHead;
 /// [`Expands`](Self::Expands), which the pipeline's policy for large events may handle.
 #[derive(Debug, thiserror::Error)]
 pub enum BinlogError {
-    #[error("binlog event is cut short in its header: found {found} bytes, expected {expected}")]
+    #[error("the header of a binlog event is truncated: found {found} bytes, expected {expected}")]
     HeaderShort { found: usize, expected: usize },
-    #[error("binlog event {kind} is of another size than its header says: found {found} bytes, expected {expected}")]
+    #[error(
+        "the size of binlog event {kind} differs from the size in its header: found {found} bytes, expected \
+         {expected}"
+    )]
     Size {
         kind: EventKind,
         found: usize,
@@ -35,29 +38,31 @@ pub enum BinlogError {
     },
     #[error("binlog event {kind} names the unknown checksum algorithm {found}: expected 0 (none) or 1 (CRC32)")]
     ChecksumAlgorithm { kind: EventKind, found: u8 },
-    #[error("binlog event {kind} came before the FORMAT_DESCRIPTION that says how to read it")]
+    #[error("binlog event {kind} arrived before the FORMAT_DESCRIPTION event, which is needed to decode it")]
     BeforeFormat { kind: EventKind },
-    #[error("binlog event {kind} is cut short in its {field}: found {found} bytes, expected {expected}")]
+    #[error("binlog event {kind} is truncated in the field `{field}`: found {found} bytes, expected {expected}")]
     Short {
         kind: EventKind,
         field: &'static str,
         found: usize,
         expected: u64,
     },
-    #[error("binlog event {kind} goes on behind its end: found {found} bytes more")]
+    #[error("binlog event {kind} has {found} unexpected bytes after its end")]
     Trailing { kind: EventKind, found: usize },
-    #[error("binlog event {kind} has the {field} {found}: expected {expected}")]
+    #[error("binlog event {kind} has the value {found} in the field `{field}`: expected {expected}")]
     Field {
         kind: EventKind,
         field: &'static str,
         found: u64,
         expected: &'static str,
     },
-    #[error("binlog event {kind} lacks its {field}")]
+    #[error("binlog event {kind} lacks the field `{field}`")]
     Missing { kind: EventKind, field: &'static str },
-    #[error("binlog event {kind} has a {field} that is not UTF-8")]
+    #[error("binlog event {kind} has invalid UTF-8 in the field `{field}`")]
     NotUtf8 { kind: EventKind, field: &'static str },
-    #[error("binlog event {kind} names the file `{found}`: expected a binlog's name, which ends with a dot and digits")]
+    #[error(
+        "binlog event {kind} names the file `{found}`: expected a binlog file name, which ends with a dot and digits"
+    )]
     FileName { kind: EventKind, found: String },
     #[error("binlog event {kind} has a malformed GTID")]
     Gtid {
@@ -65,21 +70,24 @@ pub enum BinlogError {
         #[source]
         source: ParseGtidError,
     },
-    #[error("binlog event {kind} has a malformed name of an XA transaction")]
+    #[error("binlog event {kind} has a malformed XA transaction id")]
     Xid {
         kind: EventKind,
         #[source]
         source: XidError,
     },
-    #[error("binlog event {kind} may not stand inside a TRANSACTION_PAYLOAD")]
+    #[error("binlog event {kind} is not allowed inside a compressed transaction (TRANSACTION_PAYLOAD)")]
     Inside { kind: EventKind },
-    #[error("binlog event {kind} does not decompress")]
+    #[error("cannot decompress binlog event {kind}")]
     Decompress {
         kind: EventKind,
         #[source]
         source: io::Error,
     },
-    #[error("binlog event {kind} decompresses to another size than it says: found {found} bytes, expected {expected}")]
+    #[error(
+        "the decompressed size of binlog event {kind} differs from its declared size: found {found} bytes, expected \
+         {expected}"
+    )]
     Decompressed {
         kind: EventKind,
         /// The number of bytes decompressed. Decompression stops once it exceeds the expected size, so the real size
@@ -87,7 +95,7 @@ pub enum BinlogError {
         found: u64,
         expected: u64,
     },
-    #[error("binlog event {kind} expands to {size} bytes, over the limit of {limit}")]
+    #[error("binlog event {kind} has {size} bytes after decompression, over the limit of {limit} bytes")]
     Expands {
         kind: EventKind,
         size: u64,
@@ -95,6 +103,6 @@ pub enum BinlogError {
         /// The table and the kind of change, if the oversized event is a rows event.
         rows: Option<RowsHead>,
     },
-    #[error("binlog event {kind} was read on after an error in it")]
+    #[error("cannot continue to read binlog event {kind} after an earlier error in the same event")]
     AfterError { kind: EventKind },
 }

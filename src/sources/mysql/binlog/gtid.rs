@@ -72,9 +72,9 @@ impl GtidEvent {
                 Some(gtid.map_err(|source| BinlogError::Gtid { kind, source })?)
             }
         };
-        let clock = reader.u8("logical clock's kind")?;
+        let clock = reader.u8("logical clock type")?;
         if clock != LOGICAL_CLOCK {
-            return Err(reader.unexpected("logical clock's kind", clock, "2"));
+            return Err(reader.unexpected("logical clock type", clock, "2"));
         }
         reader.skip("logical clocks", 8 + 8)?;
 
@@ -114,13 +114,13 @@ impl GtidEvent {
         }
         let size = varlen::unsigned(reader, "message size")?;
         if size != whole {
-            return Err(reader.unexpected("message size", size, "that of the event's data"));
+            return Err(reader.unexpected("message size", size, "the size of the event's data"));
         }
         // The last field that a reader must understand, counted from 1. The value 0 means that every field may be
         // ignored.
-        let needed = varlen::unsigned(reader, "last field that must be known")?;
+        let needed = varlen::unsigned(reader, "last required field")?;
         if needed > field::LAST + 1 {
-            return Err(reader.unexpected("last field that must be known", needed, "12 or less"));
+            return Err(reader.unexpected("last required field", needed, "12 or less"));
         }
 
         let (mut flags, mut source, mut number, mut tag) = (0, None, None, Tag::NONE);
@@ -129,7 +129,7 @@ impl GtidEvent {
         while reader.remaining() > 0 {
             let id = varlen::unsigned(reader, "field number")?;
             if id < next {
-                return Err(reader.unexpected("field number", id, "a higher one than the one before"));
+                return Err(reader.unexpected("field number", id, "a higher number than in the previous field"));
             }
             match id {
                 field::FLAGS => flags = varlen::byte(reader, "flags")?,

@@ -32,13 +32,13 @@ impl<'e> Compressed<'e> {
     pub(super) fn parse(reader: &mut EventReader<'e>) -> Result<Self, BinlogError> {
         let first = reader.u8("compression")?;
         if first & (COMPRESSED | ALGORITHM) != COMPRESSED {
-            return Err(reader.unexpected("compression", first, "0x81 to 0x84, which is zlib"));
+            return Err(reader.unexpected("compression", first, "0x81 to 0x84 (zlib)"));
         }
         let length_len = first & LENGTH_LEN;
         if !(1..=4).contains(&length_len) {
-            return Err(reader.unexpected("length of the expanded length", length_len, "1 to 4"));
+            return Err(reader.unexpected("size of the uncompressed length", length_len, "1 to 4"));
         }
-        let digits = reader.take("expanded length", u64::from(length_len))?;
+        let digits = reader.take("uncompressed length", u64::from(length_len))?;
         let expanded_len = digits.iter().fold(0, |len, digit| len << 8 | u32::from(*digit));
         Ok(Self {
             kind: reader.kind(),

@@ -86,7 +86,7 @@ impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {
             Some(name) => f.write_str(name),
-            None => write!(f, "of unknown kind {}", self.0),
+            None => write!(f, "of unknown type {}", self.0),
         }
     }
 }

@@ -161,9 +161,9 @@ pub(super) fn skip_extra_data(format: &FormatDescription, reader: &mut EventRead
     if format.post_header_len(reader.kind())? == POST_HEADER_LEN_V2 {
         // Version 2 rows events have extra data from the storage engine. Its two-byte length includes the length field
         // itself.
-        let extra_len = reader.u16("extra data's length")?;
+        let extra_len = reader.u16("extra data length")?;
         let Some(extra_len) = extra_len.checked_sub(2) else {
-            return Err(reader.unexpected("extra data's length", extra_len, "2 or more"));
+            return Err(reader.unexpected("extra data length", extra_len, "2 or more"));
         };
         reader.skip("extra data", u64::from(extra_len))?;
     }

@@ -126,13 +126,13 @@ impl Query {
         reader.skip("duration", 4)?;
         let schema_len = reader.u8("schema length")?;
         let error_code = reader.u16("error code")?;
-        let variables_len = reader.u16("length of variables")?;
+        let variables_len = reader.u16("status variables length")?;
         reader.skip("post-header", u64::from(more))?;
         let variables = reader.bytes("variables", u64::from(variables_len))?;
         let schema = reader.text("schema", u64::from(schema_len))?;
-        let end = reader.u8("schema's end")?;
+        let end = reader.u8("schema name terminator")?;
         if end != 0 {
-            return Err(reader.unexpected("schema's end", end, "a zero byte"));
+            return Err(reader.unexpected("schema name terminator", end, "a zero byte"));
         }
         let text = if kind == EventKind::QUERY_COMPRESSED {
             let compressed = Compressed::parse(reader)?;

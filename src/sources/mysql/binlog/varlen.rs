@@ -33,7 +33,7 @@ pub(super) fn signed(reader: &mut EventReader<'_>, field: &'static str) -> Resul
 /// Reads a `u8` that is encoded as a variable-length integer of one or two bytes.
 pub(super) fn byte(reader: &mut EventReader<'_>, field: &'static str) -> Result<u8, BinlogError> {
     let value = unsigned(reader, field)?;
-    u8::try_from(value).map_err(|_| reader.unexpected(field, value, "a byte"))
+    u8::try_from(value).map_err(|_| reader.unexpected(field, value, "0 to 255"))
 }
 
 #[cfg(test)]

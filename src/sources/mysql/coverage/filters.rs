@@ -69,8 +69,8 @@ impl Filters {
             .and_then(|binlog| self.schema_filter(binlog, "binlog", schema))
         {
             return Some(format!(
-                "the server keeps `{schema}.{name}` out of its binlog by {setting}: {}",
-                managed::change_and_restart(self.hosting, "change that")
+                "the server's filter {setting} excludes `{schema}.{name}` from the binlog: {}",
+                managed::change_and_restart(self.hosting, "change that filter")
             ));
         }
         // A replication filter is a fault only if every channel excludes the table and the replica is read-only. A
@@ -84,7 +84,8 @@ impl Filters {
             .pop()
             .filter(|_| !self.takes_writes)?;
         Some(format!(
-            "the server is a replica that leaves `{schema}.{name}` out by {setting}: change that filter, or point the DSN at the primary"
+            "the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication: change \
+             that filter, or point the DSN at the primary"
         ))
     }
 
@@ -97,9 +98,10 @@ impl Filters {
         if (!self.channels.is_empty() || variables.galera_node().is_some()) && !variables.logs_what_it_replicates() {
             let tables: Vec<_> = selector.table_patterns().map(NamePattern::as_str).collect();
             comparison.faults.push(format!(
-                "changes of `{}` that this server replicates are not in its binlog, since log_replica_updates (log_slave_updates) \
-                 is off: {}, or point the DSN at the primary",
-                tables.join("`, `"), managed::change_and_restart(self.hosting, "set it")
+                "replicated changes of `{}` are not in this server's binlog, because log_replica_updates \
+                 (log_slave_updates) is off: {}, or point the DSN at the primary",
+                tables.join("`, `"),
+                managed::change_and_restart(self.hosting, "turn that setting on")
             ));
         }
         if !variables.logs_column_names()
@@ -109,8 +111,8 @@ impl Filters {
                 .is_some_and(|binlog| !entries(binlog, "binlog_do_db").is_empty())
         {
             comparison.warnings.push(format!(
-                "with binlog_do_db an ALTER TABLE from a session in another database is not logged, and rows around it can \
-                 become invalid: {}",
+                "binlog_do_db is set, so the server does not log an ALTER TABLE from a session with another default \
+                 database, and rows written before or after such a statement can become invalid events: {}",
                 managed::set_global(self.hosting, "binlog_row_metadata", "'FULL'")
             ));
         }
@@ -167,7 +169,10 @@ fn entries<'a>(settings: &'a Variables, list: &str) -> Vec<&'a str> {
 /// Tries the statements in order and returns the rows of the first one that the server accepts.
 async fn first_known(client: &mut MysqlClient, statements: &[&str]) -> Result<Vec<Variables>, MysqlError> {
     for statement in statements {
-        match client.query_named("ask for the server's filters", statement).await {
+        match client
+            .query_named("read the server's binlog and replication filters", statement)
+            .await
+        {
             Err(MysqlError::Server { source, .. }) if !source.heals() => {}
             rows => return Ok(rows?.into_iter().map(Variables::from).collect()),
         }

@@ -225,7 +225,8 @@ impl Sketch {
         }
         Some(match self.doubt.as_ref().filter(|_| !doubtful.is_empty()) {
             Some(place) => {
-                let cause = format!("the ALTER TABLE that ends at {place} does not say where they stood before");
+                let cause =
+                    format!("the ALTER TABLE that ends at {place} does not show the previous order of the columns");
                 Resolved::in_part(columns, Some(doubtful.into_iter().collect()), &cause)
             }
             None => KeptTable {

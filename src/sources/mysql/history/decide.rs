@@ -42,7 +42,7 @@ pub(super) fn decide(asked: &NamelessMap, kept: Option<KeptTable>, afterwards: &
         (Some(kept), _) => kept.into(),
         (None, Some(traced)) => traced,
         (None, None) => {
-            let cause = "the table was dropped since, or altered by a statement that the binlog does not have";
+            let cause = "the table was later dropped, or was altered by a statement that is missing from the binlog";
             Resolved::in_part(vec![None; asked.map.column_count()], None, cause)
         }
     }
@@ -78,7 +78,7 @@ fn around_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved,
             Resolved::in_part(
                 columns,
                 Some(doubtful),
-                "an ALTER TABLE that it does not have may have come before or after the row",
+                "an ALTER TABLE that is missing from the binlog may have run before or after the row was written",
             )
         }
     }

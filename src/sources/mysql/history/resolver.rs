@@ -104,8 +104,9 @@ impl Resolver {
             if kept.is_none() && fits_exactly && afterwards.row_time == Some(Ordering::Less) {
                 tracing::warn!(
                     table = asked.table,
-                    "the table was rebuilt or altered after rows that are read now, and the binlog has no ALTER TABLE for it: its \
-                     present columns fit the rows' types, and are used"
+                    "the table was rebuilt or altered after these rows were written, and the binlog has no ALTER \
+                     TABLE for that change: tailpost uses the table's current columns, which match the types in the \
+                     rows"
                 );
             }
         }
@@ -183,7 +184,7 @@ impl Resolver {
                     .for_each(|(_, ddl)| forward::apply(&mut tables, ddl)),
                 // The binlog file was purged in the meantime, or was written under another `gtid_mode`.
                 Err(error) if error.recovery() == Recovery::Halt => {
-                    tracing::debug!(error = %error_chain(&error), "an old binlog file cannot be searched for DDL");
+                    tracing::debug!(error = %error_chain(&error), "cannot search an old binlog file for DDL statements");
                     tables.clear();
                 }
                 Err(error) => return Err(error),

@@ -15,7 +15,8 @@ pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) ->
         Hosting::CloudSql => {
             let remedy = keep_binlog_longer(Hosting::CloudSql);
             let text = format!(
-                "the server does not show how long the service keeps its binlog; to outlast a longer outage, {remedy}"
+                "the server does not show how long the service keeps the binlog; if tailpost must survive a longer \
+                 outage, {remedy}"
             );
             vec![Finding::good("binlog retention", text)]
         }
@@ -28,10 +29,11 @@ async fn of_rds(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
     const SUBJECT: &str = "binlog retention hours";
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
     let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}; {SET_RDS_RETENTION}"));
-    let rows = match client.query("read the binlog's retention", &statement).await {
+    let rows = match client.query("read the binlog retention setting", &statement).await {
         Err(MysqlError::Server { source, .. }) if !source.heals() => {
             return Ok(warning(
-                "unknown without SELECT on mysql.rds_configuration, and by default the service removes binlog as soon as it can",
+                "unknown, because the DSN's user lacks SELECT on mysql.rds_configuration; by default the service \
+                 removes binlog files as soon as it can",
             ));
         }
         rows => rows?,
@@ -41,12 +43,16 @@ async fn of_rds(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
         .and_then(|row| row.first()?.as_deref()?.parse::<u32>().ok());
     Ok(match hours {
         None => warning(
-            "not set: the service removes binlog as soon as it can, so events are lost while tailpost is stopped",
+            "not set: the service removes binlog files as soon as it can, so events are lost while tailpost is \
+             stopped",
         ),
         Some(hours @ ..24) => warning(&format!(
-            "{hours}: when tailpost is stopped for longer, events are lost"
+            "{hours}: events are lost if tailpost is stopped for longer than this number of hours"
         )),
-        Some(hours) => Finding::good(SUBJECT, format!("{hours}: the service may remove older binlog")),
+        Some(hours) => Finding::good(
+            SUBJECT,
+            format!("{hours}: the service may remove binlog files that are older than this number of hours"),
+        ),
     })
 }
 
@@ -62,28 +68,46 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
     let mut findings = vec![match variables.get(AUTO_PURGE) {
         Some("OFF") => Finding::warning(
             AUTO_PURGE,
-            "OFF: the server never removes binlog for its age; purge it yourself, or set it to ON",
+            "OFF: the server never removes expired binlog files; purge them yourself, or set this variable to ON",
         ),
         _ => by_age(seconds, size.is_some()),
     }];
-    findings.extend(size.map(|(name, bytes)| Finding::warning(name, format!("{bytes:.0}: events are lost if more bytes of binlog are written while tailpost is stopped; set a size that lasts through any outage"))));
-    findings.extend(positive(READERS).map(|count| Finding::good(READERS, format!("{count:.0}: the server removes no binlog by itself while fewer replicas are connected, tailpost included"))));
+    findings.extend(size.map(|(name, bytes)| {
+        Finding::warning(
+            name,
+            format!(
+                "{bytes:.0}: events are lost if the server writes more than this number of bytes to the binlog while \
+         tailpost is stopped; set a size that is large enough for any outage"
+            ),
+        )
+    }));
+    findings.extend(positive(READERS).map(|count| Finding::good(READERS, format!("{count:.0}: the server does not remove binlog files automatically while fewer than this number of replicas \
+         are connected; tailpost counts as a replica"))));
     findings
 }
 
 fn by_age(seconds: Option<f64>, has_size_limit: bool) -> Finding {
     const SUBJECT: &str = "binlog_expire_logs_seconds";
-    const REMEDY: &str = "set a time that is longer than any outage";
+    const REMEDY: &str = "set a time that is longer than any outage of tailpost";
     match seconds {
-        None if has_size_limit => Finding::good(SUBJECT, "0: the server removes binlog only for its size"),
+        None if has_size_limit => Finding::good(
+            SUBJECT,
+            "0: the server removes binlog files only when the binlog exceeds its size limit",
+        ),
         None => Finding::warning(
             SUBJECT,
-            format!("0: the server never removes binlog by itself, until its disk is full; {REMEDY}"),
+            format!("0: the server never removes binlog files automatically, so its disk will fill up; {REMEDY}"),
         ),
         Some(seconds) if seconds < DAY_SECONDS => Finding::warning(
             SUBJECT,
-            format!("{seconds:.0}: when tailpost is stopped for longer, events are lost; {REMEDY}"),
+            format!(
+                "{seconds:.0}: events are lost if tailpost is stopped for longer than this number of seconds; \
+                 {REMEDY}"
+            ),
         ),
-        Some(seconds) => Finding::good(SUBJECT, format!("{seconds:.0}: the server may remove older binlog")),
+        Some(seconds) => Finding::good(
+            SUBJECT,
+            format!("{seconds:.0}: the server may remove binlog files that are older than this number of seconds"),
+        ),
     }
 }

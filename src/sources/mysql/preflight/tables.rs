@@ -59,8 +59,8 @@ pub(super) async fn selected(
     }
     for table in tables.iter().filter(|table| table.selection == Some(Selection::Table)) {
         if has_cascade(client, &table.full_name()).await? {
-            let text = "rows that a foreign key's CASCADE or SET NULL changes are not in this server's binlog, and are not \
-                        published; let the application change them itself";
+            let text = "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they \
+                 are not published; let the application change those rows itself";
             findings.push(Finding::warning(format!("table {}", table.full_name()), text));
         }
     }
@@ -105,12 +105,13 @@ pub(super) async fn old_rows(
         Ok(Err(error)) => {
             return Ok(vec![Finding::warning(
                 SUBJECT,
-                format!("a first start would fail: {}", error_chain(&error)),
+                format!("a start without a checkpoint would fail: {}", error_chain(&error)),
             )]);
         }
         Err(_) => {
             let text = format!(
-                "the binlog could not be searched for ALTER TABLE within {} s; `start: latest` leaves all old rows out",
+                "the search for ALTER TABLE statements in the binlog timed out after {} s; `start: latest` skips all \
+                 old rows",
                 PREVIEW.as_secs()
             );
             return Ok(vec![Finding::warning(SUBJECT, text)]);
@@ -128,7 +129,7 @@ pub(super) async fn old_rows(
     else {
         return Ok(vec![Finding::good(
             SUBJECT,
-            "the columns that the pipeline needs are known for all rows that a first start reads",
+            "the column names that the pipeline needs are known for all rows that a start without a checkpoint reads",
         )]);
     };
     invalid.dedup_by(|(_, later), (_, earlier)| (&later.table, &later.flaw) == (&earlier.table, &earlier.flaw));
@@ -136,8 +137,8 @@ pub(super) async fn old_rows(
         verdict,
         subject: SUBJECT.to_owned(),
         text: format!(
-            "rows of `{}` from {} on are invalid at a first start: {}. Leave them and all earlier rows out by \
-             `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
+            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Skip them and all \
+             earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
             rows.table,
             rows.from,
             rows.flaw.reason.split(';').next().unwrap_or_default(),
@@ -155,13 +156,15 @@ fn outbox_table(schema: &str, name: &str, engine: &str, counter: &str) -> Findin
         ("BLACKHOLE", counter) => Finding::warning(
             subject,
             format!(
-                "BLACKHOLE with the AUTO_INCREMENT column `{counter}`, which is 1 in each statement: it cannot tell events apart; map no event_id to it, the derived one does"
+                "BLACKHOLE with the AUTO_INCREMENT column `{counter}`, which restarts at 1 in each statement and so \
+                 cannot identify an event; do not map event_id to this column: the id that tailpost derives is unique"
             ),
         ),
         _ => Finding::good(
             subject,
             format!(
-                "{engine}: rows stay in the table until the application deletes them; with BLACKHOLE nothing stays"
+                "{engine}: rows stay in the table until the application deletes them; a BLACKHOLE table would store \
+                 no rows"
             ),
         ),
     }

@@ -69,10 +69,11 @@ pub(super) enum Content {
 /// Why a cell's bytes are not a valid value for its column.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CellError {
-    #[error("text is not UTF-8")]
+    #[error("the column's text is not valid UTF-8")]
     NotUtf8,
     #[error(
-        "the column was altered since, and the binlog does not hold its former type; binlog_row_metadata=FULL prevents this"
+        "the column was altered after the row was written, and the binlog does not have its former type; \
+         binlog_row_metadata=FULL prevents this error"
     )]
     UnknownType,
     #[error(transparent)]
@@ -83,13 +84,13 @@ pub enum CellError {
     Temporal(#[from] TemporalError),
     #[error(transparent)]
     Json(#[from] JsonbError),
-    #[error("uncompress value")]
+    #[error("cannot decompress the value of a COMPRESSED column")]
     Compressed(#[from] CompressedError),
-    #[error("ENUM has the string {found}, expected at most {expected}")]
+    #[error("an ENUM value has the index {found}, expected at most {expected}")]
     Enum { found: u64, expected: usize },
-    #[error("SET has bits beyond its {expected} strings")]
+    #[error("a SET value has a bit for a member that does not exist: the column has {expected} members")]
     Set { expected: usize },
-    #[error("value has {found} bytes, expected at most {expected}")]
+    #[error("a column value has {found} bytes, expected at most {expected}")]
     TooLong { found: usize, expected: usize },
 }
 

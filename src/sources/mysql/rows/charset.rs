@@ -23,9 +23,9 @@ pub(crate) struct Charset(&'static CharsetDefinition);
 /// Why a string cannot be decoded from its character set to UTF-8.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CharsetError {
-    #[error("text is not {charset}: no character at byte {at}")]
+    #[error("the column's text is not valid {charset}: invalid character at byte {at}")]
     NoCharacter { charset: &'static str, at: usize },
-    #[error("binary string is no text: expected a character set")]
+    #[error("cannot decode a binary string as text: expected a column with a character set")]
     Binary,
 }
 

@@ -82,13 +82,13 @@ pub(super) enum ColumnType {
 /// Why a column's type in a TABLE_MAP event cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TypeError {
-    #[error("column type {found} is unknown")]
+    #[error("the binlog has the unknown column type {found}")]
     Unknown { found: u8 },
-    #[error("fractional digits are {found}, expected at most 6")]
+    #[error("a time column has {found} fractional digits, expected at most 6")]
     FractionalDigits { found: u8 },
-    #[error("bits are {found}, expected 1 to 64")]
+    #[error("a BIT column has {found} bits, expected 1 to 64")]
     Bits { found: u16 },
-    #[error("length or number has {found} bytes, expected 1 to {expected}")]
+    #[error("a column's length prefix, ENUM index or SET bitmask has {found} bytes, expected 1 to {expected}")]
     Width { found: u8, expected: u8 },
     #[error(transparent)]
     Decimal(#[from] DecimalError),
@@ -204,10 +204,13 @@ impl fmt::Display for ColumnType {
             Self::OldTimestamp => f.write_str("TIMESTAMP in the old format"),
             Self::Char { bytes } => write!(f, "CHAR or BINARY of {bytes} bytes"),
             Self::VarChar { bytes } => write!(f, "VARCHAR or VARBINARY of {bytes} bytes"),
-            Self::Blob { length_bytes } => write!(f, "TEXT or BLOB with lengths of {length_bytes} bytes"),
+            Self::Blob { length_bytes } => write!(f, "TEXT or BLOB with a length prefix of {length_bytes} bytes"),
             Self::CompressedVarChar { bytes } => write!(f, "VARCHAR COMPRESSED of {bytes} bytes"),
             Self::CompressedBlob { length_bytes } => {
-                write!(f, "TEXT or BLOB COMPRESSED with lengths of {length_bytes} bytes")
+                write!(
+                    f,
+                    "TEXT or BLOB COMPRESSED with a length prefix of {length_bytes} bytes"
+                )
             }
             Self::Enum { bytes } => write!(f, "ENUM of {bytes} bytes"),
             Self::Set { bytes } => write!(f, "SET of {bytes} bytes"),
@@ -310,22 +313,38 @@ mod tests {
     #[test]
     fn metadata_that_no_server_writes_is_an_error() {
         let cases: [(u8, &[u8], &str); 12] = [
-            (0, b"", "column type 0 is unknown"),
-            (20, b"\x01\x04", "column type 20 is unknown"),
-            (253, b"\x10\x00", "column type 253 is unknown"),
-            (254, b"\xF5\x04", "column type 245 is unknown"),
-            (247, b"\xC7\x01", "column type 199 is unknown"),
-            (247, b"\xF7\x03", "length or number has 3 bytes, expected 1 to 2"),
-            (252, b"\x05", "length or number has 5 bytes, expected 1 to 4"),
-            (245, b"\x00", "length or number has 0 bytes, expected 1 to 4"),
-            (19, b"\x07", "fractional digits are 7, expected at most 6"),
-            (16, b"\x01\x08", "bits are 65, expected 1 to 64"),
+            (0, b"", "the binlog has the unknown column type 0"),
+            (20, b"\x01\x04", "the binlog has the unknown column type 20"),
+            (253, b"\x10\x00", "the binlog has the unknown column type 253"),
+            (254, b"\xF5\x04", "the binlog has the unknown column type 245"),
+            (247, b"\xC7\x01", "the binlog has the unknown column type 199"),
+            (
+                247,
+                b"\xF7\x03",
+                "a column's length prefix, ENUM index or SET bitmask has 3 bytes, expected 1 to 2",
+            ),
+            (
+                252,
+                b"\x05",
+                "a column's length prefix, ENUM index or SET bitmask has 5 bytes, expected 1 to 4",
+            ),
+            (
+                245,
+                b"\x00",
+                "a column's length prefix, ENUM index or SET bitmask has 0 bytes, expected 1 to 4",
+            ),
+            (19, b"\x07", "a time column has 7 fractional digits, expected at most 6"),
+            (16, b"\x01\x08", "a BIT column has 65 bits, expected 1 to 64"),
             (
                 246,
                 b"\x02\x03",
-                "decimal(2,3) does not exist: expected a precision of 1 to 81 and a scale up to it",
+                "decimal(2,3) is not a valid column type: expected a precision of 1 to 81 and a scale of at most the precision",
             ),
-            (15, b"\x10", "column metadata is cut: found 1 bytes, expected 2"),
+            (
+                15,
+                b"\x10",
+                "the field `column metadata` of a binlog event is truncated: found 1 bytes, expected 2",
+            ),
         ];
         for (code, metadata, expected) in cases {
             let error = ColumnType::read(code, &mut RowReader::new(metadata)).unwrap_err();

@@ -11,13 +11,13 @@ use super::reader::{ReadError, RowReader, uint_be};
 /// Why a value of a `COMPRESSED` column cannot be decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompressedError {
-    #[error("method is {found}, expected 0 or 8")]
+    #[error("the compression method of a column value is {found}, expected 0 or 8")]
     Method { found: u8 },
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("uncompressed length is {found}, expected at most {expected}")]
+    #[error("the uncompressed length of a column value is {found} bytes, expected at most {expected}")]
     TooLong { found: u64, expected: u64 },
-    #[error("zlib stream is damaged, or its length is not the declared {expected}")]
+    #[error("the zlib stream of a column value is damaged, or does not decompress to the declared {expected} bytes")]
     Stream { expected: u64 },
 }
 

@@ -23,16 +23,19 @@ const SIGN_BIT: u8 = 0x80;
 /// Why bytes are not a valid DECIMAL of the given precision and scale.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecimalError {
-    #[error("decimal({precision},{scale}) does not exist: expected a precision of 1 to 81 and a scale up to it")]
+    #[error(
+        "decimal({precision},{scale}) is not a valid column type: expected a precision of 1 to 81 and a scale of at \
+         most the precision"
+    )]
     Shape { precision: u8, scale: u8 },
-    #[error("decimal({precision},{scale}) has the wrong length: found {found} bytes, expected {expected}")]
+    #[error("a decimal({precision},{scale}) value has the wrong length: found {found} bytes, expected {expected}")]
     Length {
         precision: u8,
         scale: u8,
         found: usize,
         expected: usize,
     },
-    #[error("decimal({precision},{scale}) has a group that is no number of {digits} digits")]
+    #[error("a decimal({precision},{scale}) value is damaged: a group of {digits} digits holds a larger number")]
     Group { precision: u8, scale: u8, digits: usize },
 }
 

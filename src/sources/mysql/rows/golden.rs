@@ -468,7 +468,8 @@ fn updates_of_parts_of_json_are_refused_and_counted() {
         let [Err(error)] = rows.as_slice() else {
             panic!("{rows:?}")
         };
-        let expected = "update of `golden.pj` holds a difference of the JSON document `j`, expected the whole one";
+        let expected =
+            "an update of `golden.pj` has only the changed part of the JSON document `j`, expected the whole document";
         assert_eq!(error.to_string(), expected);
         assert_eq!(count_rows(&plan, kind, &body), Ok(1));
     }

@@ -47,19 +47,20 @@ const MAX_LENGTH_LEN: usize = 5;
 /// offset is that of its array or object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JsonbError {
-    #[error("json {part} at byte {at} is cut short: found {found} bytes, expected {expected} or more")]
+    #[error("the binary JSON {part} at byte {at} is truncated: found {found} bytes, expected {expected} or more")]
     Short {
         part: &'static str,
         at: usize,
         found: usize,
         expected: usize,
     },
-    #[error("json value at byte {at} has the unknown type {tag}")]
+    #[error("the binary JSON value at byte {at} has the unknown type {tag}")]
     UnknownType { at: usize, tag: u8 },
-    #[error("json literal at byte {at} is unknown: found {found}, expected 0, 1 or 2")]
+    #[error("the binary JSON literal at byte {at} is unknown: found {found}, expected 0, 1 or 2")]
     UnknownLiteral { at: usize, found: u8 },
     #[error(
-        "json {part} of the array or object at byte {at} lies in its head: found place {place}, expected {expected} or more"
+        "a {part} of the binary JSON array or object at byte {at} overlaps the header: found offset {place}, \
+         expected {expected} or more"
     )]
     InHead {
         part: &'static str,
@@ -67,17 +68,17 @@ pub enum JsonbError {
         place: usize,
         expected: usize,
     },
-    #[error("json value at byte {at} shares bytes with another one")]
+    #[error("the binary JSON value at byte {at} overlaps another value")]
     Shared { at: usize },
-    #[error("json document is nested too deeply: found more than {MAX_DEPTH} levels at byte {at}")]
+    #[error("the binary JSON document is nested too deeply: found more than {MAX_DEPTH} levels at byte {at}")]
     TooDeep { at: usize },
-    #[error("json length at byte {at} is too large: expected at most 32 bits in {MAX_LENGTH_LEN} bytes")]
+    #[error("the binary JSON length at byte {at} is too large: expected at most 32 bits in {MAX_LENGTH_LEN} bytes")]
     Length { at: usize },
-    #[error("json number at byte {at} is not finite")]
+    #[error("the binary JSON number at byte {at} is not finite")]
     NotFinite { at: usize },
-    #[error("json value at byte {at} cannot be read")]
+    #[error("cannot decode the binary JSON value at byte {at}")]
     Opaque { at: usize, source: OpaqueError },
-    #[error("json document is not UTF-8")]
+    #[error("the binary JSON document contains text that is not valid UTF-8")]
     NotUtf8,
 }
 
@@ -205,7 +206,7 @@ impl<'d> JsonbContainer<'d> {
         // Saturate on overflow: the result is then longer than any document, and fails the length check.
         let keys_end = count.saturating_mul(key_entry_len).saturating_add(counts_len);
         let head_len = count.saturating_mul(TAG_LEN + F::WORD_LEN).saturating_add(keys_end);
-        let head = body.first(head_len, "head")?;
+        let head = body.first(head_len, "header")?;
         Ok(Self {
             body,
             head_len,

@@ -12,21 +12,23 @@ use super::table_map::{MapColumn, MapFlavor};
 pub enum MetadataError {
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("field {field} names column {found}, expected less than {expected}")]
+    #[error("the table metadata field {field} refers to column {found}, expected less than {expected}")]
     NoSuchColumn {
         field: &'static str,
         found: u64,
         expected: usize,
     },
-    #[error("field {field} has {found} bytes too many")]
+    #[error("the table metadata field {field} has {found} unexpected bytes at its end")]
     Trailing { field: &'static str, found: usize },
-    #[error("field {field} has {found} strings for a column, expected at most {expected}")]
+    #[error(
+        "the table metadata field {field} lists {found} ENUM or SET members for a column, expected at most {expected}"
+    )]
     StringCount {
         field: &'static str,
         found: u64,
         expected: usize,
     },
-    #[error("field {field} is not UTF-8")]
+    #[error("the table metadata field {field} is not valid UTF-8")]
     NotUtf8 { field: &'static str },
 }
 
@@ -45,8 +47,8 @@ pub(super) fn read(
     let is_character = |column: &MapColumn| column.kind.has_charset_entry(flavor);
     let mut has_key = false;
     while !reader.is_empty() {
-        let field = reader.u8("type of a field")?;
-        let value = RowReader::new(reader.lenenc_bytes("value of a field")?);
+        let field = reader.u8("metadata field type")?;
+        let value = RowReader::new(reader.lenenc_bytes("metadata field value")?);
         match field {
             1 => signedness(value, flavor, columns)?,
             2 => default_charset(value, "DEFAULT_CHARSET", columns, is_character)?,

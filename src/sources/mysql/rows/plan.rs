@@ -36,11 +36,12 @@ pub(crate) struct TablePlan {
 /// Why a table's rows cannot be decoded. The error persists until the server's settings, the table or tailpost change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    #[error("log does not name the columns of `{table}`: set binlog_row_metadata=FULL in the server")]
+    #[error("the binlog has no column names for `{table}`: set binlog_row_metadata=FULL on the server")]
     NoNames { table: String },
     #[error(
-        "`{table}` has {found} columns in the database, expected {expected} as in the log: it was altered since, or has \
-         columns that only the log shows; set binlog_row_metadata=FULL in the server"
+        "`{table}` has {found} columns in the database, expected {expected} as in the binlog: the table was altered \
+         after the rows were written, or has hidden columns that only the binlog shows; set binlog_row_metadata=FULL \
+         on the server"
     )]
     ColumnCount {
         table: String,
@@ -48,8 +49,8 @@ pub enum PlanError {
         expected: usize,
     },
     #[error(
-        "column `{column}` of `{table}` is {found} in the database, expected {expected} as in the log: it was altered \
-         since; set binlog_row_metadata=FULL in the server"
+        "column `{column}` of `{table}` is {found} in the database, expected {expected} as in the binlog: the column \
+         was altered after the rows were written; set binlog_row_metadata=FULL on the server"
     )]
     DoesNotFit {
         table: String,
@@ -58,31 +59,34 @@ pub enum PlanError {
         found: String,
         expected: String,
     },
-    #[error("column `{column}` of `{table}` is not in the database any more, which alone knows the type of {kind}")]
+    #[error(
+        "column `{column}` of `{table}` is not in the database any more, so its exact type is unknown: the binlog \
+         only says {kind}"
+    )]
     Gone {
         table: String,
         column: String,
         kind: String,
     },
-    #[error("log does not hold the {what} of column `{column}` of `{table}`: expected it there or in the database")]
+    #[error("cannot find the {what} of column `{column}` of `{table}` in the binlog or in the database")]
     Lacks {
         table: String,
         column: String,
         what: &'static str,
     },
-    #[error("column `{column}` of `{table}` has the collation {collation}, whose charset is not known")]
+    #[error("column `{column}` of `{table}` has the collation {collation}, whose charset tailpost does not know")]
     UnknownCollation {
         table: String,
         column: String,
         collation: u64,
     },
-    #[error("column `{column}` of `{table}` has the charset `{charset}`, which is not known")]
+    #[error("column `{column}` of `{table}` has the charset `{charset}`, which tailpost does not know")]
     UnknownCharset {
         table: String,
         column: String,
         charset: String,
     },
-    #[error("strings of column `{column}` of `{table}` are not in its charset")]
+    #[error("the ENUM or SET members of column `{column}` of `{table}` are not valid text in the column's charset")]
     Strings {
         table: String,
         column: String,
@@ -452,12 +456,12 @@ impl Planner<'_> {
     fn is_unsigned(&self, facts: &ColumnFacts<'_>) -> Result<bool, PlanError> {
         let described = facts.described.map(|it| it.type_text().is_unsigned());
         let unsigned = facts.mapped.unsigned.or(described);
-        unsigned.ok_or_else(|| self.lacks(facts, "sign"))
+        unsigned.ok_or_else(|| self.lacks(facts, "signedness"))
     }
 
     fn digits(&self, facts: &ColumnFacts<'_>) -> Result<u8, PlanError> {
         let digits = facts.described.and_then(|it| it.type_text().digits());
-        digits.ok_or_else(|| self.lacks(facts, "fractional digits"))
+        digits.ok_or_else(|| self.lacks(facts, "number of fractional digits"))
     }
 
     fn content(&self, facts: &ColumnFacts<'_>) -> Result<Content, PlanError> {
@@ -516,7 +520,7 @@ impl Planner<'_> {
             }
             (None, described) => {
                 let strings = described.and_then(|it| it.type_text().strings());
-                let strings = strings.ok_or_else(|| self.lacks(facts, "strings"))?;
+                let strings = strings.ok_or_else(|| self.lacks(facts, "ENUM or SET members"))?;
                 let copied = strings.iter().map(|string| Bytes::copy_from_slice(string.as_bytes()));
                 copied.collect()
             }

@@ -10,13 +10,15 @@ pub(super) struct RowReader<'b> {
 /// Why a field of a binlog event cannot be read: the bytes end too early, or a length prefix is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    #[error("{field} is cut: found {found} bytes, expected {expected}")]
+    #[error("the field `{field}` of a binlog event is truncated: found {found} bytes, expected {expected}")]
     Short {
         field: &'static str,
         found: usize,
         expected: usize,
     },
-    #[error("{field} starts with the byte {found:#04x}, expected a length-encoded integer")]
+    #[error(
+        "the field `{field}` of a binlog event starts with the byte {found:#04x}, expected a length-encoded integer"
+    )]
     NotALength { field: &'static str, found: u8 },
 }
 
@@ -134,11 +136,14 @@ mod tests {
     fn lengths_beyond_the_bytes_say_what_was_there() {
         let error = RowReader::new(b"\xFE\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7Fab").lenenc_bytes("column name");
         let found = error.unwrap_err().to_string();
-        assert_eq!(found, "column name is cut: found 2 bytes, expected 9223372036854775807");
+        assert_eq!(
+            found,
+            "the field `column name` of a binlog event is truncated: found 2 bytes, expected 9223372036854775807"
+        );
         let error = RowReader::new(b"\xFB").lenenc("column name").unwrap_err().to_string();
         assert_eq!(
             error,
-            "column name starts with the byte 0xfb, expected a length-encoded integer"
+            "the field `column name` of a binlog event starts with the byte 0xfb, expected a length-encoded integer"
         );
     }
 }

@@ -94,22 +94,22 @@ pub(crate) struct GuessedColumn {
 /// Why a TABLE_MAP event cannot be parsed. Without that event, the table's rows cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TableMapError {
-    #[error("read table map")]
+    #[error("cannot read a TABLE_MAP event")]
     Read(#[from] ReadError),
-    #[error("{what} of a table map is not UTF-8, or does not end in a zero byte")]
+    #[error("the {what} in a TABLE_MAP event is not valid UTF-8, or does not end in a zero byte")]
     Name { what: &'static str },
-    #[error("`{table}` has {found} columns in its table map, expected 1 to {MAX_COLUMNS}")]
+    #[error("the TABLE_MAP event of `{table}` has {found} columns, expected 1 to {MAX_COLUMNS}")]
     ColumnCount { table: String, found: u64 },
-    #[error("read type of column {number} of `{table}`")]
+    #[error("cannot read the type of column {number} of `{table}`")]
     Type {
         table: String,
         /// The column's number, counted from 1.
         number: usize,
         source: TypeError,
     },
-    #[error("table map of `{table}` has {found} bytes of column metadata too many")]
+    #[error("the TABLE_MAP event of `{table}` has {found} unexpected bytes at the end of its column metadata")]
     TrailingMetadata { table: String, found: usize },
-    #[error("read metadata of `{table}` in its table map")]
+    #[error("cannot read the metadata in the TABLE_MAP event of `{table}`")]
     Metadata { table: String, source: MetadataError },
 }
 

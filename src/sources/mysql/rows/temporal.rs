@@ -9,7 +9,7 @@ use crate::model::calendar::Date;
 
 /// The error for a date or time value that no server would store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{kind} has a part out of range")]
+#[error("a {kind} value in the binlog is out of range")]
 pub struct TemporalError {
     pub kind: &'static str,
 }

@@ -32,25 +32,28 @@ pub(crate) struct RowPair {
 /// Why the rows of an event cannot be decoded. A retry cannot help, but other events are not affected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
-    #[error("rows of `{table}` have {found} columns, expected {expected} as in its table map")]
+    #[error("a rows event of `{table}` has {found} columns, expected {expected} as in the table's TABLE_MAP event")]
     ColumnCount { table: String, found: u64, expected: usize },
     /// An update logged only a JSON diff, which tailpost does not apply to the old document. The following rows can
     /// still be read.
-    #[error("update of `{table}` holds a difference of the JSON document `{column}`, expected the whole one")]
+    #[error(
+        "an update of `{table}` has only the changed part of the JSON document `{column}`, expected the whole \
+         document"
+    )]
     Difference { table: String, column: String },
-    #[error("rows of `{table}` hold no column, but {found} bytes")]
+    #[error("a rows event of `{table}` lists no columns, but has {found} bytes of row data")]
     BareRows { table: String, found: usize },
-    #[error("read rows event of `{table}`")]
+    #[error("cannot read a rows event of `{table}`")]
     Event { table: String, source: ReadError },
     /// A row ends in the middle of a cell, so the start of the next row is unknown.
-    #[error("read column `{column}` of `{table}`")]
+    #[error("cannot read column `{column}` of `{table}`")]
     Cut {
         table: String,
         column: String,
         source: ReadError,
     },
     /// A cell's value cannot be decoded. The following rows can still be read.
-    #[error("read column `{column}` of `{table}`")]
+    #[error("cannot read column `{column}` of `{table}`")]
     Cell {
         table: String,
         column: String,
@@ -367,7 +370,7 @@ impl<'p> Walk<'p> {
             return Ok(&[]);
         }
         let documents = self.plan.cells().iter().filter(|cell| cell.is_document()).count();
-        let differences = reader.take("bitmap of differences", documents.div_ceil(8));
+        let differences = reader.take("bitmap of partial JSON updates", documents.div_ceil(8));
         differences.map_err(|source| self.in_event(source))
     }
 

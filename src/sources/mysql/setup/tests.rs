@@ -107,17 +107,19 @@ fn a_given_set_must_hold_what_was_purged_and_only_what_there_is() {
     );
     let error = begin(&server, &start("A:1-2")).unwrap_err();
     assert!(
-        error.contains(&format!("lacks {A}:3: they come after the start and were purged")),
+        error.contains(&format!(
+            "lacks {A}:3: these transactions come after the start position and were purged"
+        )),
         "{error}"
     );
     let error = begin(&server, &start("A:1-12,B:1")).unwrap_err();
     assert!(
-        error.contains(&format!("lacks {A}:10-12,{B}:1: it never had them")),
+        error.contains(&format!("lacks {A}:10-12,{B}:1: the server never had them")),
         "{error}"
     );
     let error = begin(&mariadb("", "0-1-9"), &start("A:1-5")).unwrap_err();
     assert!(
-        error.contains("the place to begin at is a GTID set of MySQL, and the server is MariaDB"),
+        error.contains("the start position is a GTID set of MySQL, but the server is MariaDB"),
         "{error}"
     );
 }
@@ -199,7 +201,7 @@ fn a_set_whose_next_transactions_were_purged_halts() {
     let server = with_gtids("A:1-9", "A:1-7");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.end());
     let missing = format!("the missing transactions are {A}:6-7");
-    let oldest = format!("the oldest that the server has is binlog.000007:4, behind {A}:1-7");
+    let oldest = format!("the oldest position on the server is binlog.000007:4, after {A}:1-7");
     let then = refused(&position, &server, &[&missing, &oldest, "--accept-gap"]);
     assert_eq!(then.base, MysqlBase::Gtids(set("A:1-7")));
 }
@@ -345,7 +347,7 @@ fn a_place_in_a_file_belongs_to_one_server() {
     let mut other = good;
     other.server.uuid = Some(B.into());
     assert_eq!(
-        refused(&other, &server, &["the server is another one", A, B]).place,
+        refused(&other, &server, &["the DSN leads to a different server", A, B]).place,
         earliest
     );
 }

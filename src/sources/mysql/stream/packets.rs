@@ -93,7 +93,7 @@ impl BinlogStream {
             kept.extend_from_slice(&piece);
             if kept.len() > large.size {
                 return Err(MysqlError::Malformed {
-                    expected: "no more of an event than its header says",
+                    expected: "a binlog event that is not longer than the size in its header",
                 });
             }
         } else {
@@ -117,7 +117,7 @@ impl BinlogStream {
             self.assembler.apply(event.freeze())?;
         } else if self.assembler.is_inside_event() {
             return Err(MysqlError::Malformed {
-                expected: "as much of an event as its header says",
+                expected: "a binlog event that is not shorter than the size in its header",
             });
         }
         Ok(true)

@@ -190,8 +190,14 @@ fn a_format_that_cannot_be_read_is_an_error() {
         error.to_string()
     };
     let event = "binlog event FORMAT_DESCRIPTION";
-    assert_eq!(change(0, 3), format!("{event} has the binlog version 3: expected 4"));
-    assert_eq!(change(56, 20), format!("{event} has the header length 20: expected 19"));
+    assert_eq!(
+        change(0, 3),
+        format!("{event} has the value 3 in the field `binlog version`: expected 4")
+    );
+    assert_eq!(
+        change(56, 20),
+        format!("{event} has the value 20 in the field `header length`: expected 19")
+    );
     let algorithm = change(good.len() - 1, 2);
     assert_eq!(
         algorithm,

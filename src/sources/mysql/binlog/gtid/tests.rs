@@ -57,7 +57,7 @@ fn an_anonymous_transaction_has_no_gtid() {
     };
     assert_eq!(anonymous, expected);
     let error = gtid(EventKind::ANONYMOUS_GTID, untagged(1, 7, &[])).unwrap_err();
-    let expected = "binlog event ANONYMOUS_GTID has the transaction number 7: expected 0";
+    let expected = "binlog event ANONYMOUS_GTID has the value 7 in the field `transaction number`: expected 0";
     assert_eq!(error.to_string(), expected);
 }
 
@@ -135,7 +135,7 @@ fn a_field_of_a_newer_server_is_ignored_unless_it_must_be_known() {
     let error = gtid(EventKind::GTID_TAGGED, tagged(13, &fields))
         .unwrap_err()
         .to_string();
-    let expected = "binlog event GTID_TAGGED has the last field that must be known 13: expected 12 or less";
+    let expected = "binlog event GTID_TAGGED has the value 13 in the field `last required field`: expected 12 or less";
     assert_eq!(error, expected);
 }
 

@@ -75,33 +75,30 @@ fn fields_that_are_missing_new_or_wrong_are_errors() {
     for (data, expected) in [
         (
             fields(5, &[7], &[], b"bytes"),
-            "has the compression 7: expected 0 (zstd) or 255 (none)",
+            "has the value 7 in the field `compression`: expected 0 (zstd) or 255 (none)",
         ),
         (
             fields(6, &[0], &[], b"bytes"),
-            "is cut short in its payload: found 5 bytes, expected 6",
+            "is truncated in the field `payload`: found 5 bytes, expected 6",
         ),
-        (
-            fields(4, &[0], &[], b"bytes"),
-            "goes on behind its end: found 1 bytes more",
-        ),
+        (fields(4, &[0], &[], b"bytes"), "has 1 unexpected bytes after its end"),
         (
             fields(5, &[0, 0], &[], b"bytes"),
-            "goes on behind its end: found 1 bytes more",
+            "has 1 unexpected bytes after its end",
         ),
         (
             fields(5, &[], &[], b"bytes"),
-            "is cut short in its compression: found 0 bytes, expected 1",
+            "is truncated in the field `compression`: found 0 bytes, expected 1",
         ),
-        (vec![2, 1, 0, 0], "lacks its payload size"),
-        (vec![1, 1, 0, 0], "lacks its compression"),
+        (vec![2, 1, 0, 0], "lacks the field `payload size`"),
+        (vec![1, 1, 0, 0], "lacks the field `compression`"),
         (
             vec![2, 1, 0],
-            "is cut short in its field type: found 0 bytes, expected 1",
+            "is truncated in the field `field type`: found 0 bytes, expected 1",
         ),
         (
             vec![1, 1, 0xFB, 0],
-            "has the payload size 251: expected a length-encoded integer",
+            "has the value 251 in the field `payload size`: expected a length-encoded integer",
         ),
     ] {
         let error = decode(&mut mysql(), EventKind::TRANSACTION_PAYLOAD, data).unwrap_err();

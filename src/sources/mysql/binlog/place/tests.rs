@@ -90,6 +90,6 @@ fn a_name_that_no_file_has_is_an_error() {
         rotate(name.as_bytes()).unwrap_err();
     }
     let error = rotate(b"binlog.000001\x93\x0A\x1B\xDE").unwrap_err().to_string();
-    let expected = "binlog event ROTATE names the file `binlog.000001\u{FFFD}\\n\\u{1b}\u{FFFD}`: expected a binlog's name, which ends with a dot and digits";
+    let expected = "binlog event ROTATE names the file `binlog.000001\u{FFFD}\\n\\u{1b}\u{FFFD}`: expected a binlog file name, which ends with a dot and digits";
     assert_eq!(error, expected);
 }

@@ -48,14 +48,14 @@ fn integers_have_their_sign() {
 fn choices_are_the_strings_they_number() {
     let column = |kind, bytes| SampleColumn::new(254, &[kind, bytes]).of_strings(&["a", "é", "c"]);
     let found = texts(column(247, 1), &[b"\0", b"\x01", b"\x02", b"\x03", b"\x04"]);
-    let invalid = Err("ENUM has the string 4, expected at most 3".to_owned());
+    let invalid = Err("an ENUM value has the index 4, expected at most 3".to_owned());
     assert_eq!(
         found,
         [Ok(text("")), Ok(text("a")), Ok(text("é")), Ok(text("c")), invalid]
     );
     assert_eq!(texts(column(247, 2), &[b"\x02\0"]), [Ok(text("é"))]);
     let found = texts(column(248, 1), &[b"\0", b"\x02", b"\x05", b"\x07", b"\x08"]);
-    let invalid = Err("SET has bits beyond its 3 strings".to_owned());
+    let invalid = Err("a SET value has a bit for a member that does not exist: the column has 3 members".to_owned());
     assert_eq!(
         found,
         [Ok(text("")), Ok(text("é")), Ok(text("a,c")), Ok(text("a,é,c")), invalid]
@@ -73,14 +73,14 @@ fn fixed_bytes_have_their_zeros_again() {
     let column = || SampleColumn::new(254, &[254, 4]).in_collation(63);
     let bytes = |bytes: &[u8]| Ok(Value::Bytes(Bytes::copy_from_slice(bytes)));
     let found = texts(column(), &[b"\0", b"\x01a", b"\x04abcd", b"\x05abcde"]);
-    let too_long = Err("value has 5 bytes, expected at most 4".to_owned());
+    let too_long = Err("a column value has 5 bytes, expected at most 4".to_owned());
     assert_eq!(found, [bytes(b"\0\0\0\0"), bytes(b"a\0\0\0"), bytes(b"abcd"), too_long]);
 }
 
 #[test]
 fn text_that_is_not_in_its_charset_is_an_error() {
     let varchar = || SampleColumn::new(15, &[40, 0]);
-    let not_utf8 = Err("text is not UTF-8".to_owned());
+    let not_utf8 = Err("the column's text is not valid UTF-8".to_owned());
     assert_eq!(
         texts(varchar(), &[b"\x02a\xFF", b"\x02\xC3\xA9"]),
         [not_utf8, Ok(text("é"))]
@@ -92,7 +92,7 @@ fn text_that_is_not_in_its_charset_is_an_error() {
     assert_eq!(
         found,
         [
-            Err("text is not utf16: no character at byte 0".to_owned()),
+            Err("the column's text is not valid utf16: invalid character at byte 0".to_owned()),
             Ok(text("☃"))
         ]
     );
@@ -104,19 +104,23 @@ fn other_damage_names_its_kind() {
         (
             SampleColumn::new(246, &[2, 0]),
             b"\xFF",
-            "decimal(2,0) has a group that is no number of 2 digits",
+            "a decimal(2,0) value is damaged: a group of 2 digits holds a larger number",
         ),
         (
             SampleColumn::new(10, b""),
             b"\xFF\xFF\xFF",
-            "DATE has a part out of range",
+            "a DATE value in the binlog is out of range",
         ),
         (
             SampleColumn::new(245, &[4]),
             b"\x01\0\0\0\xFF",
-            "json value at byte 1 has the unknown type 255",
+            "the binary JSON value at byte 1 has the unknown type 255",
         ),
-        (SampleColumn::new(140, &[1]), b"\x01\x20", "uncompress value"),
+        (
+            SampleColumn::new(140, &[1]),
+            b"\x01\x20",
+            "cannot decompress the value of a COMPRESSED column",
+        ),
     ];
     for (column, cell, expected) in cases {
         assert_eq!(texts(column, &[cell]), [Err(expected.to_owned())]);

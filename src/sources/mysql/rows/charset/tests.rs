@@ -164,7 +164,10 @@ fn what_is_no_character_is_an_error_with_its_place() {
         assert_eq!(error, CharsetError::NoCharacter { charset, at });
     }
     let error = named("gbk").decode(b"a\x81").unwrap_err();
-    assert_eq!(error.to_string(), "text is not gbk: no character at byte 1");
+    assert_eq!(
+        error.to_string(),
+        "the column's text is not valid gbk: invalid character at byte 1"
+    );
 }
 
 fn any_text() -> impl Strategy<Value = Vec<u8>> {

@@ -39,19 +39,22 @@ fn damaged_values_say_what_is_wrong() {
     let mut value = compress(&[7; 500], true);
     assert_eq!(
         inflate(&value, 499).unwrap_err(),
-        "uncompressed length is 500, expected at most 499"
+        "the uncompressed length of a column value is 500 bytes, expected at most 499"
     );
-    assert_eq!(inflate(b"\x10abc", 9).unwrap_err(), "method is 1, expected 0 or 8");
+    assert_eq!(
+        inflate(b"\x10abc", 9).unwrap_err(),
+        "the compression method of a column value is 1, expected 0 or 8"
+    );
     assert_eq!(
         inflate(b"\x84\0\0", 9).unwrap_err(),
-        "uncompressed length is cut: found 2 bytes, expected 4"
+        "the field `uncompressed length` of a binlog event is truncated: found 2 bytes, expected 4"
     );
     // Before anything is allocated.
     assert_eq!(
         inflate(b"\x84\xFF\xFF\xFF\xFFx", u32::MAX).unwrap_err(),
-        "uncompressed length is 4294967295, expected at most 1032"
+        "the uncompressed length of a column value is 4294967295 bytes, expected at most 1032"
     );
-    let damaged = "zlib stream is damaged, or its length is not the declared 501";
+    let damaged = "the zlib stream of a column value is damaged, or does not decompress to the declared 501 bytes";
     value[4] += 1;
     assert_eq!(inflate(&value, 999).unwrap_err(), damaged);
     value[4] -= 2;

@@ -63,13 +63,13 @@ fn what_is_no_number_is_an_error() {
     let error = printed(b"\x80", 4, 0).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "decimal(4,0) has the wrong length: found 1 bytes, expected 2"
+        "a decimal(4,0) value has the wrong length: found 1 bytes, expected 2"
     );
     assert!(matches!(printed(b"", 1, 0), Err(DecimalError::Length { found: 0, .. })));
     let error = printed(b"\x8F\xFF", 3, 0).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "decimal(3,0) has a group that is no number of 3 digits"
+        "a decimal(3,0) value is damaged: a group of 3 digits holds a larger number"
     );
     assert!(printed(b"\xBB\x9A\xCA\0", 9, 0).is_err());
 }

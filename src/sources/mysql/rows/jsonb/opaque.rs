@@ -23,13 +23,16 @@ const LINE_BYTES: usize = LINE_LEN / 4 * 3;
 /// Why an opaque value in binary JSON is not valid for its column type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpaqueError {
-    #[error("number has no precision and scale: found {found} bytes, expected 3 or more")]
+    #[error(
+        "a DECIMAL value in a JSON document is truncated: found {found} bytes, expected 3 or more, with precision \
+         and scale"
+    )]
     NoShape { found: usize },
-    #[error("number is no decimal")]
+    #[error("a DECIMAL value in a JSON document is invalid")]
     Decimal { source: DecimalError },
-    #[error("date or time has the wrong length: found {found} bytes, expected 8")]
+    #[error("a date or time in a JSON document has the wrong length: found {found} bytes, expected 8")]
     TemporalLength { found: usize },
-    #[error("date or time does not exist")]
+    #[error("a date or time in a JSON document is out of range")]
     Temporal,
 }
 

@@ -206,54 +206,57 @@ fn values_that_share_bytes_are_refused() {
 fn damaged_documents_name_the_place() {
     let nan = f64::NAN.to_le_bytes();
     let cases: [(Vec<u8>, &str); 15] = [
-        (vec![0x0D, 1], "json value at byte 1 has the unknown type 13"),
+        (vec![0x0D, 1], "the binary JSON value at byte 1 has the unknown type 13"),
         (
             vec![LITERAL, 3],
-            "json literal at byte 1 is unknown: found 3, expected 0, 1 or 2",
+            "the binary JSON literal at byte 1 is unknown: found 3, expected 0, 1 or 2",
         ),
         (
             vec![INT32, 0, 0],
-            "json number at byte 1 is cut short: found 2 bytes, expected 4 or more",
+            "the binary JSON number at byte 1 is truncated: found 2 bytes, expected 4 or more",
         ),
-        (document(DOUBLE, &nan), "json number at byte 1 is not finite"),
+        (document(DOUBLE, &nan), "the binary JSON number at byte 1 is not finite"),
         (
             vec![STRING, 3, b'a'],
-            "json string at byte 2 is cut short: found 1 bytes, expected 3 or more",
+            "the binary JSON string at byte 2 is truncated: found 1 bytes, expected 3 or more",
         ),
         (
             vec![STRING, 0x80],
-            "json length at byte 1 is cut short: found 1 bytes, expected 2 or more",
+            "the binary JSON length at byte 1 is truncated: found 1 bytes, expected 2 or more",
         ),
         (
             vec![STRING, 0xFF, 0xFF, 0xFF, 0xFF, 0x1F],
-            "json length at byte 1 is too large: expected at most 32 bits in 5 bytes",
+            "the binary JSON length at byte 1 is too large: expected at most 32 bits in 5 bytes",
         ),
         (
             vec![STRING, 0x80, 0x80, 0x80, 0x80, 0x80, 0],
-            "json length at byte 1 is too large: expected at most 32 bits in 5 bytes",
+            "the binary JSON length at byte 1 is too large: expected at most 32 bits in 5 bytes",
         ),
         (
             vec![SMALL_ARRAY, 0, 0, 9, 0],
-            "json array or object at byte 1 is cut short: found 4 bytes, expected 9 or more",
+            "the binary JSON array or object at byte 1 is truncated: found 4 bytes, expected 9 or more",
         ),
         (
             vec![LARGE_OBJECT, 0xFF, 0xFF, 0xFF, 0xFF, 8, 0, 0, 0],
-            "json head at byte 1 is cut short: found 8 bytes, expected 47244640253 or more",
+            "the binary JSON header at byte 1 is truncated: found 8 bytes, expected 47244640253 or more",
         ),
         (
             document(SMALL_ARRAY, &array(&[[STRING, 4, 0]], b"\x01a")),
-            "json value of the array or object at byte 1 lies in its head: found place 4, expected 7 or more",
+            "a value of the binary JSON array or object at byte 1 overlaps the header: found offset 4, expected 7 or more",
         ),
         (
             document(SMALL_ARRAY, &array(&[[STRING, 10, 0]], b"\x01a")),
-            "json value at byte 1 is cut short: found 9 bytes, expected 10 or more",
+            "the binary JSON value at byte 1 is truncated: found 9 bytes, expected 10 or more",
         ),
         (
             document(SMALL_OBJECT, &[1, 0, 12, 0, 11, 0, 2, 0, LITERAL, 0, 0, b'k']),
-            "json key at byte 12 is cut short: found 1 bytes, expected 2 or more",
+            "the binary JSON key at byte 12 is truncated: found 1 bytes, expected 2 or more",
         ),
-        (vec![STRING, 2, b'a', 0xFF], "json document is not UTF-8"),
-        (vec![OPAQUE, 10, 1, 0], "json value at byte 3 cannot be read"),
+        (
+            vec![STRING, 2, b'a', 0xFF],
+            "the binary JSON document contains text that is not valid UTF-8",
+        ),
+        (vec![OPAQUE, 10, 1, 0], "cannot decode the binary JSON value at byte 3"),
     ];
     for (doc, message) in cases {
         assert_eq!(rendered(&doc).unwrap_err().to_string(), message);
@@ -264,24 +267,48 @@ fn damaged_documents_name_the_place() {
 fn damaged_values_of_other_types_name_the_fault() {
     let packed = |value: i64| value.to_le_bytes().to_vec();
     let cases = [
-        (12, packed(i64::MAX), "date or time does not exist"),
-        (12, packed(-1), "date or time does not exist"),
-        (12, packed(60 << 24), "date or time does not exist"),
-        (10, packed(24 << 36), "date or time does not exist"),
-        (11, packed(839 << 36), "date or time does not exist"),
-        (11, packed(1_000_000), "date or time does not exist"),
-        (11, packed(i64::MIN), "date or time does not exist"),
+        (
+            12,
+            packed(i64::MAX),
+            "a date or time in a JSON document is out of range",
+        ),
+        (12, packed(-1), "a date or time in a JSON document is out of range"),
+        (
+            12,
+            packed(60 << 24),
+            "a date or time in a JSON document is out of range",
+        ),
+        (
+            10,
+            packed(24 << 36),
+            "a date or time in a JSON document is out of range",
+        ),
+        (
+            11,
+            packed(839 << 36),
+            "a date or time in a JSON document is out of range",
+        ),
+        (
+            11,
+            packed(1_000_000),
+            "a date or time in a JSON document is out of range",
+        ),
+        (
+            11,
+            packed(i64::MIN),
+            "a date or time in a JSON document is out of range",
+        ),
         (
             7,
             vec![0; 7],
-            "date or time has the wrong length: found 7 bytes, expected 8",
+            "a date or time in a JSON document has the wrong length: found 7 bytes, expected 8",
         ),
         (
             246,
             vec![4],
-            "number has no precision and scale: found 1 bytes, expected 3 or more",
+            "a DECIMAL value in a JSON document is truncated: found 1 bytes, expected 3 or more, with precision and scale",
         ),
-        (246, vec![0, 0], "number is no decimal"),
+        (246, vec![0, 0], "a DECIMAL value in a JSON document is invalid"),
     ];
     for (column_type, bytes, message) in cases {
         let doc = [vec![OPAQUE, column_type], encode_length(bytes.len()), bytes].concat();

@@ -17,14 +17,17 @@ fn digits_of_the_text_are_the_number() {
     assert_eq!(time(-30_405).as_deref(), Ok("-03:04:05"));
     assert_eq!(time(8_385_959).as_deref(), Ok("838:59:59"));
     assert_eq!(time(-8_385_959).as_deref(), Ok("-838:59:59"));
-    assert_eq!(time(-8_385_960).unwrap_err(), "TIME has a part out of range");
+    assert_eq!(
+        time(-8_385_960).unwrap_err(),
+        "a TIME value in the binlog is out of range"
+    );
 
     let datetime = |number: u64| text(|out| write_datetime(&number.to_le_bytes(), 0, out));
     assert_eq!(datetime(0).as_deref(), Ok("0000-00-00 00:00:00"));
     assert_eq!(datetime(20_260_102_030_405).as_deref(), Ok("2026-01-02 03:04:05"));
     assert_eq!(
         datetime(20_261_301_000_000).unwrap_err(),
-        "DATETIME has a part out of range"
+        "a DATETIME value in the binlog is out of range"
     );
     assert!(datetime(u64::MAX).is_err());
 

@@ -36,7 +36,7 @@ fn columns_without_names_need_the_database() {
     let map = map(bare_map(&[bytes16(), varchar()]), MapFlavor::MySql);
     assert_eq!(
         error(&map, None),
-        "log does not name the columns of `s.t`: set binlog_row_metadata=FULL in the server"
+        "the binlog has no column names for `s.t`: set binlog_row_metadata=FULL on the server"
     );
     let described = described(&[("id", "binary(16)", None), ("note", "varchar(10)", Some("utf8mb4"))]);
     let plan = TablePlan::new(&map, Some(&described)).unwrap();
@@ -70,13 +70,13 @@ fn description_of_an_altered_table_does_not_fit() {
     ];
     let found = error(&map, Some(&described(&columns)));
     let expected = "column `note` of `s.t` is `varchar(20)` in `utf8mb4` in the database, expected VARCHAR or VARBINARY of \
-                    40 bytes as in the log: it was altered since; set binlog_row_metadata=FULL in the server";
+                    40 bytes as in the binlog: the column was altered after the rows were written; set binlog_row_metadata=FULL on the server";
     assert_eq!(found, expected);
 
     columns.pop();
     let found = error(&map, Some(&described(&columns)));
     assert!(
-        found.starts_with("`s.t` has 2 columns in the database, expected 3 as in the log"),
+        found.starts_with("`s.t` has 2 columns in the database, expected 3 as in the binlog"),
         "{found}"
     );
 }
@@ -156,11 +156,11 @@ fn types_that_only_the_database_knows_are_taken_from_it() {
     let gone = described(&[("c0", "uuid", None)]);
     assert_eq!(
         error(&maria, Some(&gone)),
-        "column `c1` of `s.t` is not in the database any more, which alone knows the type of CHAR or BINARY of 16 bytes"
+        "column `c1` of `s.t` is not in the database any more, so its exact type is unknown: the binlog only says CHAR or BINARY of 16 bytes"
     );
     assert_eq!(
         error(&maria, None),
-        "log does not hold the type (BINARY, UUID, INET4 or INET6) of column `c0` of `s.t`: expected it there or in the \
+        "cannot find the type (BINARY, UUID, INET4 or INET6) of column `c0` of `s.t`: expected it there or in the \
          database"
     );
     let other = described(&[("c0", "varchar(16)", Some("utf8mb4")), ("c1", "uuid", None)]);
@@ -180,7 +180,7 @@ fn digits_of_old_temporal_types_are_never_guessed() {
     let map = map(full_map(&[SampleColumn::new(11, b"")]), MapFlavor::MariaDb);
     assert_eq!(
         error(&map, None),
-        "log does not hold the fractional digits of column `c0` of `s.t`: expected it there or in the database"
+        "cannot find the number of fractional digits of column `c0` of `s.t` in the binlog or in the database"
     );
     assert!(TablePlan::new(&map, Some(&described(&[("c0", "time(6)", None)]))).is_ok());
 }
@@ -190,12 +190,12 @@ fn unknown_charsets_are_named() {
     let unknown = map(full_map(&[varchar().in_collation(9999)]), MapFlavor::MySql);
     assert_eq!(
         error(&unknown, None),
-        "column `c0` of `s.t` has the collation 9999, whose charset is not known"
+        "column `c0` of `s.t` has the collation 9999, whose charset tailpost does not know"
     );
     let described = described(&[("c", "varchar(40)", Some("klingon"))]);
     assert_eq!(
         error(&map(bare_map(&[varchar()]), MapFlavor::MySql), Some(&described)),
-        "column `c` of `s.t` has the charset `klingon`, which is not known"
+        "column `c` of `s.t` has the charset `klingon`, which tailpost does not know"
     );
 }
 
@@ -205,6 +205,6 @@ fn strings_must_be_in_their_charset() {
     column.strings = vec![b"ok".to_vec(), b"\xFF".to_vec()];
     assert_eq!(
         error(&map(full_map(&[column]), MapFlavor::MySql), None),
-        "strings of column `c0` of `s.t` are not in its charset"
+        "the ENUM or SET members of column `c0` of `s.t` are not valid text in the column's charset"
     );
 }

@@ -129,62 +129,65 @@ fn map_that_no_server_writes_says_what_is_wrong() {
     let columns = [int(), varchar(), SampleColumn::new(254, &[247, 1])];
     let with = |code, value: &[u8]| [bare_map(&columns), field(code, value)].concat();
     let many = [b"\x01s\0\x01t\0\xFC\x01\x10".as_slice(), &[3; 5000]].concat();
-    let metadata = "read metadata of `s.t` in its table map";
+    let metadata = "cannot read the metadata in the TABLE_MAP event of `s.t`";
     let cases = [
         (
             b"".to_vec(),
-            "read table map: schema name is cut: found 0 bytes, expected 1",
+            "cannot read a TABLE_MAP event: the field `schema name` of a binlog event is truncated: found 0 bytes, expected 1",
         ),
         (
             b"\x01s\x01\x01t\0".to_vec(),
-            "schema name of a table map is not UTF-8, or does not end in a zero byte",
+            "the schema name in a TABLE_MAP event is not valid UTF-8, or does not end in a zero byte",
         ),
         (
             b"\x01s\0\x01\xFF\0".to_vec(),
-            "table name of a table map is not UTF-8, or does not end in a zero byte",
+            "the table name in a TABLE_MAP event is not valid UTF-8, or does not end in a zero byte",
         ),
         (
             b"\x01s\0\x01t\0\0".to_vec(),
-            "`s.t` has 0 columns in its table map, expected 1 to 4096",
+            "the TABLE_MAP event of `s.t` has 0 columns, expected 1 to 4096",
         ),
-        (many, "`s.t` has 4097 columns in its table map, expected 1 to 4096"),
+        (
+            many,
+            "the TABLE_MAP event of `s.t` has 4097 columns, expected 1 to 4096",
+        ),
         (
             b"\x01s\0\x01t\0\x02\x03\x06\0\0".to_vec(),
-            "read type of column 2 of `s.t`: column type 6 is unknown",
+            "cannot read the type of column 2 of `s.t`: the binlog has the unknown column type 6",
         ),
         (
             b"\x01s\0\x01t\0\x01\x03\x02ab\0".to_vec(),
-            "table map of `s.t` has 2 bytes of column metadata too many",
+            "the TABLE_MAP event of `s.t` has 2 unexpected bytes at the end of its column metadata",
         ),
         (
             with(1, b""),
-            &format!("{metadata}: SIGNEDNESS is cut: found 0 bytes, expected 1"),
+            &format!("{metadata}: the field `SIGNEDNESS` of a binlog event is truncated: found 0 bytes, expected 1"),
         ),
         (
             with(1, b"\0\0"),
-            &format!("{metadata}: field SIGNEDNESS has 1 bytes too many"),
+            &format!("{metadata}: the table metadata field SIGNEDNESS has 1 unexpected bytes at its end"),
         ),
         (
             with(2, b"\x2D\x01\x08"),
-            &format!("{metadata}: field DEFAULT_CHARSET names column 1, expected less than 1"),
+            &format!("{metadata}: the table metadata field DEFAULT_CHARSET refers to column 1, expected less than 1"),
         ),
         (
             with(3, b"\x2D\x2D"),
-            &format!("{metadata}: field COLUMN_CHARSET has 1 bytes too many"),
+            &format!("{metadata}: the table metadata field COLUMN_CHARSET has 1 unexpected bytes at its end"),
         ),
         (
             with(4, b"\x01a\x01\xFF\x01c"),
-            &format!("{metadata}: field COLUMN_NAME is not UTF-8"),
+            &format!("{metadata}: the table metadata field COLUMN_NAME is not valid UTF-8"),
         ),
         (
             with(6, b"\xFE\0\0\0\0\0\0\0\x80"),
             &format!(
-                "{metadata}: field ENUM_STR_VALUE has 9223372036854775808 strings for a column, expected at most 65535"
+                "{metadata}: the table metadata field ENUM_STR_VALUE lists 9223372036854775808 ENUM or SET members for a column, expected at most 65535"
             ),
         ),
         (
             with(8, b"\x03"),
-            &format!("{metadata}: field PRIMARY_KEY names column 3, expected less than 3"),
+            &format!("{metadata}: the table metadata field PRIMARY_KEY refers to column 3, expected less than 3"),
         ),
     ];
     for (body, expected) in cases {

@@ -81,11 +81,15 @@ fn zero_timestamp_is_no_moment() {
 #[test]
 fn parts_that_no_server_stores_are_errors() {
     let date = |packed: u32| text(|out| write_date(&packed.to_le_bytes()[..3], out));
-    assert_eq!(date(13 << 5).unwrap_err(), "DATE has a part out of range");
+    assert_eq!(date(13 << 5).unwrap_err(), "a DATE value in the binlog is out of range");
     assert!(date(10_000 << 9).is_err());
     for raw in [b"\x80\x0F\x00", b"\x80\x00\x3C", b"\xB4\x70\x00"] {
         let found = text(|out| write_time(raw, 0, out));
-        assert_eq!(found.unwrap_err(), "TIME has a part out of range", "{raw:x?}");
+        assert_eq!(
+            found.unwrap_err(),
+            "a TIME value in the binlog is out of range",
+            "{raw:x?}"
+        );
     }
     assert!(text(|out| write_time(b"\x80\0\0\x64", 2, out)).is_err());
     for raw in [
@@ -96,7 +100,11 @@ fn parts_that_no_server_stores_are_errors() {
         b"\xFF\xFF\xC0\0\0",
     ] {
         let found = text(|out| write_datetime(raw, 0, out));
-        assert_eq!(found.unwrap_err(), "DATETIME has a part out of range", "{raw:x?}");
+        assert_eq!(
+            found.unwrap_err(),
+            "a DATETIME value in the binlog is out of range",
+            "{raw:x?}"
+        );
     }
     assert!(text(|out| write_timestamp(b"\0\0\0\x01\x0F\x42\x40", 6, out)).is_err());
 }

@@ -50,7 +50,7 @@ fn rows_of_another_table_are_refused() {
     let error = &read(&plan, RowsKind::Write, b"\x02\x03\0")[0];
     assert_eq!(
         error.as_ref().unwrap_err().to_string(),
-        "rows of `s.t` have 2 columns, expected 3 as in its table map"
+        "a rows event of `s.t` has 2 columns, expected 3 as in the table's TABLE_MAP event"
     );
 }
 
@@ -75,7 +75,7 @@ fn rows_without_columns_have_no_bytes() {
     let error = &read(&plan, RowsKind::Write, b"\x03\0\0")[0];
     assert_eq!(
         error.as_ref().unwrap_err().to_string(),
-        "rows of `s.t` hold no column, but 1 bytes"
+        "a rows event of `s.t` lists no columns, but has 1 bytes of row data"
     );
 }
 
@@ -95,7 +95,7 @@ fn rows_behind_a_cell_that_is_no_value_can_be_read() {
     let source = std::error::Error::source(error).unwrap();
     assert_eq!(
         format!("{error}: {source}"),
-        "read column `c1` of `s.t`: text is not UTF-8"
+        "cannot read column `c1` of `s.t`: the column's text is not valid UTF-8"
     );
     let after = Some(row(&[text("6"), text("b"), text("2")]));
     assert_eq!(found[1..], [Ok(RowPair { before: None, after })]);
@@ -117,7 +117,7 @@ fn cut_row_ends_its_event() {
     let source = std::error::Error::source(error).unwrap();
     assert_eq!(
         format!("{error}: {source}"),
-        "read column `c1` of `s.t`: value is cut: found 1 bytes, expected 9"
+        "cannot read column `c1` of `s.t`: the field `value` of a binlog event is truncated: found 1 bytes, expected 9"
     );
     assert_eq!(count_rows(&plan, RowsKind::Write, &body).as_ref(), Err(error));
     let mut rows = Rows::new(&plan, RowsKind::Write, body).unwrap();
