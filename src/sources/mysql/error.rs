@@ -109,7 +109,7 @@ pub enum MysqlError {
     RowImage { found: String, hosting: Hosting },
 
     #[error(
-        "the source is in use by connection {connection}, which holds the pipeline's lock on the server: waiting \
+        "the source is in use by connection {connection} of the server, which holds the pipeline's lock: waiting \
          until the lock is free"
     )]
     InUse { connection: String },
