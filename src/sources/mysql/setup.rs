@@ -161,11 +161,16 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
             return refuse(error, earliest(server), server.oldest());
         }
     }
+    Ok(position_on(server, saved))
+}
+
+/// Adapts a saved GTID position to the server, which can differ from the server that it was saved on.
+fn position_on(server: &MysqlFacts, saved: &MysqlPosition) -> MysqlPosition {
     if saved.server.is_same(&server.identity) {
-        return Ok(MysqlPosition {
+        return MysqlPosition {
             server: server.identity.clone(),
             ..saved.clone()
-        });
+        };
     }
     tracing::warn!(
         server = %server.identity,
@@ -178,13 +183,13 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
     for table in tables.iter_mut().flat_map(|tables| Arc::make_mut(tables).values_mut()) {
         table.read_as = None;
     }
-    Ok(MysqlPosition {
+    MysqlPosition {
         server: server.identity.clone(),
         place: server.oldest(),
         mark: LogMark::default(),
         tables,
         ..saved.clone()
-    })
+    }
 }
 
 fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {

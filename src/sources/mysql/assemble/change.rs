@@ -100,16 +100,7 @@ impl BinlogAssembler {
         let (name, plan, selection) = (&table.name, &table.plan, table.selection);
         let operation = operation(rows.head.kind);
         if selection == Selection::Outbox && operation != Operation::Insert {
-            group.has_outbox_update |= operation == Operation::Update;
-            let count = count_rows(plan, rows.head.kind, &rows.body);
-            let count = count.map_err(|source| self.unreadable(group, name, source))?;
-            return match self.tables.passes_over(operation) {
-                Some(reason) => {
-                    self.skip_rows(group, name, count, reason);
-                    Ok(())
-                }
-                None => self.tell_of_rows(group, name, count, operation, plan.table()),
-            };
+            return self.outbox_update_or_delete(group, table, &rows);
         }
         let walk = Rows::new(plan, rows.head.kind, rows.body);
         let mut walk = walk.map_err(|source| self.unreadable(group, name, source))?;
@@ -174,6 +165,27 @@ impl BinlogAssembler {
             );
         }
         Ok(())
+    }
+
+    /// Skips or reports the updated or deleted rows of an outbox table, without decoding their values.
+    fn outbox_update_or_delete(
+        &mut self,
+        group: &mut Group,
+        table: &PlannedTable,
+        rows: &RowsEvent,
+    ) -> Result<(), MysqlError> {
+        let (name, plan) = (&table.name, &table.plan);
+        let operation = operation(rows.head.kind);
+        group.has_outbox_update |= operation == Operation::Update;
+        let count = count_rows(plan, rows.head.kind, &rows.body);
+        let count = count.map_err(|source| self.unreadable(group, name, source))?;
+        match self.tables.passes_over(operation) {
+            Some(reason) => {
+                self.skip_rows(group, name, count, reason);
+                Ok(())
+            }
+            None => self.tell_of_rows(group, name, count, operation, plan.table()),
+        }
     }
 
     /// Whether to skip an outbox row because the binlog omits one of its columns. The omitted value is unknown, not

@@ -23,18 +23,8 @@ pub(super) fn apply(tables: &mut CheckpointTables, ddl: &Ddl) {
 /// server, applies drops and changes first, using the old names. Additions and moves follow, using the new names.
 fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
     // A new default charset applies to all clauses, wherever it appears in the statement.
-    let charset = clauses.iter().rev().find_map(|clause| match clause {
-        Clause::DefaultCharset(charset) | Clause::ConvertTo(charset) => Some(charset),
-        _ => None,
-    });
-    let charset = charset.or(before.charset.as_ref());
-    let defined = |definition: &TableDefinition| {
-        let mut column = definition.column.clone();
-        if column.lacks_charset() && !column.lacks_type() && charset.is_some() {
-            column.charset = charset.cloned();
-        }
-        column
-    };
+    let charset = clauses.iter().rev().find_map(new_charset).or(before.charset.as_ref());
+    let defined = |definition: &TableDefinition| defined_column(definition, charset.map(String::as_str));
     let keeps_key = !clauses.contains(&Clause::DropPrimaryKey);
     let mut slots: Vec<_> = before
         .columns
@@ -96,11 +86,7 @@ fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
             }
             _ => continue,
         };
-        let index = match place {
-            None => columns.len(),
-            Some(ColumnPlace::First) => 0,
-            Some(ColumnPlace::After(name)) => index_of(&columns, name)? + 1,
-        };
+        let index = insertion_index(&columns, place.as_ref())?;
         columns.insert(index, column);
     }
     for column in &mut columns {
@@ -111,6 +97,32 @@ fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
         charset: charset.cloned(),
         read_as: None,
     })
+}
+
+/// Returns the table's default charset after the clause, or `None` if the clause does not set it.
+fn new_charset(clause: &Clause) -> Option<&String> {
+    match clause {
+        Clause::DefaultCharset(charset) | Clause::ConvertTo(charset) => Some(charset),
+        _ => None,
+    }
+}
+
+/// Returns the column of a definition. A text column without its own charset gets the table's default charset.
+fn defined_column(definition: &TableDefinition, default_charset: Option<&str>) -> DescribedColumn {
+    let mut column = definition.column.clone();
+    if column.lacks_charset() && !column.lacks_type() && default_charset.is_some() {
+        column.charset = default_charset.map(str::to_owned);
+    }
+    column
+}
+
+/// Returns the index for an added or moved column, or `None` if AFTER names a column that does not exist.
+fn insertion_index(columns: &[DescribedColumn], place: Option<&ColumnPlace>) -> Option<usize> {
+    match place {
+        None => Some(columns.len()),
+        Some(ColumnPlace::First) => Some(0),
+        Some(ColumnPlace::After(name)) => Some(index_of(columns, name)? + 1),
+    }
 }
 
 /// Whether the clause redefines a column that the same statement adds. MariaDB allows this, and the clause then
