@@ -70,7 +70,8 @@ fn description_of_an_altered_table_does_not_fit() {
     ];
     let found = error(&map, Some(&described(&columns)));
     let expected = "column `note` of `s.t` is `varchar(20)` in `utf8mb4` in the database, expected VARCHAR or VARBINARY of \
-                    40 bytes as in the binlog: the column was altered after the rows were written; set binlog_row_metadata=FULL on the server";
+                    40 bytes as in the binlog: the column was altered after the rows were written; \
+                    set binlog_row_metadata=FULL on the server";
     assert_eq!(found, expected);
 
     columns.pop();
@@ -160,7 +161,7 @@ fn types_that_only_the_database_knows_are_taken_from_it() {
     );
     assert_eq!(
         error(&maria, None),
-        "cannot find the type (BINARY, UUID, INET4 or INET6) of column `c0` of `s.t`: expected it there or in the \
+        "cannot find the type (BINARY, UUID, INET4 or INET6) of column `c0` of `s.t` in the binlog or in the \
          database"
     );
     let other = described(&[("c0", "varchar(16)", Some("utf8mb4")), ("c1", "uuid", None)]);
