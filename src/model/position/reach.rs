@@ -277,7 +277,7 @@ mod tests {
             let mut furthest: Option<Position> = None;
             let mut reached = 0;
             for (one, other) in runs {
-                // A life goes on from somewhere that was reached before.
+                // A new session continues from a position that was reached before.
                 let begin = one.min(other).min(reached);
                 for (_, position) in &events[begin..=one.max(other)] {
                     match &mut furthest {

@@ -176,7 +176,7 @@ impl BinlogAssembler {
     /// Returns the position to resume from after all events so far, including the events that wait for the next batch.
     pub(super) fn position(&self) -> MysqlPosition {
         let mut position = self.position.clone();
-        if let Some(group) = self.group.as_ref().filter(|_| self.held.is_handed_on())
+        if let Some(group) = self.group.as_ref().filter(|_| self.held.has_emitted())
             && let Some(partial) = group.partial()
         {
             position
@@ -187,7 +187,7 @@ impl BinlogAssembler {
         // A GTID set omits prepared XA transactions, so the server resends them. Other kinds of position must record
         // where to read them again. Keep that record unchanged while rereading, because more prepared transactions may
         // follow.
-        if !matches!(position.base, MysqlBase::Gtids(_)) && !self.is_behind() {
+        if !matches!(position.base, MysqlBase::Gtids(_)) && !self.is_rereading() {
             position.reread = self.prepared.oldest().map(|oldest| Box::new(oldest.from.clone()));
         }
         position
@@ -501,7 +501,7 @@ impl BinlogAssembler {
     }
 
     /// Whether the reader is rereading a part of the binlog that was already processed.
-    fn is_behind(&self) -> bool {
+    fn is_rereading(&self) -> bool {
         match &self.position.base {
             MysqlBase::File(_) => self.is_before(&self.place),
             MysqlBase::Mariadb(_) => !self.behind.is_empty(),

@@ -27,7 +27,7 @@ pub(super) struct Group {
     /// The id of the XA transaction, whose commit or rollback comes later. `None` for an ordinary transaction.
     pub(super) xa: Option<Xid>,
     /// Whether all rows of the transaction are skipped, as the operator allowed with `--accept-gap`.
-    pub(super) passed_over: bool,
+    pub(super) is_skipped: bool,
     /// Whether the transaction has updated an outbox row.
     pub(super) has_outbox_update: bool,
     /// Number of rows read for each selected table, including rows that produced no event.
@@ -76,7 +76,7 @@ impl Group {
             began,
             done,
             xa,
-            passed_over: false,
+            is_skipped: false,
             has_outbox_update: false,
             seen: RowCounts::default(),
             current: None,

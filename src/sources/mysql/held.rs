@@ -24,19 +24,19 @@ pub(super) struct OpenTransaction {
     /// Each savepoint's name and the number of events before it.
     savepoints: Vec<(String, u64)>,
     /// Number of events that were emitted before the end of the transaction.
-    handed_on: u64,
+    emitted: u64,
     /// Number of rows that an earlier session processed. They all come before the events emitted in this session.
-    passed_over: u64,
+    processed_earlier: u64,
 }
 
 /// The error for a rollback that undoes events which were already emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TooLate {
     /// Number of undone events that this session emitted.
-    pub(super) handed_on: u64,
+    pub(super) emitted: u64,
     /// Number of undone rows that an earlier session processed. That session emitted later events, but may have
     /// discarded these rows.
-    pub(super) passed_over: u64,
+    pub(super) processed_earlier: u64,
 }
 
 /// Returns the memory that an event uses, in bytes.
@@ -51,8 +51,8 @@ impl OpenTransaction {
     }
 
     /// Counts rows that an earlier session already processed.
-    pub(super) fn pass_over(&mut self, rows: u64) {
-        self.passed_over += rows;
+    pub(super) fn count_processed_earlier(&mut self, rows: u64) {
+        self.processed_earlier += rows;
     }
 
     pub(super) fn skip(&mut self, reason: SkipReason, count: u64) {
@@ -66,13 +66,13 @@ impl OpenTransaction {
     }
 
     /// Whether some of the transaction's events were emitted before its end.
-    pub(super) fn is_handed_on(&self) -> bool {
-        self.handed_on > 0
+    pub(super) fn has_emitted(&self) -> bool {
+        self.emitted > 0
     }
 
     /// Moves the buffered events to `events` and adds the skip counts to `skipped`.
-    pub(super) fn hand_on(&mut self, events: &mut VecDeque<ChangeEvent>, skipped: &mut SkipCounts) {
-        self.handed_on += self.events.len() as u64;
+    pub(super) fn emit(&mut self, events: &mut VecDeque<ChangeEvent>, skipped: &mut SkipCounts) {
+        self.emitted += self.events.len() as u64;
         self.bytes = 0;
         events.extend(self.events.drain(..));
         skipped.merge(std::mem::take(&mut self.skipped));
@@ -86,9 +86,9 @@ impl OpenTransaction {
 
     /// Ends the transaction and emits its buffered events. The buffer is kept for the next transaction.
     pub(super) fn commit(&mut self, events: &mut VecDeque<ChangeEvent>, skipped: &mut SkipCounts) {
-        self.hand_on(events, skipped);
-        self.handed_on = 0;
-        self.passed_over = 0;
+        self.emit(events, skipped);
+        self.emitted = 0;
+        self.processed_earlier = 0;
         self.savepoints.clear();
     }
 
@@ -110,7 +110,7 @@ impl OpenTransaction {
             .map_or(0, |(_, before)| *before);
         // A rollback removes all later savepoints but keeps its target savepoint.
         self.savepoints.truncate(at.map_or(0, |at| at + 1));
-        self.take_back(before)
+        self.discard_after(before)
     }
 
     /// Discards all events of the transaction.
@@ -118,30 +118,30 @@ impl OpenTransaction {
     /// # Errors
     /// Fails if some events were already emitted. The others are still discarded.
     pub(super) fn roll_back(&mut self) -> Result<(), TooLate> {
-        self.take_back(0)
+        self.discard_after(0)
     }
 
-    fn take_back(&mut self, before: u64) -> Result<(), TooLate> {
+    fn discard_after(&mut self, before: u64) -> Result<(), TooLate> {
         let out_of_reach = self.out_of_reach();
         let kept = usize::try_from(before.saturating_sub(out_of_reach)).unwrap_or(usize::MAX);
-        let taken_back = self.events.len().saturating_sub(kept);
+        let discarded = self.events.len().saturating_sub(kept);
         self.events.truncate(kept);
         self.bytes = self.events.iter().map(kept_bytes).sum();
-        self.skip(SkipReason::RolledBack, taken_back as u64);
+        self.skip(SkipReason::RolledBack, discarded as u64);
         match out_of_reach.saturating_sub(before) {
             0 => Ok(()),
             events => {
-                let handed_on = events.min(self.handed_on);
+                let emitted = events.min(self.emitted);
                 Err(TooLate {
-                    handed_on,
-                    passed_over: events - handed_on,
+                    emitted,
+                    processed_earlier: events - emitted,
                 })
             }
         }
     }
 
     fn out_of_reach(&self) -> u64 {
-        self.passed_over + self.handed_on
+        self.processed_earlier + self.emitted
     }
 
     /// Drops the buffered events without counting them as skipped. Returns the number of events that were already

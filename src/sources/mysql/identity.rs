@@ -74,7 +74,7 @@ pub(super) async fn compare(
     // Leave a MySQL position on a MariaDB server, or the reverse, to `setup`, which has a clearer message.
     let is_other_product =
         matches!(saved.base, MysqlBase::Mariadb(_)) != matches!(server.gtids, LogGtids::Mariadb { .. });
-    if (is_other_product && !matches!(saved.base, MysqlBase::File(_))) || begins_behind(server, &saved.base) {
+    if (is_other_product && !matches!(saved.base, MysqlBase::File(_))) || starts_after(server, &saved.base) {
         return Ok(None);
     }
     let place = match &saved.mark.last_file {
@@ -131,7 +131,7 @@ pub(super) async fn compare(
 
 /// Whether the binlog starts exactly after the saved transactions, as after a restore. Then no transaction in it can be
 /// mistaken for a processed one.
-fn begins_behind(server: &MysqlFacts, base: &MysqlBase) -> bool {
+fn starts_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
     match (base, &server.gtids) {
         (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.is_empty() && done == purged,
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, .. }) => !done.is_empty() && done == oldest,
@@ -207,7 +207,7 @@ async fn by_gtid(
         }
         _ => return Ok(None),
     };
-    let mut reader = LogReader::behind(endpoint, (&all_but_last, &server.oldest())).await?;
+    let mut reader = LogReader::after(endpoint, (&all_but_last, &server.oldest())).await?;
     match next_transaction(&mut reader).await {
         Ok(Some(found)) if found.id == last.id && found.commit_time_us > last.commit_time_us => Ok(mismatch(format!(
             "transaction {} has a later commit time on this server than when tailpost read it",

@@ -48,16 +48,13 @@ impl LogReader {
             pos: if is_far { BinlogPlace::FILE_START } else { place.pos },
             ..place.clone()
         };
-        let mut reader = Self::behind(endpoint, (&MysqlBase::File(ByFile), &begin)).await?;
+        let mut reader = Self::after(endpoint, (&MysqlBase::File(ByFile), &begin)).await?;
         reader.skip_to = is_far.then(|| place.clone());
         Ok(reader)
     }
 
     /// Opens a reader for the transactions that come after the given GTIDs or file position.
-    pub(super) async fn behind(
-        endpoint: &MysqlEndpoint,
-        begin: (&MysqlBase, &BinlogPlace),
-    ) -> Result<Self, MysqlError> {
+    pub(super) async fn after(endpoint: &MysqlEndpoint, begin: (&MysqlBase, &BinlogPlace)) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
         for statement in dump::settings(flavor(client.version())?, begin.0, SILENCE) {
             client

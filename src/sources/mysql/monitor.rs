@@ -194,7 +194,7 @@ impl Watched {
     ///
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost.
-    pub(super) async fn looked_at_anew(&mut self) -> Result<(), MysqlError> {
+    pub(super) async fn recheck_lock(&mut self) -> Result<(), MysqlError> {
         let before = self.news.borrow_and_update().lock.clone();
         // The check must be recent too. An answer that was in transit while this process was paused proves nothing.
         while !self.lock.is_sure()? || self.news.borrow_and_update().lock == before {
@@ -341,7 +341,7 @@ mod tests {
         let early = SeenAt::now();
         advance(Duration::from_secs(30)).await;
         let asked = Instant::now();
-        let answer = async { watched.looked_at_anew().await.map(|()| asked.elapsed()) };
+        let answer = async { watched.recheck_lock().await.map(|()| asked.elapsed()) };
         let monitor = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             // On its way when the process was stopped.
@@ -351,7 +351,7 @@ mod tests {
         };
         let (answer, ()) = tokio::join!(answer, monitor);
         assert_eq!(answer.unwrap(), Duration::from_secs(2));
-        let (answer, ()) = tokio::join!(watched.looked_at_anew(), async { lost(&sender) });
+        let (answer, ()) = tokio::join!(watched.recheck_lock(), async { lost(&sender) });
         assert!(matches!(answer, Err(MysqlError::LockLost { .. })));
     }
 }

@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(Watch::new().stalls(|_| 100, |second| 100 + second), Some(12));
         // It need not grow on.
         assert_eq!(Watch::new().stalls(|_| 100, |second| 100 + second.min(5)), Some(12));
-        // Made anew by the administrator, it begins with its first file again.
+        // After an administrator resets the binlog, it begins with its first file again.
         assert_eq!(Watch::new().stalls(|_| 900, |second| 900 / second), Some(12));
     }
 
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_comes_begins_the_time_anew() {
+    fn any_received_data_restarts_the_timeout() {
         assert_eq!(Watch::new().stalls(|second| second, |second| 100 + second), None);
         assert_eq!(Watch::new().stalls(|second| second / 9, |second| 100 + second), None);
         assert_eq!(

@@ -180,13 +180,13 @@ impl BinlogStream {
                 self.begun = true;
                 options.announce(log);
             }
-            self.pass_news_on(log, options);
+            self.report_news(log, options);
             while let Some(batch) = self.assembler.take_batch(self.pace.is_high()) {
                 match self.hand_over_committed(batch, log, &mut watched, options).await? {
                     BinlogHandOver::Done => {}
                     BinlogHandOver::Stopped => break 'stream BinlogStreamEnd::Stopped,
                     BinlogHandOver::GivenUp { batch, error } => {
-                        return self.give_way(batch, *error, log, &mut watched).await;
+                        return self.disconnect_until_room(batch, *error, log, &mut watched).await;
                     }
                 }
             }
@@ -197,7 +197,7 @@ impl BinlogStream {
                     tokio::select! {
                         biased; // a stop cancels the wait for the lock check
                         () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,
-                        looked = watched.looked_at_anew() => looked?,
+                        looked = watched.recheck_lock() => looked?,
                     }
                     return Err(error);
                 }
@@ -253,7 +253,7 @@ impl BinlogStream {
         Ok(end)
     }
 
-    fn pass_news_on(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
+    fn report_news(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
         let news = self.assembler.take_news();
         if news.has_ddl {
             options.ddl_seen.notify_one();
@@ -385,7 +385,7 @@ impl BinlogStream {
 
     /// Closes the connection, then waits until the relay has room for the batch. An open connection would block the
     /// server's writes to us and keep it from purging binlog files.
-    async fn give_way(
+    async fn disconnect_until_room(
         self,
         mut batch: Option<LogBatch>,
         error: MysqlError,

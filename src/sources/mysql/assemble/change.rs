@@ -107,7 +107,7 @@ impl BinlogAssembler {
         let ahead = walk.skip_rows(group.rows_done_ahead(name));
         let ahead = ahead.map_err(|source| self.unreadable(group, name, source))?;
         group.count(name, ahead);
-        self.held.pass_over(ahead);
+        self.held.count_processed_earlier(ahead);
         let mut index = u32::try_from(ahead).unwrap_or(u32::MAX).saturating_add(first_index);
         let mut differences = 0_u64;
         walk.salvage_cells();
@@ -184,7 +184,7 @@ impl BinlogAssembler {
                 self.skip_rows(group, name, count, reason);
                 Ok(())
             }
-            None => self.tell_of_rows(group, name, count, operation, plan.table()),
+            None => self.report_rows(group, name, count, operation, plan.table()),
         }
     }
 
@@ -233,7 +233,7 @@ impl BinlogAssembler {
     }
 
     /// Emits one event without column values for each row, only to report that the row changed.
-    fn tell_of_rows(
+    fn report_rows(
         &mut self,
         group: &mut Group,
         name: &Arc<str>,
@@ -243,7 +243,7 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         let ahead = group.rows_done_ahead(name).min(count);
         group.count(name, ahead);
-        self.held.pass_over(ahead);
+        self.held.count_processed_earlier(ahead);
         for index in ahead..count {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             self.push(
@@ -269,7 +269,7 @@ impl BinlogAssembler {
         let Some(position) = group.position_of(row, self.place.pos, self.event_bytes, index, || self.position()) else {
             return Ok(());
         };
-        if group.passed_over {
+        if group.is_skipped {
             self.held.skip(SkipReason::RolledBack, 1);
             return Ok(());
         }
@@ -292,13 +292,13 @@ impl BinlogAssembler {
                 });
             }
             // Skip the whole XA transaction, including its remaining rows. They are counted as rolled back.
-            group.passed_over = true;
+            group.is_skipped = true;
             let _ = self.held.roll_back();
             tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
                  buffer");
-        } else if self.held.bytes() > self.options.max_held_bytes || self.held.is_handed_on() {
+        } else if self.held.bytes() > self.options.max_held_bytes || self.held.has_emitted() {
             self.release();
-            self.held.hand_on(&mut self.events, &mut self.skipped);
+            self.held.emit(&mut self.events, &mut self.skipped);
         }
         Ok(())
     }
@@ -332,7 +332,7 @@ impl BinlogAssembler {
         }
         if group.rows_done_ahead(table) > 0 {
             group.count(table, 1);
-            self.held.pass_over(1);
+            self.held.count_processed_earlier(1);
             return true;
         }
         false

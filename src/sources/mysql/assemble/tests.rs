@@ -628,7 +628,7 @@ fn a_statement_inside_a_transaction_does_not_end_it() {
 }
 
 #[test]
-fn an_xa_transaction_that_is_too_large_halts_and_is_passed_over_as_a_whole_when_that_was_accepted() {
+fn an_xa_transaction_that_is_too_large_halts_and_is_skipped_as_a_whole_when_that_was_accepted() {
     for naming in NAMINGS {
         let prepared = Item::Prepared {
             rows: vec![inserts(LogTable::Outbox, 9)],

@@ -132,11 +132,14 @@ impl BinlogAssembler {
         match undone {
             // An earlier session got past this rollback to a later row, which was emitted at the commit. So the undone
             // rows were never published.
-            Err(TooLate { handed_on: 0, .. }) if group.has_done_ahead() => Ok(()),
-            Err(TooLate { handed_on, passed_over }) if !self.is_accepted() => Err(MysqlError::RolledBack {
+            Err(TooLate { emitted: 0, .. }) if group.has_done_ahead() => Ok(()),
+            Err(TooLate {
+                emitted,
+                processed_earlier,
+            }) if !self.is_accepted() => Err(MysqlError::RolledBack {
                 transaction: group.id.to_string(),
                 place: self.place.clone(),
-                events: handed_on + passed_over,
+                events: emitted + processed_earlier,
             }),
             _ => Ok(()),
         }
@@ -181,7 +184,7 @@ impl BinlogAssembler {
     /// Advances the position to the current read position, if the reader is between two transactions and is not
     /// rereading.
     pub(super) fn settle(&mut self) {
-        if self.group.is_some() || self.is_behind() {
+        if self.group.is_some() || self.is_rereading() {
             return;
         }
         if self.position.place != self.place {

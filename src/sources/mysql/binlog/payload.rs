@@ -125,7 +125,7 @@ pub(crate) struct PayloadReader {
     given: u64,
     max_event_bytes: usize,
     /// The number of unread bytes of the current oversized event.
-    pass_over: usize,
+    unread_len: usize,
     failed: bool,
 }
 
@@ -160,7 +160,7 @@ impl PayloadReader {
             uncompressed_size: payload.uncompressed_size,
             given: 0,
             max_event_bytes,
-            pass_over: 0,
+            unread_len: 0,
             failed: false,
         })
     }
@@ -199,7 +199,7 @@ impl PayloadReader {
             let data_len = len - EventHeader::LEN;
             let mut head = vec![0; data_len.min(OversizedEvent::HEAD_LEN)];
             self.fill_all(&header, &mut head)?;
-            self.pass_over = data_len - head.len();
+            self.unread_len = data_len - head.len();
             let head = head.into();
             return Ok(Some(PayloadEvent::Oversized(OversizedEvent { header, head })));
         }
@@ -217,14 +217,14 @@ impl PayloadReader {
 
     /// Returns the next piece of an [`OversizedEvent`] event, or `None` at the end of that event.
     pub(crate) fn piece(&mut self) -> Result<Option<Vec<u8>>, BinlogError> {
-        if self.pass_over == 0 {
+        if self.unread_len == 0 {
             return Ok(None);
         }
-        let mut piece = vec![0; self.pass_over.min(CHUNK_LEN)];
+        let mut piece = vec![0; self.unread_len.min(CHUNK_LEN)];
         if self.fill(&mut piece)? < piece.len() {
             return Err(undecompressed(io::ErrorKind::UnexpectedEof.into()));
         }
-        self.pass_over -= piece.len();
+        self.unread_len -= piece.len();
         Ok(Some(piece))
     }
 

@@ -93,7 +93,7 @@ pub(super) async fn old_rows(
     let selector = Selector::of_mysql(config).with_name_case(facts.variables.name_case());
     let previewing = Box::pin(async {
         let position = position_at(config, config.start.clone()).await?;
-        let first = next_transaction(&mut LogReader::behind(endpoint, position.begin()).await?).await?;
+        let first = next_transaction(&mut LogReader::after(endpoint, position.begin()).await?).await?;
         let from = first.map_or_else(|| facts.end(), |first| first.start);
         Resolver::new(endpoint.clone(), selector.clone())
             .preview(from, facts.end().log_place())

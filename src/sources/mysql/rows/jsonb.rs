@@ -134,7 +134,7 @@ impl<'d> DocumentSlice<'d> {
         self.bytes.first_chunk().copied().ok_or_else(|| self.short(part, N))
     }
 
-    fn behind(self, len: usize, part: &'static str) -> Result<Self, JsonbError> {
+    fn after(self, len: usize, part: &'static str) -> Result<Self, JsonbError> {
         let bytes = self.bytes.get(len..).ok_or_else(|| self.short(part, len))?;
         let at = self.at + len;
         Ok(Self { bytes, at })
@@ -226,7 +226,7 @@ impl<'d> JsonbContainer<'d> {
                 expected: self.head_len,
             });
         }
-        self.body.behind(place, part)
+        self.body.after(place, part)
     }
 }
 
@@ -241,7 +241,7 @@ struct Renderer<'o> {
 impl Renderer<'_> {
     fn document(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         match span.bytes.first() {
-            Some(&tag) => self.value(tag, span.behind(TAG_LEN, "document")?),
+            Some(&tag) => self.value(tag, span.after(TAG_LEN, "document")?),
             None => {
                 self.out.extend_from_slice(b"null");
                 Ok(())
@@ -371,7 +371,7 @@ impl Renderer<'_> {
             DOUBLE => self.double(span),
             STRING => {
                 let (len, length_len) = length(span)?;
-                write_quoted(span.behind(length_len, "string")?.first(len, "string")?, self.out);
+                write_quoted(span.after(length_len, "string")?.first(len, "string")?, self.out);
                 Ok(length_len + len)
             }
             OPAQUE => self.opaque(span),
@@ -413,9 +413,9 @@ impl Renderer<'_> {
     fn opaque(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
         const PART: &str = "opaque value";
         let [column_type] = span.chunk(PART)?;
-        let behind_type = span.behind(TAG_LEN, PART)?;
-        let (len, length_len) = length(behind_type)?;
-        let value = behind_type.behind(length_len, PART)?;
+        let after_type = span.after(TAG_LEN, PART)?;
+        let (len, length_len) = length(after_type)?;
+        let value = after_type.after(length_len, PART)?;
         let bytes = value.first(len, PART)?;
         opaque::write(column_type, bytes, self.out).map_err(|source| JsonbError::Opaque { at: value.at, source })?;
         Ok(TAG_LEN + length_len + len)

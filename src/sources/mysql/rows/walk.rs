@@ -349,11 +349,11 @@ impl<'p> Walk<'p> {
     /// Skips one row without decoding its values.
     fn pass(&self, reader: &mut RowReader<'_>) -> Result<(), RowError> {
         if let Some(before) = &self.before {
-            self.pass_side(before, reader)?;
+            self.skip_side(before, reader)?;
         }
         if let Some(after) = &self.after {
             self.value_options(reader)?;
-            self.pass_side(after, reader)?;
+            self.skip_side(after, reader)?;
         }
         Ok(())
     }
@@ -374,7 +374,7 @@ impl<'p> Walk<'p> {
         differences.map_err(|source| self.in_event(source))
     }
 
-    fn pass_side(&self, image: &Image, reader: &mut RowReader<'_>) -> Result<(), RowError> {
+    fn skip_side(&self, image: &Image, reader: &mut RowReader<'_>) -> Result<(), RowError> {
         let nulls = reader
             .take("bitmap of NULLs", image.null_bytes)
             .map_err(|source| self.in_event(source))?;

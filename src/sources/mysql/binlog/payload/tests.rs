@@ -203,7 +203,7 @@ fn after_an_error_there_is_no_end() {
 }
 
 #[test]
-fn an_event_that_is_too_long_is_passed_over_and_shown() {
+fn an_event_that_is_too_long_is_skipped_and_shown() {
     let [before, long, behind] = [query(10), query(CHUNK_LEN + 5_000), query(20)];
     let bytes = [before.clone(), long.clone(), behind.clone()].concat();
     let header = EventHeader::parse(&long).unwrap();

@@ -16,7 +16,7 @@ fn rows(event: BinlogEvent) -> RowsEvent {
 }
 
 #[test]
-fn extra_data_of_version_2_is_passed_over() {
+fn extra_data_of_version_2_is_skipped() {
     for extra in [b"\x02\x00".as_slice(), b"\x05\x00\x01\x02\x03"] {
         let data = [ID, FLAGS, extra, b"body"].concat();
         for (kind, expected) in [

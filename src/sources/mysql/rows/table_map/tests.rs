@@ -94,7 +94,7 @@ fn default_charset_counts_character_columns_only() {
 }
 
 #[test]
-fn fields_of_later_servers_are_passed_over() {
+fn fields_of_later_servers_are_skipped() {
     let columns = [int(), varchar()];
     let plain = parse(&full_map(&columns)).unwrap();
     let later = parse(&[full_map(&columns), field(12, b"\xFF"), field(200, b"new")].concat()).unwrap();
