@@ -179,7 +179,7 @@ fn a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_come
     relay.start();
     eventually(DEADLINE, "the first is published", || relay.published() > 0);
     pair.primary_server.kill();
-    relay.wait_not_ready("none of the DSN's servers is the one that takes writes");
+    relay.wait_not_ready("none of the DSN's servers is a writable primary");
     let before = relay.published();
     assert!(before < 4000, "the primary died when all was read");
     relay.wait_not_ready("read_only");
@@ -188,7 +188,7 @@ fn a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_come
     app.forward_to(&format!("127.0.0.1:{}", port(&pair.replica.url)));
     load.allow(2000);
     let committed = load.finish();
-    relay.wait_log("another server than at the last save");
+    relay.wait_log("the checkpoint was saved on another server");
     relay.wait_ready();
     pair.wait_saved_to_the_end_of_the_replica(&relay);
     let mut reader = bed.reader(&["events"]);

@@ -196,7 +196,13 @@ fn names_that_cannot_be_rebuilt_are_invalid_and_check_names_the_start(db: Db) {
     purge_all(&outbox.bed);
     outbox.write_around(&[SWAP]);
     let mut halting = outbox.bed.relay(ANY_OUTBOX);
-    let said = halting.checked(1, &["are invalid at a first start", "`event_type`"]);
+    let said = halting.checked(
+        1,
+        &[
+            "would be invalid events at a start without a checkpoint",
+            "`event_type`",
+        ],
+    );
     assert!(halting.fails().contains("cannot be told apart"));
 
     let start = said

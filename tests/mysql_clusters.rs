@@ -108,7 +108,7 @@ fn a_server_with_innodb_read_only_is_not_taken_for_the_writer() {
     insert(&bed, 1);
     relay(&reader_at, &writer_at).run_once();
     assert_eq!(bed.values(1), ["1"]);
-    relay(&writer_at, &reader_at).checked(0, &["the server takes no writes"]);
+    relay(&writer_at, &reader_at).checked(0, &["the server is read-only"]);
     let mut without_writer = relay(&reader_at, &free_address().to_string());
     without_writer.start();
     without_writer.wait_not_ready("read_only");

@@ -107,7 +107,7 @@ fn another_server_with_the_same_transactions_is_gone_on_with() {
         insert(&bed, 2);
         relay.start();
         relay.wait_published(1);
-        let line = relay.wait_log("another server than at the last save");
+        let line = relay.wait_log("the checkpoint was saved on another server");
         assert!(line.contains("WARN"), "{line}");
         assert_eq!(values(&bed, 2), ["1", "2"]);
         wait_saved_to_the_end(&bed, &relay);
@@ -126,7 +126,7 @@ fn by_file_another_server_halts_and_names_both() {
     let found: String = bed.admin().query_first("SELECT @@server_uuid").unwrap().unwrap();
     insert(&bed, 2);
     relay.start();
-    relay.wait_halted(&[&saved, &found, "another one", "--accept-gap"]);
+    relay.wait_halted(&[&saved, &found, "a different server", "--accept-gap"]);
     goes_on_by(&bed, &mut relay, "--accept-gap", &["1", "1", "2", "9"]);
 }
 

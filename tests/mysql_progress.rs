@@ -161,7 +161,7 @@ fn a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_read
         emit();
         let ready = relay.get("/readyz").expect("/readyz answers");
         assert!(
-            ready.code == 503 && ready.body.contains("grows and nothing of it came"),
+            ready.code == 503 && ready.body.contains("grows, but only heartbeats arrived"),
             "{ready:?}"
         );
         relay.metric("tailpost_restarts_total", &[]) >= 2.0

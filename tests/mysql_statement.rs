@@ -291,9 +291,9 @@ fn an_undone_transaction_that_was_too_large_to_be_held_halts_and_is_passed_at_th
     ))
     .unwrap();
     insert(&mut app, 3);
-    relay.wait_halted(&["took back rows", "published already", "--accept-gap"]);
+    relay.wait_halted(&["rolled back rows", "published already", "--accept-gap"]);
     relay.start();
-    relay.wait_halted(&["took back rows", "--accept-gap"]);
+    relay.wait_halted(&["rolled back rows", "--accept-gap"]);
     relay.start_with(&["--accept-gap", "--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     let mut reader = bed.reader(&["events"]);

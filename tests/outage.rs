@@ -317,7 +317,7 @@ fn a_server_that_is_away_at_the_start_is_waited_for(db: Db) {
     relay.start();
     relay.wait_not_ready(match db {
         Db::Postgres => "waiting: connect to PostgreSQL at 127.0.0.1",
-        Db::Mysql | Db::Mariadb => "waiting: connect to 127.0.0.1",
+        Db::Mysql | Db::Mariadb => "waiting: cannot connect to 127.0.0.1",
     });
     eventually(DEADLINE, "several tries", || {
         relay.metric("tailpost_restarts_total", &[]) >= 4.0

@@ -421,14 +421,14 @@ fn a_server_id_that_two_pipelines_have(db: Db) {
     let words = Words {
         object: &format!("server_id {id}"),
         found: "another replica",
-        expected: "expected to be the only one with it",
-        remedy: "give each its own, by `server_id` of spec.source.config",
+        expected: "expected a unique server_id for each replica",
+        remedy: "set another `server_id` in spec.source.config",
     };
     words.are_told(&mut relay, name, true);
     let words = Words {
         object: &id.to_string(),
-        found: "is that of a replica which is connected now",
-        expected: "expected an id of the pipeline's own",
+        found: "is also the server_id of a connected replica",
+        expected: "expected a unique id",
         ..words
     };
     let file = match &bed {

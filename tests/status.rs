@@ -117,7 +117,7 @@ fn a_server_that_is_away_shows_the_next_retry(db: Db) {
         "{retry}"
     );
     let error = said(&text.stdout, "last error").expect("a line");
-    assert!(error.contains(" UTC: connect to "), "{error}");
+    assert!(error.contains(" UTC: cannot connect to "), "{error}");
     server.up();
     relay.wait_ready();
     assert_eq!(pipeline(&relay)["retry"], Value::Null);

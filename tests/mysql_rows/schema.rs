@@ -400,7 +400,7 @@ fn a_column_that_is_gone_is_bytes_and_says_so_and_the_others_stay() {
     let log = relay.log();
     let told: Vec<&str> = log
         .lines()
-        .filter(|line| line.contains("does not have the column"))
+        .filter(|line| line.contains("no longer has the column"))
         .collect();
     assert_eq!(told.len(), 2, "{log}");
     for (line, column) in told.iter().zip(["a", "b"]) {
