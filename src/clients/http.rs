@@ -22,9 +22,9 @@ const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 /// Why an HTTP client could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpClientError {
-    #[error("set up TLS")]
+    #[error("cannot set up TLS for the HTTP client")]
     Tls(#[from] TlsSetupError),
-    #[error("set up the HTTP client")]
+    #[error("cannot set up the HTTP client")]
     Client(#[from] reqwest::Error),
 }
 

@@ -34,19 +34,19 @@ use crate::config::{Ssl, SslMode};
 /// Why a TLS client could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsSetupError {
-    #[error("read {what} `{}`", path.display())]
+    #[error("cannot read the {what} file `{}`", path.display())]
     Read {
         what: &'static str,
         path: PathBuf,
         source: rustls::pki_types::pem::Error,
     },
-    #[error("{what} `{}` holds no certificate: expected PEM", path.display())]
+    #[error("the {what} file `{}` contains no certificate: expected PEM format", path.display())]
     Empty { what: &'static str, path: PathBuf },
-    #[error("this system has no root certificates: name the server's CA with {option}")]
+    #[error("this system has no root certificates: set {option} to the file with the server's CA certificate")]
     NoSystemRoots { option: &'static str },
-    #[error("set up TLS")]
+    #[error("cannot set up TLS")]
     Rustls(#[from] rustls::Error),
-    #[error("set up the verification of the server's certificate")]
+    #[error("cannot set up the verification of the server's certificate")]
     Verifier(#[from] rustls::client::VerifierBuilderError),
 }
 

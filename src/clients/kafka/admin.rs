@@ -124,8 +124,8 @@ impl AdminOnDemand {
             kept.until = until;
             return Ok(Arc::clone(&kept.admin));
         }
-        let made =
-            Admin::new(&self.config).map_err(|error| unavailable(format!("make a client for questions: {error}")))?;
+        let made = Admin::new(&self.config)
+            .map_err(|error| unavailable(format!("cannot create the Kafka admin client: {error}")))?;
         let admin = Arc::new(made);
         *kept = Some(CachedAdmin {
             admin: Arc::clone(&admin),

@@ -78,7 +78,7 @@ impl Asking {
 
     #[expect(
         unsafe_code,
-        reason = "the client crate has no call that adds brokers to a client that is there"
+        reason = "the rdkafka crate has no function that adds brokers to an existing client"
     )]
     fn add_brokers<C: ClientContext>(&self, client: &Client<C>) {
         let Ok(brokers) = CString::new(self.brokers.as_str()) else {
@@ -87,6 +87,10 @@ impl Asking {
         // SAFETY: the handle is valid for as long as `client` lives, which is borrowed over the call; librdkafka's handles
         // may be used by several threads at once, and it copies the text.
         let added = unsafe { bindings::rd_kafka_brokers_add(client.native_ptr(), brokers.as_ptr()) };
-        tracing::debug!(brokers = self.brokers, added, "asked the configured brokers anew");
+        tracing::debug!(
+            brokers = self.brokers,
+            added,
+            "metadata requests failed, so the configured brokers were added to the Kafka client again"
+        );
     }
 }

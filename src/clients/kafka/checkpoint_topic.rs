@@ -47,7 +47,8 @@ pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) ->
         }
     }
     let text = format!(
-        "checkpoint topic `{name}` was created and is not known: wait, or allow the user to describe it (ACL DESCRIBE)"
+        "checkpoint topic `{name}` was created, but the brokers do not list it yet: wait, or allow the user to \
+         describe the topic (ACL DESCRIBE)"
     );
     Err(unavailable(text).into())
 }
@@ -63,8 +64,8 @@ pub(crate) fn check(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Delive
 
 fn missing(name: &str) -> DeliveryError {
     unavailable(format!(
-        "checkpoint topic `{name}` does not exist: create it with cleanup.policy=compact, or allow it to be \
-         created (`create: true` of the checkpoint)"
+        "checkpoint topic `{name}` does not exist: create it with cleanup.policy=compact, or let tailpost create it \
+         (`create: true` in the checkpoint settings)"
     ))
 }
 
@@ -81,8 +82,8 @@ fn check_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
     }
     let policy = settings.text("cleanup.policy").unwrap_or_default();
     Err(format!(
-        "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}` positions vanish, and \
-         events are sent again; set cleanup.policy=compact on the topic, or name another topic"
+        "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}`, Kafka deletes old \
+         checkpoints, and events are then sent again; set cleanup.policy=compact on the topic, or name another topic"
     ))
 }
 
@@ -101,10 +102,12 @@ fn settings_if_there(admin: &Admin, name: &str) -> Result<Option<KafkaSettings>,
     };
     let error = match code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused(format!(
-            "the settings of checkpoint topic `{name}` may not be read: allow the user to (ACL DESCRIBE_CONFIGS), since \
-             positions are lost where it is not compacted"
+            "the Kafka user may not read the settings of checkpoint topic `{name}`: grant ACL DESCRIBE_CONFIGS on \
+             the topic. tailpost must check that the topic is compacted, because checkpoints are lost otherwise"
         )),
-        code => unavailable(format!("read cleanup.policy of checkpoint topic `{name}`: {code}")),
+        code => unavailable(format!(
+            "cannot read cleanup.policy of checkpoint topic `{name}`: {code}"
+        )),
     };
     Err(error.into())
 }
@@ -130,7 +133,7 @@ fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<
         }
         Err(error) => error,
     };
-    let text = format!("create checkpoint topic `{name}`: {error}");
+    let text = format!("cannot create checkpoint topic `{name}`: {error}");
     let by_hand = admin.service().compacted_topic_remedy();
     match error.code {
         // Another instance or pipeline has created the topic meanwhile.
@@ -141,7 +144,7 @@ fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<
         _ if error.is_by_rule() => Err(refused(format!("{text}; {by_hand}"))),
         // A retry can succeed: the missing brokers may come back.
         Code::InvalidReplicationFactor => Err(unavailable(format!(
-            "{text}; start more brokers, or lower replication_factor of the checkpoint"
+            "{text}; start more brokers, or lower replication_factor in the checkpoint settings"
         ))),
         _ => Err(unavailable(text)),
     }

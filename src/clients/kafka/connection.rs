@@ -53,14 +53,17 @@ impl Trouble {
         };
         let reason = without_addresses(reason);
         Some(Self::Refused(format!(
-            "Kafka at {brokers} refuses us: {reason}; {remedy}"
+            "Kafka at {brokers} refuses the connection: {reason}; {remedy}"
         )))
     }
 }
 
 /// The error text that is shown while no broker answers.
 pub(crate) fn no_answer(brokers: &str) -> String {
-    format!("no Kafka broker answers at {brokers}, expected at least one: start it, or check brokers")
+    format!(
+        "no Kafka broker answers at {brokers}, expected at least one: start the brokers, or check `brokers` in the \
+         pipeline file"
+    )
 }
 
 /// librdkafka's reason without its own prefixes and timings, which make each repetition look new.

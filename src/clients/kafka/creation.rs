@@ -77,7 +77,7 @@ impl<T> Native<T> {
     }
 }
 
-#[expect(unsafe_code, reason = "an object of librdkafka's is freed by its own function")]
+#[expect(unsafe_code, reason = "only librdkafka's own function can free its object")]
 impl<T> Drop for Native<T> {
     fn drop(&mut self) {
         // SAFETY: we own the object, and nothing refers to it any more.
@@ -89,7 +89,10 @@ impl<T> Drop for Native<T> {
 ///
 /// # Errors
 /// When the broker refuses or does not answer. A topic that exists already is an error too.
-#[expect(unsafe_code, reason = "see the module's text")]
+#[expect(
+    unsafe_code,
+    reason = "calls librdkafka directly; the module's documentation says why"
+)]
 pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Creation) -> Result<(), CreationError> {
     let client = admin.client.inner();
     let (topic, options) = (new_topic(wanted)?, options(admin, creation)?);
@@ -133,7 +136,7 @@ pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Cre
 
 /// # Safety
 /// `sentence` is null or a C string that lives over the call.
-#[expect(unsafe_code, reason = "reads a text of librdkafka's")]
+#[expect(unsafe_code, reason = "reads a C string that librdkafka returns")]
 unsafe fn outcome(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) -> Result<(), CreationError> {
     let code = RDKafkaErrorCode::from(code);
     if code == RDKafkaErrorCode::NoError {
@@ -147,9 +150,15 @@ unsafe fn outcome(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) 
     })
 }
 
-#[expect(unsafe_code, reason = "see the module's text")]
+#[expect(
+    unsafe_code,
+    reason = "calls librdkafka directly; the module's documentation says why"
+)]
 fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTopic_t>, CreationError> {
-    let c_text = |text: &str| CString::new(text).map_err(|_| CreationError::invalid("a name has a zero byte"));
+    let c_text = |text: &str| {
+        CString::new(text)
+            .map_err(|_| CreationError::invalid("the topic's name or one of its settings contains a zero byte"))
+    };
     let name = c_text(wanted.name)?;
     let mut reason = [0_u8; 256];
     // SAFETY: librdkafka copies the name, and writes no more than the given length into `reason`.
@@ -180,13 +189,16 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
     Ok(topic)
 }
 
-#[expect(unsafe_code, reason = "see the module's text")]
+#[expect(
+    unsafe_code,
+    reason = "calls librdkafka directly; the module's documentation says why"
+)]
 fn options(admin: &Admin, creation: Creation) -> Result<Native<bindings::rd_kafka_AdminOptions_t>, CreationError> {
     let operation = bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     // SAFETY: the client lives over the call.
     let options = unsafe { bindings::rd_kafka_AdminOptions_new(admin.client.inner().native_ptr(), operation) };
     let options = Native::new(options, bindings::rd_kafka_AdminOptions_destroy)
-        .ok_or_else(|| CreationError::invalid("the client cannot create topics"))?;
+        .ok_or_else(|| CreationError::invalid("the Kafka client cannot create topics"))?;
     let setters = [
         bindings::rd_kafka_AdminOptions_set_operation_timeout,
         bindings::rd_kafka_AdminOptions_set_request_timeout,

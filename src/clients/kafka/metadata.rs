@@ -16,7 +16,8 @@ pub(crate) fn first_broker(metadata: &Metadata, brokers: &str) -> Result<i32, De
     let first = metadata.brokers().first();
     first.map(MetadataBroker::id).ok_or_else(|| {
         unavailable(format!(
-            "Kafka at {brokers} answers, but names no broker yet: it is coming up, or its controller does not see it"
+            "Kafka at {brokers} answers, but names no broker yet: the broker is still starting, or it is not \
+             registered with its controller"
         ))
     })
 }

@@ -9,26 +9,26 @@ use rdkafka::client::{Client, ClientContext};
 pub(crate) struct Queue(NonNull<bindings::rd_kafka_queue_t>);
 
 // SAFETY: librdkafka locks its queues itself, so any thread may use and release a handle.
-#[expect(unsafe_code, reason = "whoever waits for a client need not be who made it")]
+#[expect(unsafe_code, reason = "a thread may wait on a queue that another thread created")]
 unsafe impl Send for Queue {}
 // SAFETY: librdkafka locks its queues itself, so threads may share a handle.
-#[expect(unsafe_code, reason = "as above")]
+#[expect(unsafe_code, reason = "several threads may use the same librdkafka queue")]
 unsafe impl Sync for Queue {}
 
-#[expect(unsafe_code, reason = "the client crate keeps its queues to itself")]
+#[expect(unsafe_code, reason = "the rdkafka crate does not expose its queues")]
 impl Queue {
     /// An empty queue, for the answers to admin requests.
     pub(crate) fn new<C: ClientContext>(client: &Client<C>) -> Self {
         // SAFETY: the handle is valid for as long as the client lives, over this call at least.
         let queue = unsafe { bindings::rd_kafka_queue_new(client.native_ptr()) };
-        Self(NonNull::new(queue).expect("librdkafka aborts when it has no memory"))
+        Self(NonNull::new(queue).expect("librdkafka aborts when it is out of memory, so a new queue is never null"))
     }
 
     /// The client's main queue, which carries delivery reports and errors.
     pub(crate) fn main<C: ClientContext>(client: &Client<C>) -> Self {
         // SAFETY: the handle is valid for as long as the client lives, over this call at least.
         let queue = unsafe { bindings::rd_kafka_queue_get_main(client.native_ptr()) };
-        Self(NonNull::new(queue).expect("each client has a main queue"))
+        Self(NonNull::new(queue).expect("each librdkafka client has a main queue"))
     }
 
     /// The queue that carries a consumer's records; `None` if the client has no consumer group.
@@ -49,7 +49,7 @@ impl Queue {
     }
 }
 
-#[expect(unsafe_code, reason = "a queue of librdkafka's is given back by its own function")]
+#[expect(unsafe_code, reason = "only librdkafka's own function can release its queue")]
 impl Drop for Queue {
     fn drop(&mut self) {
         // SAFETY: we own the handle, and nothing refers to it any more.

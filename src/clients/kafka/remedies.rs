@@ -56,20 +56,21 @@ pub(crate) fn refusal_remedy(code: RDKafkaErrorCode, transactional_id: &str, ser
                 .to_owned(),
         ),
         Code::TransactionalIdAuthorizationFailed => Some(format!(
-            "allow the user to write with it (ACL WRITE and DESCRIBE on TransactionalId `{transactional_id}`)"
+            "allow the user to use the transactional id (ACL WRITE and DESCRIBE on TransactionalId \
+             `{transactional_id}`)"
         )),
         Code::TopicAuthorizationFailed => {
-            Some("allow the user to write to every topic that events or positions go to (ACL WRITE)".to_owned())
+            Some("allow the user to write to every topic that receives events or checkpoints (ACL WRITE)".to_owned())
         }
         Code::ClusterAuthorizationFailed => {
             Some("allow the user to write idempotently (ACL IDEMPOTENT_WRITE on the cluster)".to_owned())
         }
         Code::InvalidTransactionTimeout => Some(format!(
-            "the broker's transaction.max.timeout.ms is less than transaction.timeout.ms: {}",
+            "the broker's transaction.max.timeout.ms is less than tailpost's transaction.timeout.ms: {}",
             service.transaction_timeout_remedy()
         )),
         Code::UnsupportedFeature | Code::UnsupportedVersion => {
-            Some("the broker has no transactions: Kafka 0.11 or later is needed".to_owned())
+            Some("the broker does not support transactions: use Kafka 0.11 or later".to_owned())
         }
         _ => None,
     }

@@ -82,7 +82,7 @@ fn judge(topic: &str, count: ReplicaCount, required: Option<usize>, service: Kaf
     );
     let (state, is_certain) = match required {
         _ if !count.has_leader => (
-            "no leader: bring back a broker that has a replica of it".to_owned(),
+            "no leader: start a broker that has a replica of this partition".to_owned(),
             true,
         ),
         Some(required) if in_sync < required.min(assigned) => (
@@ -94,14 +94,14 @@ fn judge(topic: &str, count: ReplicaCount, required: Option<usize>, service: Kaf
         // Not certain: newer brokers never require more in-sync replicas than the partition has replicas.
         Some(required) if in_sync < required => (
             format!(
-                "{found}, and older brokers expect {required} (min.insync.replicas): add replicas, or lower that setting \
-                 of the topic"
+                "{found}, and older brokers require {required} (min.insync.replicas): add replicas, or lower \
+                 min.insync.replicas of the topic"
             ),
             false,
         ),
         // The minimum is unknown. Two in-sync replicas satisfy all usual values of `min.insync.replicas`.
         None if in_sync < assigned.min(2) => (
-            format!("{found}, which may be fewer than its min.insync.replicas: {remedy}"),
+            format!("{found}, which may be fewer than the topic's min.insync.replicas: {remedy}"),
             false,
         ),
         Some(_) | None => return None,

@@ -86,8 +86,8 @@ impl KafkaService {
                 "open this port in the security group of the MSK cluster, and connect from its VPC or turn on its public access"
             }
             Self::ConfluentCloud => {
-                "let DNS and firewall reach each broker's name; with private networking, Confluent Cloud needs wildcard DNS \
-                 records"
+                "make sure that DNS resolves each broker's name and the firewall allows the connection; with private \
+                 networking, Confluent Cloud needs wildcard DNS records"
             }
             Self::EventHubs => {
                 "allow this machine in the network settings of the Event Hubs namespace, and open port 9093"
@@ -98,10 +98,12 @@ impl KafkaService {
     pub(crate) fn write_right_remedy(self) -> &'static str {
         match self {
             Self::SelfManaged | Self::Msk => {
-                "allow the user to write to it (ACL WRITE, and IDEMPOTENT_WRITE on older brokers)"
+                "allow the user to write to the topic (ACL WRITE, and IDEMPOTENT_WRITE on older brokers)"
             }
-            Self::ConfluentCloud => "give the owner of the API key the role DeveloperWrite or the ACL WRITE on it",
-            Self::EventHubs => "give the shared access policy the claim Send",
+            Self::ConfluentCloud => {
+                "give the owner of the API key the role DeveloperWrite or the ACL WRITE on the topic"
+            }
+            Self::EventHubs => "add the Send claim to the shared access policy of Event Hubs",
         }
     }
 
@@ -111,7 +113,7 @@ impl KafkaService {
             Self::ConfluentCloud => {
                 "raise max.message.bytes of the topic, as far as the Confluent Cloud cluster type allows"
             }
-            Self::EventHubs => "use an Event Hubs tier that takes larger events",
+            Self::EventHubs => "use an Event Hubs tier that accepts larger events",
         }
     }
 
@@ -121,7 +123,8 @@ impl KafkaService {
             Self::Msk => "make the payload smaller, or raise socket.request.max.bytes in the MSK configuration",
             Self::ConfluentCloud => "make the payload smaller, since Confluent Cloud has no setting for this limit",
             Self::EventHubs => {
-                "make the payload smaller; if your Event Hubs tier takes more, set message.max.bytes in client_conf to its limit"
+                "make the payload smaller; if your Event Hubs tier accepts larger events, set message.max.bytes in \
+                 client_conf to the tier's limit"
             }
         }
     }
@@ -143,12 +146,15 @@ impl KafkaService {
 
     pub(crate) fn transaction_timeout_remedy(self) -> &'static str {
         match self {
-            Self::SelfManaged => "raise the one, or lower the other",
+            Self::SelfManaged => {
+                "raise transaction.max.timeout.ms on the brokers, or lower transaction.timeout.ms in client_conf"
+            }
             Self::Msk => {
                 "raise transaction.max.timeout.ms in the MSK configuration, or lower transaction.timeout.ms in client_conf"
             }
             Self::ConfluentCloud | Self::EventHubs => {
-                "lower transaction.timeout.ms in client_conf, since the service has no setting for its limit"
+                "lower transaction.timeout.ms in client_conf, because this managed service does not let you raise \
+                 its limit"
             }
         }
     }
@@ -157,8 +163,8 @@ impl KafkaService {
         match self {
             Self::SelfManaged | Self::Msk => "create it by hand with cleanup.policy=compact",
             Self::ConfluentCloud => {
-                "create it by hand with cleanup.policy=compact, or set replication_factor of the checkpoint to 3, which \
-                 Confluent Cloud requires"
+                "create it by hand with cleanup.policy=compact, or set replication_factor in the checkpoint settings \
+                 to 3, which Confluent Cloud requires"
             }
             Self::EventHubs => "create an event hub of this name with the cleanup policy Compact",
         }
@@ -168,10 +174,15 @@ impl KafkaService {
     pub(crate) fn missing_topic_remedy(self) -> &'static str {
         match self {
             Self::SelfManaged => {
-                "the broker makes it if auto.create.topics.enable is on; else create it, or set create_topics"
+                "the broker creates the topic if auto.create.topics.enable is on; otherwise create it, or set \
+                 create_topics"
             }
-            Self::Msk => "create it, set create_topics, or set auto.create.topics.enable=true in the MSK configuration",
-            Self::ConfluentCloud => "create it in Confluent Cloud, or set create_topics with replication_factor 3",
+            Self::Msk => {
+                "create the topic, set create_topics, or set auto.create.topics.enable=true in the MSK configuration"
+            }
+            Self::ConfluentCloud => {
+                "create the topic in Confluent Cloud, or set create_topics with replication_factor 3"
+            }
             Self::EventHubs => "create an event hub of this name in the namespace",
         }
     }

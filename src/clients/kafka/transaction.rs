@@ -109,10 +109,7 @@ pub(crate) fn abort<C: ProducerContext>(
 /// Waits until every record has its delivery report.
 ///
 /// Calls librdkafka directly, because the flush of the `rdkafka` crate always takes 100 ms.
-#[expect(
-    unsafe_code,
-    reason = "the client crate has no other way to flush without its 100 ms"
-)]
+#[expect(unsafe_code, reason = "the flush of the rdkafka crate always takes 100 ms")]
 pub(crate) fn flush<C: ProducerContext>(
     producer: &impl Producer<C>,
     timeout: Duration,
@@ -140,7 +137,7 @@ fn timeout_ms(timeout: Duration) -> i32 {
 /// Calls librdkafka directly, because the commit of the `rdkafka` crate starts with a flush of 100 ms: see [`flush`].
 #[expect(
     unsafe_code,
-    reason = "the client crate has no other way to commit without its 100 ms"
+    reason = "the commit of the rdkafka crate starts with a flush that always takes 100 ms"
 )]
 pub(crate) fn commit<C: ProducerContext>(
     producer: &impl Producer<C>,
@@ -177,7 +174,7 @@ pub(crate) fn commit<C: ProducerContext>(
 /// An owned librdkafka error object.
 struct NativeError(NonNull<bindings::rd_kafka_error_t>);
 
-#[expect(unsafe_code, reason = "an error of librdkafka's is freed by its own function")]
+#[expect(unsafe_code, reason = "only librdkafka's own function can free its error object")]
 impl Drop for NativeError {
     fn drop(&mut self) {
         // SAFETY: we own the error object, and nothing refers to it any more.

@@ -68,7 +68,7 @@ impl DispatchExporter {
     pub async fn close(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {
-            tracing::error!(error = %error, "the export of dispatch records failed; this is a fault of tailpost");
+            tracing::error!(error = %error, "the task that exports dispatch records failed; this is a bug in tailpost");
         }
         self.origins.iter().for_each(|origin| origin.tell_rest());
     }
@@ -121,7 +121,7 @@ fn collector(pipeline: &Pipeline, endpoint: Option<&Url>, otlp: Option<&str>) ->
             is_exact,
         })),
         None if is_off() => {
-            tracing::info!(pipeline = %pipeline.name, "OTEL_SDK_DISABLED is set: dispatch records go nowhere");
+            tracing::info!(pipeline = %pipeline.name, "OTEL_SDK_DISABLED is set, so tailpost exports no dispatch records");
             Ok(None)
         }
         None => Err(OtlpError::NoCollector {

@@ -117,7 +117,10 @@ impl SpanExportTask {
                 spans.iter().for_each(|span| span.origin.dropped(1));
                 let error = self.client.take_unanswered().unwrap_or_else(|| error.to_string());
                 if !std::mem::replace(&mut self.in_trouble, true) {
-                    tracing::warn!(error, "spans are not exported; events are relayed all the same");
+                    tracing::warn!(
+                        error,
+                        "spans are not exported to the OTLP collector; the delivery of events is not affected"
+                    );
                 }
             }
         }

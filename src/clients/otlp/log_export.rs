@@ -129,7 +129,7 @@ impl ExportVerdict {
             }
         };
         let status = answer.status();
-        let why = format!("the collector answers {}", status.as_u16());
+        let why = format!("the OTLP collector answers with HTTP status {}", status.as_u16());
         match status.as_u16() {
             200..=299 => {
                 let partial = ExportLogsServiceResponse::decode(answer.into_body())
@@ -138,7 +138,7 @@ impl ExportVerdict {
                     .unwrap_or_default();
                 Self::Taken {
                     rejected: usize::try_from(partial.rejected_log_records).unwrap_or(0),
-                    why: format!("the collector rejects them: {}", partial.error_message),
+                    why: format!("the OTLP collector rejects the records: {}", partial.error_message),
                 }
             }
             429 | 502 | 503 | 504 => Self::Later {
@@ -173,13 +173,13 @@ impl LogExportTask {
         tokio::select! {
             biased; // a finished export wins over the timeout
             () = self.export_all(&stop) => {}
-            () = too_late => tracing::warn!("the collector did not take the last dispatch records within {FLUSH:?}"),
+            () = too_late => tracing::warn!("the OTLP collector did not accept the last dispatch records within {FLUSH:?} at shutdown"),
         }
         self.records.close();
         while let Ok(record) = self.records.try_recv() {
             self.batch.push(record);
         }
-        dropped(&self.batch, "the process ended");
+        dropped(&self.batch, "the process ended before the export");
     }
 
     async fn export_all(&mut self, stop: &CancellationToken) {
@@ -248,7 +248,7 @@ impl LogExportTask {
             self.in_trouble = true;
             tracing::warn!(
                 error = why,
-                "dispatch records are not exported; events are relayed all the same"
+                "dispatch records are not exported to the OTLP collector; the delivery of events is not affected"
             );
         }
     }

@@ -45,12 +45,13 @@ pub enum OtlpError {
     #[error("{WITHOUT_OTLP}")]
     NotBuilt,
     #[error(
-        "`{url}` names no collector: expected a URL such as http://127.0.0.1:4318, in --otlp, OTEL_EXPORTER_OTLP_ENDPOINT or the file"
+        "`{url}` is not a valid URL for an OTLP collector: expected a URL such as http://127.0.0.1:4318 in --otlp, \
+         OTEL_EXPORTER_OTLP_ENDPOINT or the pipeline file"
     )]
     Url { url: String },
     #[error(
-        "no collector is named for the dispatch records of pipeline `{pipeline}`: expected `spec.dispatches.config.endpoint`, \
-         --otlp URL or OTEL_EXPORTER_OTLP_ENDPOINT"
+        "no OTLP collector is configured for the dispatch records of pipeline `{pipeline}`: set \
+         `spec.dispatches.config.endpoint`, --otlp URL or OTEL_EXPORTER_OTLP_ENDPOINT"
     )]
     NoCollector { pipeline: String },
     /// The exporter's settings are invalid. They may come from environment variables.
@@ -91,7 +92,8 @@ impl Collector {
         if let Some(protocol) = protocol.filter(|protocol| protocol != "http/protobuf") {
             tracing::warn!(
                 protocol,
-                "this OTLP protocol is not supported, and http/protobuf is sent: name the collector's HTTP port, which is usually 4318"
+                "this OTLP protocol is not supported, so tailpost sends http/protobuf instead: use the collector's \
+                 HTTP port, which is usually 4318"
             );
         }
         Some(collector)
@@ -158,7 +160,7 @@ impl Exporter {
         self.stop.cancel();
         if timeout(FLUSH, &mut self.task).await.is_err() {
             self.task.abort();
-            tracing::warn!("the collector did not take the last spans within {FLUSH:?}");
+            tracing::warn!("the OTLP collector did not accept the last spans within {FLUSH:?} at shutdown");
         }
     }
 }

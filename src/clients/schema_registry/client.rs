@@ -92,7 +92,7 @@ impl RegistryClient {
                 continue;
             }
             if assembly.len() == MOST_REFERENCED {
-                let fault = format!("refers to more than {MOST_REFERENCED} others");
+                let fault = format!("refers to more than {MOST_REFERENCED} other schemas");
                 return Ok(RegistryAnswer::Unusable(fault));
             }
             let reference = &wanted.reference;
@@ -100,7 +100,10 @@ impl RegistryClient {
                 .version(&reference.subject, SchemaVersion::Number(reference.version))
                 .await?;
             let RegistryReply::Found(registered) = found else {
-                return Ok(RegistryAnswer::Unusable(format!("{} is not there", wanted.place())));
+                return Ok(RegistryAnswer::Unusable(format!(
+                    "{} does not exist in the registry",
+                    wanted.place()
+                )));
             };
             match assembly.add(wanted, &registered) {
                 Ok(more) => open.extend(more),
@@ -190,7 +193,7 @@ impl RegistryClient {
     fn busy(&self, code: StatusCode) -> RegistryError {
         RegistryError::Unreachable {
             url: self.config.url.to_string(),
-            cause: format!("it answered {}", code.as_u16()),
+            cause: format!("it answered with HTTP status {}", code.as_u16()),
         }
     }
 
@@ -214,7 +217,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
         findings.push(match contacted {
             Ok(()) => Finding::good(
                 subject,
-                format!("schema registry {} answers, and keeps JSON Schemas", registry.url),
+                format!("schema registry {} answers and supports JSON Schema", registry.url),
             ),
             Err(error) => Finding::bad(subject, error.to_string()),
         });

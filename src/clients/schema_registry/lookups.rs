@@ -141,7 +141,7 @@ impl SchemaLookups {
             };
             self.failed_at = Some(Instant::now());
             if status.registry_trouble(Some(error.to_string())) {
-                tracing::warn!(%error, "a schema registry is asked again");
+                tracing::warn!(%error, "a request to the schema registry failed; retrying");
             }
             if question.is_some_and(|question| question.known == Known::Old) {
                 // The registry is unreachable, so keep using the old cached answer.

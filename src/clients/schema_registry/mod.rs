@@ -25,20 +25,24 @@ pub(crate) use lookups::SchemaLookups;
 /// Why a schema could not be fetched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    #[error("schema registry {url} cannot be reached: {cause}; start it, or correct `schemas.registry.url`")]
+    #[error("schema registry {url} cannot be reached: {cause}; start the registry, or correct `schemas.registry.url`")]
     Unreachable { url: String, cause: String },
     #[error(
-        "schema registry {url} answered {code}, as no schema registry does: expected one that speaks Confluent's API; correct \
-         `schemas.registry.url` if there is none"
+        "schema registry {url} gave an invalid answer (HTTP status {code}), expected an answer of Confluent's Schema \
+         Registry API: check that `schemas.registry.url` points to a schema registry"
     )]
     Foreign { url: String, code: u16 },
     #[error(
-        "schema registry {url} does not let us read (it answered {code}): correct `schemas.registry.auth`, or its rights"
+        "schema registry {url} denies read access (HTTP status {code}): correct `schemas.registry.auth`, or give \
+         that user the right to read"
     )]
     Refused { url: String, code: u16 },
-    #[error("schema registry {url} keeps no JSON Schemas (it names {types}): use one that does")]
+    #[error(
+        "schema registry {url} does not support JSON Schema (its schema types are {types}): use a registry that \
+         supports JSON Schema"
+    )]
     NoJson { url: String, types: String },
-    #[error("set up the client of schema registry {url}: {cause}")]
+    #[error("cannot set up the HTTP client for schema registry {url}: {cause}")]
     SetUp { url: String, cause: String },
 }
 

@@ -141,7 +141,7 @@ fn document(registered: &Registered) -> Result<Value, String> {
             return Err(format!("is of type {found}: expected JSON"));
         }
     }
-    serde_json::from_str(&registered.schema).map_err(|err| format!("is no JSON: {err}"))
+    serde_json::from_str(&registered.schema).map_err(|err| format!("is not valid JSON: {err}"))
 }
 
 /// Resolves the names of a schema's references against its `$id`. The `$id` itself is resolved against `found_at`.
@@ -156,7 +156,7 @@ fn wanted(document: &Value, found_at: &Url, registered: &Registered) -> Result<V
     let wanted = references.map(|reference| {
         let mut uri = base
             .join(&reference.name)
-            .map_err(|err| format!("has a reference whose name is no URI: {err}"))?;
+            .map_err(|err| format!("has a reference whose name is not a valid URI: {err}"))?;
         uri.set_fragment(None);
         Ok(WantedReference {
             reference: reference.clone(),
@@ -172,7 +172,9 @@ struct Referenced(BTreeMap<String, Value>);
 impl Retrieve for Referenced {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
         let found = self.0.get(uri.as_str()).cloned();
-        found.ok_or_else(|| "its references do not name it".into())
+        found.ok_or_else(|| {
+            "the referenced schema is not among the references that are registered for this schema".into()
+        })
     }
 }
 
