@@ -91,7 +91,7 @@ impl CaptureReport {
         reported.awaited = awaited.map(NamePattern::to_string).collect();
         if let Some(before) = &reported.last {
             for table in now.tables.difference(&before.tables) {
-                tracing::info!(table, "a new table matches the pipeline file");
+                tracing::info!(table, "a new table matches a table pattern in the pipeline file");
             }
             for table in before.tables.difference(&now.tables) {
                 tracing::warn!(
@@ -107,8 +107,9 @@ impl CaptureReport {
     /// Reports rows in an outbox whose new name the pipeline does not select.
     pub(super) fn written_after_rename(&self, view: &SourceView, RenamedOutbox { before, now }: RenamedOutbox) {
         let text = format!(
-            "rows inserted into `{now}` were skipped: the outbox `{before}` had that name then, and the pipeline does not select \
-             it. Add `{now}` to `outbox.tables` or stop writing to it, insert the missing events again, and restart tailpost"
+            "rows inserted into `{now}` were skipped: the outbox table `{before}` had been renamed to `{now}`, and \
+             the pipeline does not select that name. Add `{now}` to `outbox.tables` or stop writing to it, insert \
+             the missing events again, and restart tailpost"
         );
         self.lost(view, text);
     }

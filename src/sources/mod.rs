@@ -266,13 +266,14 @@ pub enum SourceError {
     /// Another instance may have taken over the source since the shared checkpoint was read.
     #[error("another instance may have taken over since the checkpoint was read")]
     TakenOver(#[source] Box<SourceError>),
-    #[error("the source's lock was lost while the checkpoint was being read")]
+    #[error("the lock on the source was lost while tailpost was reading the checkpoint")]
     LockLost,
     /// The pipeline ended before the source got its start position.
-    #[error("the pipeline ended")]
+    #[error("the pipeline ended before the source got its start position")]
     Ended,
     #[error(
-        "the checkpoint is of another kind of database ({saved}). Remedy: give this pipeline another name, or start once with --from-slot to set the checkpoint aside"
+        "the checkpoint ({saved}) is from another kind of database than the source. Remedy: give this pipeline \
+         another name, or start once with --from-slot to set the checkpoint aside"
     )]
     OtherDatabase { saved: String },
 }

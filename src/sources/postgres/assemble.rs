@@ -233,7 +233,8 @@ impl PgoutputAssembler {
         let before = self.events.len();
         self.apply_utf8(start, sent_us, &transcoded.payload, payload)?;
         if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
-            let reason = "its text cannot be converted from the database's encoding to UTF-8: mend the application that writes it";
+            let reason = "the text of the message cannot be converted from the database's encoding to UTF-8: fix the \
+                 application that writes the message";
             event.change = event.change.clone().with_flaw(Flaw {
                 columns: None,
                 reason: reason.to_owned(),
@@ -442,7 +443,7 @@ impl PgoutputAssembler {
 
     fn begin(&mut self, commit: Lsn, commit_time_us: i64, xid: u32) -> Result<(), PostgresError> {
         if self.unit.is_some() {
-            return Err(unexpected("BEGIN", "the open transaction's COMMIT"));
+            return Err(unexpected("BEGIN", "the COMMIT of the open transaction"));
         }
         // A transaction whose commit record starts before the base also ends at or before the base, so it was already
         // processed.
@@ -472,10 +473,7 @@ impl PgoutputAssembler {
 
     fn commit(&mut self, end: Lsn) -> Result<(), PostgresError> {
         self.end_adoption_step(end)?;
-        let unit = self
-            .unit
-            .take()
-            .ok_or_else(|| unexpected("COMMIT", "a BEGIN before it"))?;
+        let unit = self.unit.take().ok_or_else(|| unexpected("COMMIT", "BEGIN first"))?;
         if !unit.done {
             self.position.base = self.position.base.max(end);
             if unit.has_events {
@@ -488,10 +486,7 @@ impl PgoutputAssembler {
 
     /// Counts a change of the open transaction. Returns its index, or `None` if the change was already processed.
     fn next_change(&mut self, lsn: Lsn, what: &'static str) -> Result<Option<u32>, PostgresError> {
-        let unit = self
-            .unit
-            .as_mut()
-            .ok_or_else(|| unexpected(what, "a BEGIN before it"))?;
+        let unit = self.unit.as_mut().ok_or_else(|| unexpected(what, "BEGIN first"))?;
         let index = match unit.seen {
             Some((seen, index)) if seen == lsn => index + 1,
             _ => 0,

@@ -66,13 +66,13 @@ impl Backend {
                 | Message::CommandComplete(_)
                 | Message::ParameterStatus(_)
                 | Message::EmptyQueryResponse => {}
-                other => return Err(unexpected(&other, "a statement's result")),
+                other => return Err(unexpected(&other, "the result of a statement")),
             }
         }
         match failed {
             // The error names only the statement's first word, which is the command.
             Some(error) => Err(PostgresError::server(
-                statement.split(' ').next().unwrap_or_default().to_owned(),
+                format!("run {}", statement.split(' ').next().unwrap_or_default()),
                 error,
             )),
             None => Ok(rows),
@@ -172,8 +172,8 @@ pub(super) fn parse_report(frame: Bytes) -> Result<PostgresServerError, Postgres
         Some(Message::ErrorResponse(body)) => server_fields(body.fields()),
         Some(Message::NoticeResponse(body)) => server_fields(body.fields()),
         _ => Err(PostgresError::Unexpected {
-            found: "another message".to_owned(),
-            expected: "an error or notice",
+            found: "a message of an unexpected type".to_owned(),
+            expected: "an error message or a notice",
         }),
     }
 }
@@ -202,7 +202,7 @@ pub(super) fn show_notice(notice: &PostgresServerError) {
         severity = notice.severity,
         code = notice.code,
         message = notice.message,
-        "notice of the server"
+        "PostgreSQL sent a notice"
     );
 }
 
@@ -241,10 +241,10 @@ pub(super) fn writing(source: io::Error) -> PostgresError {
 
 pub(super) fn unexpected(message: &Message, expected: &'static str) -> PostgresError {
     let found = match message {
-        Message::CopyData(_) | Message::CopyDone => "copy data",
+        Message::CopyData(_) | Message::CopyDone => "a CopyData or CopyDone message",
         Message::DataRow(_) | Message::RowDescription(_) => "a row",
-        Message::ReadyForQuery(_) => "the end of a command",
-        _ => "another message",
+        Message::ReadyForQuery(_) => "a ReadyForQuery message",
+        _ => "a message of an unexpected type",
     };
     PostgresError::Unexpected {
         found: found.to_owned(),

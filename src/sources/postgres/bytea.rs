@@ -9,11 +9,14 @@ use bytes::Bytes;
 /// The text is not a valid bytea. Offsets count bytes, from 0.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ByteaError {
-    #[error("bytea has an odd number of hexadecimal digits: {count}")]
+    #[error("the bytea value has an odd number of hexadecimal digits ({count})")]
     OddDigits { count: usize },
-    #[error("bytea has no hexadecimal digit at byte {at}")]
+    #[error("the bytea value has an invalid character at byte {at}, expected a hexadecimal digit")]
     NotHex { at: usize },
-    #[error("bytea has an unknown escape at byte {at}: expected a second backslash or three octal digits")]
+    #[error(
+        "the bytea value has an unknown escape sequence at byte {at}, expected a second backslash or three octal \
+         digits"
+    )]
     UnknownEscape { at: usize },
 }
 

@@ -87,7 +87,7 @@ impl<'a> ServerChoice<'a> {
         if !(self.several && error.is_of_one_server()) {
             return Err(error);
         }
-        tracing::debug!(error = %error_chain(&error), "trying the next server of the DSN");
+        tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");
         // Prefer a temporary error, so that the pipeline retries whatever is wrong with the other servers.
         if self.failure.is_none() || error.recovery() == Recovery::Retry {
             self.failure = Some(error);
@@ -168,8 +168,8 @@ pub(super) async fn identify(client: &mut ReplicationClient) -> Result<ClusterFa
             history: history(client, timeline).await?,
         }),
         None => Err(PostgresError::Unexpected {
-            found: "another answer to IDENTIFY_SYSTEM".to_owned(),
-            expected: "system identifier, timeline and log position",
+            found: "an invalid reply to IDENTIFY_SYSTEM".to_owned(),
+            expected: "the system identifier, the timeline and the log position",
         }),
     }
 }
@@ -188,7 +188,7 @@ async fn history(
         Ok(rows) => Ok(
             match rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten()) {
                 Some(content) => TimelineHistory::parse(&content, timeline),
-                None => Err("the server gave none".to_owned()),
+                None => Err("the server returned no timeline history".to_owned()),
             },
         ),
         Err(PostgresError::Server { source, .. }) => Ok(Err(source.to_string())),

@@ -96,7 +96,7 @@ impl Control {
         let is_pooled = backend.is_pooled;
         let (client, connection) = hand_over(backend)
             .await
-            .map_err(|error| PostgresError::control("set up the connection", error))?;
+            .map_err(|error| PostgresError::control("set up the SQL connection to PostgreSQL", error))?;
         let mut control = Self {
             client,
             driver: tokio::spawn(connection),
@@ -118,7 +118,7 @@ impl Control {
         let statements = format!("SET jit = off; {}", no_timeouts(SettingScope::Session));
         let claimed = timeout(
             QUERY_TIMEOUT,
-            self.execute("switch off the role's timeouts", &statements),
+            self.execute("disable the role's timeouts for this connection", &statements),
         )
         .await;
         claimed.map_err(|_| PostgresError::Silent { silence: QUERY_TIMEOUT })?
@@ -162,7 +162,7 @@ impl Control {
 
     /// Whether our role may make publications in this database.
     pub(super) async fn may_create_in_database(&self) -> Result<bool, PostgresError> {
-        const ACTION: &str = "ask for the right to make publications";
+        const ACTION: &str = "check whether the role may create publications";
         let sql = "SELECT has_database_privilege(current_database(), 'CREATE')";
         first(&self.rows(ACTION, sql, &[]).await?, ACTION)
     }
@@ -181,23 +181,33 @@ impl Control {
 
     pub(super) async fn in_recovery(&self) -> Result<bool, PostgresError> {
         first(
-            &self.rows("ask for recovery", "SELECT pg_is_in_recovery()", &[]).await?,
-            "ask for recovery",
+            &self
+                .rows(
+                    "check whether the server is a standby",
+                    "SELECT pg_is_in_recovery()",
+                    &[],
+                )
+                .await?,
+            "check whether the server is a standby",
         )
     }
 
     pub(super) async fn database(&self) -> Result<String, PostgresError> {
         first(
             &self
-                .rows("ask for the database", "SELECT current_database()::text", &[])
+                .rows(
+                    "read the name of the current database",
+                    "SELECT current_database()::text",
+                    &[],
+                )
                 .await?,
-            "ask for the database",
+            "read the name of the current database",
         )
     }
 
     /// The end of what the server may stream: flushed on a primary, replayed on a standby.
     pub(super) async fn log_end(&self) -> Result<Lsn, PostgresError> {
-        const ACTION: &str = "read the log's end";
+        const ACTION: &str = "read the end position of the server's log";
         let rows = self
             .rows(
                 ACTION,
@@ -210,7 +220,7 @@ impl Control {
 
     /// Reads the state of the walsender with this `pid`. The process must belong to our own role.
     pub(super) async fn walsender(&self, pid: i32) -> Result<Walsender, PostgresError> {
-        const ACTION: &str = "look at the server's process";
+        const ACTION: &str = "read the state of the walsender process from pg_stat_activity";
         let sql = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE pid = $1";
         let rows = self.rows(ACTION, sql, &[&pid]).await?;
         let Some(row) = rows.first() else {
@@ -220,11 +230,13 @@ impl Control {
         let event: Option<String> = column(row, 1, ACTION)?;
         Ok(match (kind.as_deref(), event.as_deref()) {
             (_, Some("WaitForStandbyConfirmation")) => Walsender::HeldBack(format!(
-                "the server holds back what it has until the standbys of synchronized_standby_slots ({}) have it: start those, or take them out of that setting",
+                "the server sends no changes until the standbys in synchronized_standby_slots ({}) have received \
+                 them: start these standbys, or remove them from that setting",
                 self.setting("synchronized_standby_slots").await?
             )),
             (Some("Lock"), event) => Walsender::HeldBack(format!(
-                "the server's process {pid} waits for a lock ({}): end what holds it, as pg_blocking_pids({pid}) shows",
+                "the server's walsender process {pid} waits for a lock ({}): find the process that holds the lock \
+                 with pg_blocking_pids({pid}), and end it",
                 event.unwrap_or_default()
             )),
             (Some("Client" | "Activity"), _) => Walsender::Waits,
@@ -279,7 +291,7 @@ impl Control {
                 Ok(false)
             }
             Err(error) => Err(PostgresError::control(
-                format!("make publication `{name}` ({statement})"),
+                format!("create publication `{name}` ({statement})"),
                 error,
             )),
         }
@@ -291,7 +303,7 @@ impl Control {
     /// # Errors
     /// [`PostgresError::SlotMadeMeanwhile`] if another instance created the slot first.
     pub(super) async fn create_slot(&self, name: &str, failover: bool) -> Result<Lsn, PostgresError> {
-        const ACTION: &str = "make the replication slot";
+        const ACTION: &str = "create the replication slot";
         // A slot created on a standby cannot be synchronised to other standbys.
         let failover = failover && self.version >= SLOTS_FOLLOW && !self.in_recovery().await?;
         let statements = format!(
@@ -342,7 +354,7 @@ impl Drop for Control {
 /// Checks that the server is a primary or a standby, as `target_session_attrs` requires.
 pub(super) fn session_attributes(wanted: TargetSessionAttrs, in_recovery: bool) -> Result<(), PostgresError> {
     let (found, expected) = match (wanted, in_recovery) {
-        (TargetSessionAttrs::ReadWrite, true) => ("a server in recovery", "read-write"),
+        (TargetSessionAttrs::ReadWrite, true) => ("a standby", "read-write"),
         (TargetSessionAttrs::ReadOnly, false) => ("a primary", "read-only"),
         _ => return Ok(()),
     };
@@ -388,7 +400,7 @@ pub(super) fn lsn(text: String, action: &'static str) -> Result<Lsn, PostgresErr
 
 fn no_row(action: &'static str) -> PostgresError {
     PostgresError::Unexpected {
-        found: format!("no row to `{action}`"),
-        expected: "one",
+        found: format!("no row for the query to {action}"),
+        expected: "one row",
     }
 }

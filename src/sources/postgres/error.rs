@@ -19,32 +19,41 @@ use crate::clients::tls::{TlsSetupError, is_tls_verdict};
 /// An error of the PostgreSQL source. [`PostgresError::recovery`] says whether to retry or stop.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
-    #[error("connect to PostgreSQL at {address}: no answer within {} s", timeout.as_secs())]
+    #[error("cannot connect to PostgreSQL at {address}: no answer within {} s", timeout.as_secs())]
     ConnectTimeout { address: String, timeout: Duration },
-    #[error("connect to PostgreSQL at {address}")]
+    #[error("cannot connect to PostgreSQL at {address}")]
     Connect { address: String, source: io::Error },
     #[error(
-        "the server could not start a process for the connection: see its log, and its limits of processes and memory"
+        "PostgreSQL could not start a process for the connection: check the server's error log, and its limits on \
+         processes and memory"
     )]
     NoProcess,
-    #[error("set up TLS to PostgreSQL")]
+    #[error("cannot set up TLS for the connection to PostgreSQL")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
-        "the server at {address} does not speak TLS, which sslmode={mode} asks for: set ssl = on there, or sslmode=prefer here"
+        "the server at {address} does not support TLS, but sslmode={mode} requires it: set ssl = on on the server, \
+         or sslmode=prefer in the DSN"
     )]
     TlsRefused { address: String, mode: &'static str },
-    #[error("TLS with the server at {address}; check sslmode, sslrootcert, sslcert and the server's certificate")]
+    #[error(
+        "the TLS connection to the server at {address} failed; check sslmode, sslrootcert, sslcert and the server's \
+         certificate"
+    )]
     Tls { address: String, source: io::Error },
-    #[error("the server asks for authentication by {method}, which is not supported: use scram-sha-256 in pg_hba.conf")]
+    #[error(
+        "the server asks for authentication by {method}, which tailpost does not support: use scram-sha-256 in \
+         pg_hba.conf"
+    )]
     AuthenticationMethod { method: &'static str },
     #[error("the server asks for a password and the DSN has none: add one to the DSN")]
     PasswordMissing,
-    #[error("channel_binding=require is set, and the connection cannot be bound to its TLS channel: {reason}")]
+    #[error("the DSN sets channel_binding=require, but channel binding is not possible on this connection: {reason}")]
     ChannelBinding { reason: &'static str },
-    #[error("authenticate by SCRAM")]
+    #[error("SCRAM authentication with PostgreSQL failed")]
     Scram(#[from] ScramError),
     #[error(
-        "the pooler at {address} does not pass replication connections on ({}): point the DSN at the server itself, or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
+        "the pooler at {address} does not forward replication connections ({}): point the DSN at the server itself, \
+         or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
         answer.message
     )]
     PoolerWithoutReplication {
@@ -55,14 +64,14 @@ pub enum PostgresError {
         "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the publication: set pool_mode = session for this user, or point the DSN at the server itself"
     )]
     SharedSession { address: String },
-    #[error("{action}")]
+    #[error("cannot {action}")]
     Server {
         action: String,
         source: Box<PostgresServerError>,
     },
-    #[error("{action}")]
+    #[error("cannot {action}")]
     Io { action: &'static str, source: io::Error },
-    #[error("{action}")]
+    #[error("cannot {action}")]
     Control {
         action: String,
         source: Box<dyn Error + Send + Sync>,
@@ -74,7 +83,8 @@ pub enum PostgresError {
     #[error("the server was silent for {} s", silence.as_secs())]
     Silent { silence: Duration },
     #[error(
-        "nothing came for {} s while the server's log went on to {log_end}, beyond {received}, and nothing shows why; see to the server's process {pid}",
+        "the server sent no changes for {} s, although its log has advanced to {log_end} and tailpost has only \
+         received up to {received}; the cause is unknown: check the server's walsender process {pid}",
         stalled.as_secs()
     )]
     NoProgress {
@@ -83,26 +93,35 @@ pub enum PostgresError {
         received: Lsn,
         pid: i32,
     },
-    #[error("nothing could be handed over for {} s, so the connection was closed: the server's log must not wait for the sink", stalled.as_secs())]
+    #[error("nothing could be handed over to the sink for {} s, so tailpost closed the database connection in order not \
+         to block the server", stalled.as_secs())]
     Stalled { stalled: Duration },
     #[error(
-        "slot `{slot}` is about to be lost (wal_status `{status}`) while the sink takes nothing: the connection was closed; mend the sink or raise max_slot_wal_keep_size"
+        "slot `{slot}` is about to be lost (wal_status `{status}`) because the sink accepts no events, so tailpost \
+         closed the replication connection. Remedy: fix the sink, or raise max_slot_wal_keep_size"
     )]
     SlotEndangered { slot: String, status: String },
-    #[error("PostgreSQL {found} is too old: 14 or later is needed")]
+    #[error("PostgreSQL {found} is too old: tailpost needs version 14 or later")]
     Version { found: String },
     #[error("wal_level is `{found}`, expected `logical`: {}", managed::switch_logical_decoding_on(*hosting))]
     WalLevel { found: String, hosting: Hosting },
-    #[error("none of the servers in the DSN takes part: {found}; target_session_attrs asks for {expected}")]
+    #[error("no server in the DSN matches target_session_attrs: found {found}, but the DSN asks for {expected}")]
     SessionAttributes { found: String, expected: &'static str },
-    #[error("publication `{publication}` does not exist and may not be made (create: false): {remedy}")]
+    #[error(
+        "publication `{publication}` does not exist, and the pipeline file does not let tailpost create it (create: \
+         false): {remedy}"
+    )]
     PublicationMissing { publication: String, remedy: String },
     #[error(
-        "publication `{publication}` does not exist, though this pipeline has run before: events may be missing since it was dropped; {remedy}, then a new slot or --accept-gap"
+        "publication `{publication}` does not exist, although this pipeline has run before: events may be missing \
+         since the publication was dropped; {remedy}, then use a new slot or start once with --accept-gap"
     )]
     PublicationLost { publication: String, remedy: String },
     #[error(
-        "publication `{publication}` did not exist yet where slot `{slot}` must read on ({detail}): publications must be made before the slot. Drop the slot and start with --from-slot to go on from now, or move it past that place with pg_replication_slot_advance; events in between are lost either way"
+        "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
+         a publication must be created before its slot. Drop the slot and start with --from-slot to continue from \
+         now, or advance the slot past that position with pg_replication_slot_advance; in both cases the skipped \
+         events are lost"
     )]
     PublicationTooYoung {
         publication: String,
@@ -116,11 +135,13 @@ pub enum PostgresError {
         remedy: String,
     },
     #[error(
-        "no table matches `{pattern}`, which the pipeline lists: what is written to one before it is in publication `{publication}` is lost. Create it and start again, or take the pattern out of the list"
+        "no table matches `{pattern}`, which the pipeline lists. Rows written to such a table before it is in \
+         publication `{publication}` are lost. Create it and start again, or remove the pattern from the list"
     )]
     ListedTableMissing { pattern: String, publication: String },
     #[error(
-        "{table}, which the pipeline lists, is {what}: its rows are never in the log. Expected an ordinary table: {remedy}"
+        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table: \
+         {remedy}"
     )]
     NotLogged {
         table: String,
@@ -128,15 +149,22 @@ pub enum PostgresError {
         remedy: String,
     },
     #[error(
-        "the role {what}, so it cannot make publication `{publication}`: grant that, or make the publication as an administrator before the first start"
+        "the role {what}, so it cannot create publication `{publication}`: grant the missing right, or create the \
+         publication as an administrator before the first start"
     )]
     MayNotPublish { publication: String, what: String },
-    #[error("the table has {bytes} bytes, and tailpost copies at most {limit} into the log")]
+    #[error(
+        "the table is too large to copy its existing rows into the log: it has {bytes} bytes, and the limit is \
+         {limit} bytes"
+    )]
     TooLargeToCopy { bytes: u64, limit: u64 },
     #[error("publication `{publication}` does not publish INSERTs, which the pipeline's tables need: {remedy}")]
     PublicationLacksInserts { publication: String, remedy: String },
     #[error(
-        "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity (a DEFERRABLE key is none, one with a generated column is none before PostgreSQL 18, and each partition or child table needs its own): the application's own statements would fail; ALTER TABLE ... REPLICA IDENTITY, or add a primary key{alternative}"
+        "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity, so \
+         the application's own statements would fail. (A DEFERRABLE key does not count as a replica identity, nor \
+         does a key with a generated column before PostgreSQL 18. Each partition or child table needs its own.) \
+         Remedy: run ALTER TABLE ... REPLICA IDENTITY, or add a primary key{alternative}"
     )]
     NoReplicaIdentity {
         publication: String,
@@ -145,11 +173,13 @@ pub enum PostgresError {
         alternative: &'static str,
     },
     #[error(
-        "replication slot `{slot}` does not exist and may not be made (create: false): SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')"
+        "replication slot `{slot}` does not exist, and the pipeline file does not let tailpost create it (create: \
+         false): SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')"
     )]
     SlotMissing { slot: String },
     #[error(
-        "replication slot `{slot}` is gone, and with it the log after {saved}: events may be missing. Remedy: start once with --accept-gap to make a new slot and go on from now"
+        "replication slot `{slot}` is gone, so the log after the checkpoint at {saved} cannot be read: events may be \
+         missing. Remedy: start once with --accept-gap to create a new slot and continue from now"
     )]
     SlotLost { slot: String, saved: PostgresPosition },
     #[error("replication slot `{slot}` is {found}, expected {expected}: {remedy}")]
@@ -160,22 +190,29 @@ pub enum PostgresError {
         remedy: &'static str,
     },
     #[error(
-        "replication slot `{slot}` was invalidated by the server ({reason}), expected one that still has the log to read: that log is gone and events may be missing. Remedy: start once with --accept-gap to make a new slot and go on from now; {}",
+        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log \
+         is gone and events may be missing. Remedy: start once with --accept-gap to create a new slot and continue \
+         from now; to prevent this in future, {}",
         prevention(reason)
     )]
     SlotInvalidated { slot: String, reason: String },
     #[error(
-        "replication slot `{slot}` stands at {confirmed}, beyond the saved position {saved}: it was dropped and made again, or advanced, and the events between may be missing. Remedy: start once with --accept-gap to go on from {confirmed}"
+        "replication slot `{slot}` is at {confirmed}, ahead of the checkpoint at {saved}: the slot was recreated or \
+         advanced, and the events between these positions may be missing. Remedy: start once with --accept-gap to \
+         continue from {confirmed}"
     )]
     SlotAhead { slot: String, confirmed: Lsn, saved: Lsn },
     #[error("replication slot `{slot}` is active for pid {pid}: waiting until it is free")]
     SlotActive { slot: String, pid: i32 },
     #[error(
-        "the server is another one: system identifier {found}, and the checkpoint is of {saved}. Remedy: point the DSN at the right server; after pg_upgrade or a restore, start once with --from-slot"
+        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint \
+         has {saved}. Remedy: point the DSN at the right server; after pg_upgrade or a restore, start once with \
+         --from-slot"
     )]
     OtherServer { found: u64, saved: u64 },
     #[error(
-        "the server is on timeline {found}, and the checkpoint at {saved} is of timeline {timeline}: {reason}. Remedy: check where the fail-over happened, then start once with --accept-gap"
+        "the server is on timeline {found}, but the checkpoint at {saved} is on timeline {timeline}, and {reason}. \
+         Remedy: check at which position the fail-over happened, then start once with --accept-gap"
     )]
     Timeline {
         found: u32,
@@ -184,11 +221,16 @@ pub enum PostgresError {
         reason: String,
     },
     #[error(
-        "the server is on timeline {found}, older than the checkpoint at {saved} of timeline {timeline}: it was the primary before another server was promoted. Remedy: point the DSN at that one; start once with --from-slot only if this server is to be the primary again"
+        "the server is on timeline {found}, older than the checkpoint at {saved} on timeline {timeline}: this server \
+         is a former primary, and another server was promoted. Remedy: point the DSN at the promoted server; start \
+         once with --from-slot only if this server should be the primary again"
     )]
     OlderTimeline { found: u32, timeline: u32, saved: Lsn },
     #[error(
-        "events up to {relayed} of timeline {timeline} were relayed, and the server was promoted to timeline {found} at {switch_point}, before it had them: they are published and not in its database. Remedy: see to those, then start once with --accept-gap to go on from {resume}; synchronized_standby_slots on the primary keeps a pipeline from running ahead of a standby"
+        "events up to {relayed} on timeline {timeline} were published, but the server was promoted to timeline \
+         {found} at {switch_point}, before it had received them all: some published events are not in its database. \
+         Remedy: review these events, then start once with --accept-gap to continue from {resume}; to prevent this \
+         in future, set synchronized_standby_slots on the primary"
     )]
     PastSwitchPoint {
         /// The end of the last transaction or message with relayed events, or the commit LSN of a partly relayed
@@ -201,7 +243,9 @@ pub enum PostgresError {
         resume: Lsn,
     },
     #[error(
-        "replication slot `{slot}` {found} on the server that was promoted to timeline {timeline}: it was not kept in step there, and the log after {saved} is gone for it: events may be missing. Remedy: start once with --accept-gap to make a new slot and go on from now; before the next promotion, {how}"
+        "replication slot `{slot}` {found} on the server that was promoted to timeline {timeline}: the slot was not \
+         synchronised to that server, so the log after {saved} cannot be read and events may be missing. Remedy: \
+         start once with --accept-gap to create a new slot and continue from now; before the next promotion, {how}"
     )]
     SlotNotSynchronised {
         slot: String,
@@ -212,43 +256,48 @@ pub enum PostgresError {
         how: &'static str,
     },
     #[error(
-        "the saved position {saved} lies beyond the end of the server's log at {end}: the server lost log that was already read, or is another one. Remedy: start once with --accept-gap to go on from the slot"
+        "the checkpoint at {saved} is beyond the end of the server's log at {end}: the server lost log that tailpost \
+         had already read, or it is a different server. Remedy: start once with --accept-gap to continue from the \
+         slot's position"
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
-        "start is {start}, which lies before what slot `{slot}` still has ({confirmed}): leave `start` out, or name a later place"
+        "`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}: remove `start` \
+         from the pipeline file, or set a later position"
     )]
     StartTooEarly { slot: String, start: Lsn, confirmed: Lsn },
-    #[error("frame of {length} bytes with tag `{}` is over the limit of {limit}", char::from(*tag))]
+    #[error("PostgreSQL sent a protocol message with tag `{}` of {length} bytes, which is over the limit of {limit} bytes", char::from(*tag))]
     Frame { tag: u8, length: u64, limit: u64 },
-    #[error("{found} where the protocol does not allow it: expected {expected}")]
+    #[error("PostgreSQL protocol error: the server sent {found}, expected {expected}")]
     Unexpected { found: String, expected: &'static str },
-    #[error("bytes from the server that are not its protocol")]
+    #[error("the server sent data that is not valid in the PostgreSQL protocol")]
     Malformed { source: io::Error },
     #[error(
         "replication slot `{slot}` does not exist on the standby at {address}: waiting for a primary among the DSN's servers"
     )]
     SlotNotOnStandby { slot: String, address: String },
     #[error(
-        "replication slot `{slot}` on the standby at {address} is kept in step with its primary's: waiting for a primary among the DSN's servers, or for a promotion"
+        "replication slot `{slot}` on the standby at {address} is a synchronised copy of the primary's slot and \
+         cannot be read: waiting for a primary among the DSN's servers, or for a promotion"
     )]
     SlotOfPrimary { slot: String, address: String },
     #[error(
-        "the server at {address} is a standby: waiting for the address to lead to the primary, or for a promotion. If this standby is meant to be read"
+        "the server at {address} is a standby: waiting until this address points to the primary, or the standby is \
+         promoted. If you want to read from this standby, fix this error"
     )]
     OnStandby {
         address: String,
         source: Box<PostgresError>,
     },
-    #[error("replication slot `{slot}` was made by another instance just now")]
+    #[error("another instance has just created replication slot `{slot}`")]
     SlotMadeMeanwhile { slot: String },
-    #[error("read a replication message")]
+    #[error("cannot read a replication message from PostgreSQL")]
     Wire(#[from] WireError),
-    #[error("decode pgoutput at {lsn}")]
+    #[error("cannot decode the pgoutput message at {lsn}")]
     Decode { lsn: Lsn, source: DecodeError },
-    #[error("decode a row at {lsn}")]
+    #[error("cannot decode the row at {lsn}")]
     UnknownRelation { lsn: Lsn, source: UnknownRelation },
-    #[error("decode a row at {lsn}")]
+    #[error("cannot decode the row at {lsn}")]
     Row { lsn: Lsn, source: TupleError },
 }
 
@@ -435,7 +484,7 @@ impl PostgresServerError {
             {
                 Some(managed::allow_replication(self.hosting))
             }
-            "42501" => Some("grant the role that right, or have an administrator run the statement"),
+            "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
             "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
             _ => pooler::remedy(self),
         }

@@ -140,7 +140,7 @@ impl StreamLink {
             }
         };
         if let Ok(Err(error)) = timeout(FAREWELL, farewell).await {
-            tracing::debug!(error = %error, "connection was gone before it was closed");
+            tracing::debug!(error = %error, "the replication connection was already lost when tailpost tried to close it");
         }
     }
 }

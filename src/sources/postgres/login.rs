@@ -140,8 +140,8 @@ async fn ask_for_pid(backend: &mut Backend) -> Result<(), PostgresError> {
     let rows = backend.query("SELECT pg_backend_pid()").await?;
     let pid = rows.first().and_then(|row| row.first()?.as_deref()?.parse().ok());
     let pid = pid.ok_or_else(|| PostgresError::Unexpected {
-        found: "another answer to pg_backend_pid()".to_owned(),
-        expected: "a number",
+        found: "an invalid reply to pg_backend_pid()".to_owned(),
+        expected: "a process id",
     })?;
     backend.is_pooled = pid != backend.pid;
     backend.pid = pid;
@@ -157,7 +157,7 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
         match backend.message().await? {
             Message::AuthenticationOk if bound_only => {
                 return Err(PostgresError::ChannelBinding {
-                    reason: "the server asked for no SCRAM",
+                    reason: "the server did not ask for SCRAM authentication",
                 });
             }
             Message::AuthenticationOk => return Ok(()),
@@ -180,7 +180,7 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
             }
             Message::AuthenticationCleartextPassword | Message::AuthenticationMd5Password(_) => {
                 return Err(PostgresError::ChannelBinding {
-                    reason: "the server asked for a plain password or md5",
+                    reason: "the server asked for a cleartext or md5 password instead of SCRAM",
                 });
             }
             Message::ErrorResponse(body) => {
@@ -217,7 +217,7 @@ async fn authenticate_scram(
     server_proof.verify(last.data())?;
     match scram_message(backend).await? {
         Message::AuthenticationOk => Ok(()),
-        other => Err(unexpected(&other, "the end of the log-in")),
+        other => Err(unexpected(&other, "the end of the authentication")),
     }
 }
 
@@ -247,8 +247,11 @@ fn choose_binding(
         (true, Some(hash)) if wanted != ChannelBinding::Disable => Ok(Binding::EndPoint(hash)),
         _ if wanted == ChannelBinding::Require => Err(PostgresError::ChannelBinding {
             reason: match plus {
-                true => "the certificate's signature has no hash to bind to",
-                false => "the server offers no SCRAM-SHA-256-PLUS",
+                true => {
+                    "the signature algorithm of the server's certificate has no hash function that channel binding \
+                     can use"
+                }
+                false => "the server does not offer SCRAM-SHA-256-PLUS",
             },
         }),
         (false, Some(_)) if plain && wanted != ChannelBinding::Disable => Ok(Binding::NotOffered),

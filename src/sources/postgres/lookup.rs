@@ -91,7 +91,7 @@ impl LookupRequest {
 }
 
 async fn table(control: &Control, relation: u32) -> Result<Option<CatalogEntry>, PostgresError> {
-    const ACTION: &str = "ask for a table's primary key and parents";
+    const ACTION: &str = "read the primary key and the parent tables of a table";
     // Take only the index's key columns. INCLUDE columns come after them.
     let sql = "WITH RECURSIVE line(oid, step) AS (SELECT $1::oid, 0 UNION ALL \
          SELECT i.inhparent, step + 1 FROM pg_inherits i JOIN line ON i.inhrelid = line.oid) \

@@ -39,7 +39,7 @@ pub(super) async fn recognise(control: &Control) -> Hosting {
 }
 
 async fn has_mark(control: &Control, sql: &str, name: &str) -> Result<bool, PostgresError> {
-    const ACTION: &str = "look for a managed service";
+    const ACTION: &str = "check whether the server belongs to a managed service";
     first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)
 }
 
@@ -66,7 +66,7 @@ pub(super) fn allow_replication(hosting: Hosting) -> &'static str {
     match hosting {
         Hosting::Rds | Hosting::Aurora => "on Amazon RDS and Aurora, GRANT rds_replication TO the DSN's user",
         Hosting::Neon => {
-            "on Neon, use a role that was made in the console, the CLI or the API: only those may replicate"
+            "on Neon, use a role that was created in the console, the CLI or the API: only these roles may replicate"
         }
         Hosting::SelfManaged => "ALTER ROLE ... REPLICATION, or your provider's replication role",
         Hosting::CloudSql | Hosting::AlloyDb | Hosting::Azure | Hosting::Supabase => "ALTER ROLE ... REPLICATION",

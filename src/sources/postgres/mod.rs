@@ -168,7 +168,7 @@ impl PostgresSource {
         let result = stream.run(log, observed, &options).await;
         stop_monitor.cancel();
         if let Err(error) = watching.await {
-            tracing::error!(error = %error, "the task that watches the server failed");
+            tracing::error!(error = %error, "the task that monitors the PostgreSQL server failed");
         }
         Ok(result.map(drop)?)
     }

@@ -118,7 +118,7 @@ impl PostgresMonitor {
                         error
                     }
                 };
-                tracing::debug!(error = %error_chain(&ended), "control connection ended");
+                tracing::debug!(error = %error_chain(&ended), "the SQL connection that monitors the server ended; reconnecting");
                 sleep(RECONNECT).await;
             }
         };

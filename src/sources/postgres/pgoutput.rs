@@ -119,24 +119,30 @@ pub enum DecodeError {
     Empty,
     #[error("pgoutput message has the unknown tag {tag}")]
     UnknownTag { tag: MessageTag },
-    #[error("pgoutput message {tag} is of a prepared transaction: the slot has two_phase on; use a slot without it")]
+    #[error(
+        "pgoutput message {tag} belongs to a prepared transaction, because the slot has two_phase enabled: use a \
+         slot without two_phase"
+    )]
     TwoPhase { tag: MessageTag },
-    #[error("pgoutput message {tag} is of a transaction in progress, but streaming was not asked for")]
+    #[error(
+        "pgoutput message {tag} belongs to an uncommitted transaction, but tailpost did not ask the server to stream \
+         such transactions"
+    )]
     Streamed { tag: MessageTag },
-    #[error("pgoutput message {tag} is cut short in its {field}: found {found} bytes, expected {expected}")]
+    #[error("pgoutput message {tag} is truncated in its {field}: found {found} bytes, expected {expected}")]
     Short {
         tag: MessageTag,
         field: &'static str,
         found: usize,
         expected: usize,
     },
-    #[error("pgoutput message {tag} goes on behind its end: found {found} bytes, expected {expected}")]
+    #[error("pgoutput message {tag} has extra bytes at its end: found {found} bytes, expected {expected}")]
     Trailing {
         tag: MessageTag,
         found: usize,
         expected: usize,
     },
-    #[error("pgoutput message {tag} has a {field} without an end: expected a zero byte")]
+    #[error("pgoutput message {tag} has an unterminated {field}: expected a zero byte at its end")]
     Unended { tag: MessageTag, field: &'static str },
     #[error("pgoutput message {tag} has a {field} that is not UTF-8")]
     NotUtf8 { tag: MessageTag, field: &'static str },
@@ -367,26 +373,29 @@ mod tests {
     fn claimed_lengths_and_counts_are_checked_before_use() {
         assert_eq!(
             error(b"M\0\0\0\0\0\0\0\0\0p\0\xFF\xFF\xFF\xFFabc"),
-            "pgoutput message `M` is cut short in its content: found 3 bytes, expected 4294967295",
+            "pgoutput message `M` is truncated in its content: found 3 bytes, expected 4294967295",
         );
         assert_eq!(
             error(b"I\0\0\0\x01N\xFF\xFFnnn"),
-            "pgoutput message `I` is cut short in its cell kind: found 0 bytes, expected 1",
+            "pgoutput message `I` is truncated in its cell kind: found 0 bytes, expected 1",
         );
         assert_eq!(
             error(b"R\0\0\0\x01s\0t\0d\xFF\xFF\x01a\0"),
-            "pgoutput message `R` is cut short in its column type: found 0 bytes, expected 4",
+            "pgoutput message `R` is truncated in its column type: found 0 bytes, expected 4",
         );
         assert_eq!(
             error(b"T\xFF\xFF\xFF\xFF\0\0\0\0\x01\0"),
-            "pgoutput message `T` is cut short in its relation id: found 1 bytes, expected 4",
+            "pgoutput message `T` is truncated in its relation id: found 1 bytes, expected 4",
         );
     }
 
     #[test]
     fn bytes_without_a_meaning_are_errors() {
         let cases: [(&[u8], &str); 9] = [
-            (b"T\0\0\0\0\0!", "`T` goes on behind its end: found 7 bytes, expected 6"),
+            (
+                b"T\0\0\0\0\0!",
+                "`T` has extra bytes at its end: found 7 bytes, expected 6",
+            ),
             (b"T\0\0\0\0\x04", "`T` has the unknown options 0b00000100"),
             (
                 b"M\x03\0\0\0\0\0\0\0\0p\0\0\0\0\0",
@@ -398,7 +407,7 @@ mod tests {
             ),
             (
                 b"M\0\0\0\0\0\0\0\0\0prefix",
-                "`M` has a prefix without an end: expected a zero byte",
+                "`M` has an unterminated prefix: expected a zero byte at its end",
             ),
             (b"R\0\0\0\x01s\0t\0x\0\0", "`R` has the unknown replica identity `x`"),
             (b"I\0\0\0\x01K\0\0", "`I` has the unknown tuple kind `K`"),

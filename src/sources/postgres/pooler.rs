@@ -27,11 +27,13 @@ pub(super) fn remedy(error: &PostgresServerError) -> Option<&'static str> {
     const REMEDIES: [(&[&str], &str); 3] = [
         (
             &["unsupported startup parameter", "unsupported options startup parameter"],
-            "a pooler such as PgBouncer refuses this: take `options` out of the DSN, or connect to the server directly",
+            "a pooler such as PgBouncer refuses this startup parameter: remove `options` from the DSN, or connect to \
+             the server directly",
         ),
         (
             &["authentication failed", "no such user", "login rejected"],
-            "a pooler such as PgBouncer refuses the log-in: check the user and password in the DSN, and the pooler's list of users",
+            "a pooler such as PgBouncer refuses the login: check the user and password in the DSN, and the pooler's \
+             list of users",
         ),
         (
             &["no such database"],
@@ -65,7 +67,7 @@ pub(super) async fn check_own_session(
     endpoint: &PostgresEndpoint,
     tls: &Arc<ClientConfig>,
 ) -> Result<(), PostgresError> {
-    const ACTION: &str = "look at the pooler's mode";
+    const ACTION: &str = "check whether the pooler shares sessions between clients";
     async fn pid(control: &Control) -> Result<i32, PostgresError> {
         first(&control.rows(ACTION, "SELECT pg_backend_pid()", &[]).await?, ACTION)
     }

@@ -96,7 +96,10 @@ async fn look(
     if control.is_pooled() {
         findings.push(
             match pooler::check_own_session(&control, &config.dsn, endpoint, tls).await {
-                Ok(()) => Finding::good("pooler", "each connection keeps its own session"),
+                Ok(()) => Finding::good(
+                    "pooler",
+                    "each connection through the pooler keeps its own server session",
+                ),
                 Err(error) => Finding::warning("pooler", error_chain(&error)),
             },
         );
@@ -124,18 +127,20 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
     match control.setting("max_slot_wal_keep_size").await?.as_str() {
         "-1" => findings.push(Finding::warning(
             "max_slot_wal_keep_size",
-            "no limit: while tailpost is stopped the server keeps all log, until its disk is full; set a size that fits the disk",
+            "no limit: while tailpost is stopped, the server keeps its log until the disk is full; set a size that \
+             fits the disk",
         )),
         size => findings.push(Finding::good(
             "max_slot_wal_keep_size",
-            format!("{size}: the slot is lost when tailpost is stopped for longer than that much log takes"),
+            format!("{size}: the slot is lost if the server writes more log than this while tailpost is stopped"),
         )),
     }
     if control.version() >= 180_000 {
         const IDLE: &str = "idle_replication_slot_timeout";
         let limit = control.setting(IDLE).await?;
         if limit != "0" {
-            findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost when tailpost is stopped for longer; set it to 0, or to more than any outage")));
+            findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost if tailpost is stopped for longer than this; set it to 0, or to more than \
+                 the longest outage")));
         }
     }
     for (setting, used, what) in [
@@ -144,15 +149,21 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
             "SELECT count(*) FROM pg_replication_slots",
             "slots",
         ),
-        ("max_wal_senders", "SELECT count(*) FROM pg_stat_replication", "senders"),
+        (
+            "max_wal_senders",
+            "SELECT count(*) FROM pg_stat_replication",
+            "WAL senders",
+        ),
     ] {
         let limit: i64 = control.setting(setting).await?.parse().unwrap_or(0);
-        let rows = control.rows("count what is in use", used, &[]).await?;
+        let rows = control
+            .rows("count the replication slots and WAL senders in use", used, &[])
+            .await?;
         let used: i64 = rows.first().and_then(|row| row.try_get(0).ok()).unwrap_or(0);
         if used >= limit {
             findings.push(Finding::warning(
                 setting,
-                format!("{used} of {limit} {what} are in use: raise it, or drop unused ones"),
+                format!("{used} of {limit} {what} are in use: raise this setting, or remove unused {what}"),
             ));
         } else {
             findings.push(Finding::good(setting, format!("{used} of {limit} {what} in use")));
@@ -195,7 +206,10 @@ async fn slot(
         findings.push(if config.create {
             Finding::good(
                 "slot",
-                format!("`{name}` does not exist; the first start makes it, a later one halts"),
+                format!(
+                    "`{name}` does not exist; tailpost creates it at the pipeline's first start, but halts if the \
+                     pipeline has run before"
+                ),
             )
         } else {
             Finding::bad("slot", PostgresError::SlotMissing { slot: name.clone() }.to_string())
@@ -218,7 +232,7 @@ async fn slot(
         _ => {
             let confirmed = slot.confirmed.map(|lsn| lsn.to_string()).unwrap_or_default();
             let used = slot.active_pid.map(|pid| format!(", active for pid {pid}")).unwrap_or_default();
-            findings.push(Finding::good("slot", format!("`{name}` stands at {confirmed}{used}")));
+            findings.push(Finding::good("slot", format!("`{name}` is at position {confirmed}{used}")));
         }
     }
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication

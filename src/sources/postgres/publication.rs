@@ -60,7 +60,7 @@ pub(super) async fn ensure<'a>(
         }
         // Another instance may create the publication first. Either way, it is checked below.
         if control.create_publication(name, &statement).await? {
-            tracing::info!(publication = name, statement, "publication made");
+            tracing::info!(publication = name, statement, "publication created");
         }
         survey = Survey::read(control, config, selector).await?;
     }
@@ -85,7 +85,10 @@ pub(super) async fn findings(
     let mut findings = vec![match (&survey.publication, survey.misfit()) {
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
-            format!("`{name}` does not exist and create is false: make it, before the slot"),
+            format!(
+                "`{name}` does not exist, and the pipeline file has `create: false`: create the publication before \
+                 you create the slot"
+            ),
         ),
         (None, _) if !is_first_start => {
             let lost = survey.create_statement().map(|remedy| PostgresError::PublicationLost {
@@ -95,23 +98,29 @@ pub(super) async fn findings(
             Finding::bad(SUBJECT, error_chain(&lost.unwrap_or_else(|error| error)))
         }
         (None, _) => match could_be_made(control, &survey).await {
-            Ok(()) => Finding::good(SUBJECT, format!("`{name}` does not exist; the first start makes it")),
+            Ok(()) => Finding::good(
+                SUBJECT,
+                format!("`{name}` does not exist; tailpost creates it at the pipeline's first start"),
+            ),
             Err(error) => Finding::bad(SUBJECT, error_chain(&error)),
         },
         (Some(_), Some(error)) => Finding::bad(SUBJECT, error_chain(&error)),
         (Some(_), None) if addable.is_empty() => {
-            Finding::good(SUBJECT, format!("`{name}` has what the pipeline lists"))
+            Finding::good(SUBJECT, format!("`{name}` has all tables that the pipeline lists"))
         }
         (Some(_), None) => Finding::warning(
             SUBJECT,
-            format!("`{name}` lacks {} until tailpost runs", statements::names(&addable)),
+            format!(
+                "`{name}` does not include {} yet; tailpost adds the missing tables when it runs",
+                statements::names(&addable)
+            ),
         ),
     }];
     if selector.has_tables() && config.create && survey.publication.as_ref().is_none_or(|found| found.is_ours) {
         findings.push(Finding::good(
             "new tables",
-            "a running pipeline adds a new table that matches to the publication within 10 seconds, and publishes the rows that it \
-             has then; rows that were deleted before that are lost",
+            "a running pipeline adds each new matching table to the publication within 10 seconds, and publishes the \
+             table's existing rows; rows that were deleted before that are lost",
         ));
     }
     findings.extend(survey.compare_tables().into_findings(is_first_start));
@@ -131,7 +140,7 @@ async fn could_be_made(control: &Control, survey: &Survey<'_>) -> Result<(), Pos
         publication: survey.config.publication.clone(),
         what: match can_create {
             true => format!("is not the owner of {}", statements::names(&foreign)),
-            false => "has no right to CREATE in this database".to_owned(),
+            false => "has no CREATE privilege on this database".to_owned(),
         },
     })
 }

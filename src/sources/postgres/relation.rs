@@ -51,7 +51,7 @@ pub(super) struct Relations {
 
 /// The stream has a change for a table that the server has not described.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("relation {id} has a change but no description in the stream")]
+#[error("the server sent a change for relation {id} without first describing that table")]
 pub struct UnknownRelation {
     pub id: u32,
 }
@@ -240,7 +240,7 @@ mod tests {
         let error = relations().table(16_920).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "relation 16920 has a change but no description in the stream"
+            "the server sent a change for relation 16920 without first describing that table"
         );
     }
 

@@ -24,18 +24,19 @@ const MAX_ITERATIONS: u64 = 10_000_000;
 #[derive(Debug, thiserror::Error)]
 pub enum ScramError {
     #[error(
-        "the server asks for {found} iterations, expected at most {MAX_ITERATIONS}: lower scram_iterations, then set the role's password again"
+        "the server asks for {found} SCRAM iterations, expected at most {MAX_ITERATIONS}: lower scram_iterations, \
+         then set the role's password again"
     )]
     TooManyIterations { found: u64 },
-    #[error("the server's challenge has no valid {field}: check that the DSN leads to PostgreSQL")]
+    #[error("the server's SCRAM challenge has no valid {field}: check that the DSN points to a PostgreSQL server")]
     Challenge { field: &'static str },
     #[error(
-        "the server did not prove that it holds the role's credentials: check that the DSN leads to the right server"
+        "the server did not prove that it knows the role's credentials: check that the DSN points to the right server"
     )]
     NoProof,
-    #[error("the server ended the exchange with `{reason}`: see its log")]
+    #[error("the server ended the SCRAM exchange with the error `{reason}`: see the server's error log")]
     Refused { reason: String },
-    #[error("derive the key")]
+    #[error("cannot derive the SCRAM key from the password")]
     Derivation(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 

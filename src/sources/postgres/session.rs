@@ -214,7 +214,7 @@ impl Opening<'_> {
                     partial: None,
                     last_event_end: Lsn::ZERO,
                 };
-                tracing::info!(slot = config.slot, position = %position, "replication slot made");
+                tracing::info!(slot = config.slot, position = %position, "replication slot created");
                 (starter.start(client, position.base, None).await?, position, gap)
             }
         };
@@ -222,8 +222,11 @@ impl Opening<'_> {
             self.report.note_first_start();
         }
         self.report.update(&self.view, survey.comparison());
-        let set_aside =
-            || (word == OperatorWord::FromSlot).then(|| "--from-slot: the checkpoint is set aside".to_owned());
+        let set_aside = || {
+            (word == OperatorWord::FromSlot).then(|| {
+                "--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned()
+            })
+        };
         Ok(StartedStream {
             link,
             position,
@@ -298,7 +301,8 @@ async fn make_slot(
                 if is_standby {
                     tracing::warn!(
                         slot = config.slot,
-                        "making the replication slot on a standby waits until the primary logs its open transactions; run SELECT pg_log_standby_snapshot() on the primary"
+                        "the creation of the replication slot on this standby waits until the primary logs its open \
+                         transactions; run SELECT pg_log_standby_snapshot() on the primary"
                     );
                     continue;
                 }
@@ -307,7 +311,8 @@ async fn make_slot(
                 tracing::warn!(
                     slot = config.slot,
                     open,
-                    "making the replication slot waits for the transactions that are open now; end those that hang"
+                    "the creation of the replication slot waits for the transactions that are open now; end any \
+                     transaction that hangs"
                 );
             }
         }
@@ -323,7 +328,7 @@ async fn make_temporary_slot(client: &mut ReplicationClient, config: &config::Po
     // The row holds the slot's name and then the LSN from which the slot has all changes.
     let place = rows.first().and_then(|row| row.get(1)?.as_deref()?.parse().ok());
     place.ok_or_else(|| PostgresError::Unexpected {
-        found: "another answer to CREATE_REPLICATION_SLOT".to_owned(),
+        found: "an invalid reply to CREATE_REPLICATION_SLOT".to_owned(),
         expected: "the slot's name and consistent point",
     })
 }

@@ -183,9 +183,10 @@ fn make(
 /// Advice on how to make a slot survive the promotion of a standby.
 pub(super) fn how_to_keep_slots(version: u32) -> &'static str {
     if version >= SLOTS_FOLLOW {
-        "let the slot be one with failover (ALTER_REPLICATION_SLOT ... (FAILOVER true)), and set sync_replication_slots = on, hot_standby_feedback = on and a dbname in primary_conninfo on the standby"
+        "enable failover for the slot (ALTER_REPLICATION_SLOT ... (FAILOVER true)), and on the standby set \
+         sync_replication_slots = on, hot_standby_feedback = on and a dbname in primary_conninfo"
     } else {
-        "upgrade: from PostgreSQL 17 on a standby can keep slots in step"
+        "upgrade to PostgreSQL 17 or later, which can synchronise slots to a standby"
     }
 }
 
@@ -247,28 +248,29 @@ pub(super) fn check_kind(slot: &SlotFacts, wanted: StartSettings<'_>) -> Result<
     match (&slot.plugin, &slot.database) {
         (None, _) => wrong(
             "a physical slot".to_owned(),
-            "a logical one",
+            "a logical slot",
             "name another slot in the pipeline file",
         ),
         (Some(plugin), _) if plugin != "pgoutput" => wrong(
-            format!("of plugin `{plugin}`"),
+            format!("for plugin `{plugin}`"),
             "`pgoutput`",
-            "name another slot in the pipeline file, or drop this one if nobody reads it",
+            "name another slot in the pipeline file, or drop this slot if nobody reads it",
         ),
         (_, Some(database)) if database != wanted.database => wrong(
-            format!("of database `{database}`"),
-            "one of the DSN's database",
-            "name another slot in the pipeline file, or the slot's database in the DSN",
+            format!("for database `{database}`"),
+            "a slot for the DSN's database",
+            "name another slot in the pipeline file, or name the slot's database in the DSN",
         ),
         _ if slot.two_phase => wrong(
-            "made with two_phase".to_owned(),
-            "one without",
-            "it would show prepared transactions before they commit: drop it and let a new one be made",
+            "a slot with two_phase enabled".to_owned(),
+            "a slot without two_phase",
+            "drop it and create a new slot, because this slot would deliver prepared transactions before they commit",
         ),
         _ if slot.temporary => wrong(
             "temporary".to_owned(),
-            "a permanent one",
-            "it is being synchronised from a primary or belongs to a session: name another slot",
+            "a permanent slot",
+            "name another slot in the pipeline file; this slot is still being synchronised from a primary, or \
+             belongs to another connection",
         ),
         _ => Ok(()),
     }

@@ -222,7 +222,8 @@ impl WalStream {
                 Ok(()) = observed.changed() => leave_if_shutting_down(observed)?,
                 () = &mut long, if !is_told => {
                     is_told = true;
-                    tracing::warn!("waits for the catalog: the connection for questions is slow, or was lost and is made anew");
+                    tracing::warn!("replication waits for a catalog query: the SQL connection to PostgreSQL is slow, or was \
+                         lost and is reconnecting");
                 }
                 _ = self.status_timer.tick() => self.link.send_status(self.assembler.base(), Lsn::ZERO, false).await?,
             }
@@ -285,7 +286,7 @@ impl WalStream {
         error: PostgresError,
         log: &mut LogChannel,
     ) -> Result<WalStreamEnd, PostgresError> {
-        tracing::warn!(error = %error, "connection closed until there is room");
+        tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
         log.view.waiting(error.to_string());
         self.link.close().await;
         tokio::select! {
@@ -336,7 +337,7 @@ impl WalStream {
             Some(Walsender::HeldBack(reason)) => {
                 self.troubled = true;
                 if log.view.trouble(Some(reason.clone())) {
-                    tracing::warn!(reason, "nothing comes though the server's log moves");
+                    tracing::warn!(reason, "the server sends no changes although its log advances");
                 }
                 Ok(())
             }
@@ -359,7 +360,7 @@ impl WalStream {
         }
         self.progress.moved();
         if mem::take(&mut self.troubled) && log.view.trouble(None) {
-            tracing::info!("something comes again");
+            tracing::info!("replication resumed");
         }
     }
 

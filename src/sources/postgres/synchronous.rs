@@ -23,9 +23,9 @@ pub(super) async fn warning(control: &Control, dsn: &PostgresDsn) -> Result<Opti
     let setting = control.setting("synchronous_standby_names").await?;
     Ok(matches(&setting, application_name(dsn)).then(|| {
         format!(
-            "synchronous_standby_names = '{setting}' also matches tailpost. No commit waits for tailpost, but it can confirm its \
-             slot only by reconnecting, about once a minute, so the server keeps more log; name the real standbys, such as \
-             synchronous_standby_names = 'ANY 1 (node1, node2)'"
+            "synchronous_standby_names = '{setting}' also matches tailpost. No commit waits for tailpost, but \
+             tailpost can then confirm its position only by reconnecting, about once a minute, so the server keeps \
+             more log. List only the real standbys, for example synchronous_standby_names = 'ANY 1 (node1, node2)'"
         )
     }))
 }

@@ -33,7 +33,7 @@ impl<'a> TableWatch<'a> {
             while woken.recv().await.is_some() {
                 if let Err(error) = Box::pin(adopter.run(tell)).await {
                     tell(vec![format!(
-                        "a new table is not read yet, and tailpost tries again: {}",
+                        "cannot start to read a new table, and tailpost will retry: {}",
                         error_chain(&error)
                     )]);
                 }

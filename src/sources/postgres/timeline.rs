@@ -37,11 +37,18 @@ impl TimelineHistory {
             let switch_point = fields.next().and_then(|field| field.parse().ok());
             let ancestor = match number.zip(switch_point) {
                 Some((timeline, switch_point)) => Ancestor { timeline, switch_point },
-                None => return Err(format!("line `{line}` has no timeline and switch point")),
+                None => {
+                    return Err(format!(
+                        "line `{line}` of the timeline history is invalid, expected a timeline and a switch point"
+                    ));
+                }
             };
             let last = ancestors.last();
             if last.is_some_and(|last| last.timeline >= ancestor.timeline) || ancestor.timeline >= timeline {
-                return Err(format!("timeline {} is out of order", ancestor.timeline));
+                return Err(format!(
+                    "timeline {} is out of order in the timeline history",
+                    ancestor.timeline
+                ));
             }
             ancestors.push(ancestor);
         }
@@ -80,10 +87,10 @@ pub(super) fn carry_over(saved: &PostgresPosition, server: &ClusterFacts) -> Res
     let history = server
         .history
         .as_ref()
-        .map_err(|reason| foreign(format!("its history could not be read: {reason}")))?;
+        .map_err(|reason| foreign(format!("the server's timeline history could not be read: {reason}")))?;
     let switch_point = history
         .switch_point(saved.timeline)
-        .ok_or_else(|| foreign("which is none of those that its log came from".to_owned()))?;
+        .ok_or_else(|| foreign("that timeline is not in the server's timeline history".to_owned()))?;
     // A commit record that starts before the switch point also ends before it.
     let beyond = saved.partial.filter(|partial| partial.commit >= switch_point);
     let relayed = beyond.map_or(saved.last_event_end, |partial| partial.commit);
@@ -219,7 +226,10 @@ mod tests {
             ..server(3)
         };
         let error = carry_over(&saved(1, 0x10, 0), &strange).expect_err("no ancestor");
-        assert!(error.to_string().contains("none of those"), "{error}");
+        assert!(
+            error.to_string().contains("not in the server's timeline history"),
+            "{error}"
+        );
         let unreadable = ClusterFacts {
             history: Err("gone".to_owned()),
             ..server(3)

@@ -41,7 +41,7 @@ pub(super) enum TupleCell<'t> {
 /// readable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TupleError {
-    #[error("row of `{table}` does not fit its description: found {found} cells, expected {expected}")]
+    #[error("a row of `{table}` does not match the table's description: found {found} columns, expected {expected}")]
     CellCount {
         table: String,
         found: usize,
@@ -51,7 +51,7 @@ pub enum TupleError {
     BinaryFormat { table: String, column: String },
     #[error("column `{column}` of `{table}` is not UTF-8")]
     NotUtf8 { table: String, column: String },
-    #[error("column `{column}` of `{table}` is not a bytea")]
+    #[error("column `{column}` of `{table}` is not a valid bytea value")]
     Bytea {
         table: String,
         column: String,
@@ -252,7 +252,8 @@ mod tests {
         let table = table(&[("id", ColumnKind::Integer, true)]);
         for (count, cells) in [(0, b"".as_slice()), (2, b"nn")] {
             let error = tuple(count, cells).row(&table).unwrap_err().to_string();
-            let expected = format!("row of `s.t` does not fit its description: found {count} cells, expected 1");
+            let expected =
+                format!("a row of `s.t` does not match the table's description: found {count} columns, expected 1");
             assert_eq!(error, expected);
         }
     }
@@ -278,7 +279,7 @@ mod tests {
             (
                 ColumnKind::Binary,
                 b"t\0\0\0\x03\\x1",
-                "column `c` of `s.t` is not a bytea",
+                "column `c` of `s.t` is not a valid bytea value",
             ),
         ];
         for (kind, cell, expected) in cases {

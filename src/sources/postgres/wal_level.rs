@@ -31,7 +31,7 @@ fn judge(configured: &str, effective: Option<&str>, in_recovery: bool) -> Option
         ("logical", _) => Some("logical"),
         (_, Some("logical")) => Some("replica, and logical decoding is on (effective_wal_level)"),
         // A standby has the level of its primary, and cannot raise it.
-        ("replica", Some(_)) if !in_recovery => Some("replica; making the slot switches logical decoding on"),
+        ("replica", Some(_)) if !in_recovery => Some("replica; logical decoding is enabled when the slot is created"),
         _ => None,
     }
 }

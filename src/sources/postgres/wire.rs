@@ -51,13 +51,13 @@ pub enum WireError {
     Empty,
     #[error("replication frame of {length} bytes has the unknown tag {tag}: expected `w` or `k`")]
     UnknownTag { tag: MessageTag, length: usize },
-    #[error("replication frame {tag} is cut short: found {found} bytes, expected {expected} or more")]
+    #[error("replication frame {tag} is truncated: found {found} bytes, expected {expected} or more")]
     Short {
         tag: MessageTag,
         found: usize,
         expected: usize,
     },
-    #[error("replication frame {tag} goes on behind its end: found {found} bytes, expected {expected}")]
+    #[error("replication frame {tag} has extra bytes at its end: found {found} bytes, expected {expected}")]
     Trailing {
         tag: MessageTag,
         found: usize,
@@ -225,7 +225,7 @@ mod tests {
         let error = parse(b"w123").unwrap_err().to_string();
         assert_eq!(
             error,
-            "replication frame `w` is cut short: found 4 bytes, expected 25 or more"
+            "replication frame `w` is truncated: found 4 bytes, expected 25 or more"
         );
     }
 

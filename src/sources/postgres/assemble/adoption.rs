@@ -88,7 +88,8 @@ impl Adoptions {
         if !is_genuine {
             tracing::warn!(
                 publication = self.publication,
-                "a message claims to add a table to the publication, but the publication's comment does not list it: it is ignored"
+                "a logical message claims that tailpost added a table to the publication, but the publication's \
+                 comment does not list this message, so it is ignored"
             );
         }
     }
@@ -244,7 +245,10 @@ impl PgoutputAssembler {
             return Ok(());
         };
         let Ok(LogicalMessage::Insert { new, .. }) = decode(&transcoded.payload) else {
-            return Err(unexpected("a copied row in another form", "an Insert message"));
+            return Err(unexpected(
+                "a copied row that is not a valid Insert message",
+                "an Insert message",
+            ));
         };
         let parts = RowParts {
             operation: Operation::Insert,
@@ -281,7 +285,7 @@ impl PgoutputAssembler {
         mut change: Change,
     ) -> Result<(), PostgresError> {
         let (Some(unit), Some(held)) = (&self.unit, self.adoptions.pending.get_mut(&relation)) else {
-            return Err(unexpected("a row", "a BEGIN before it"));
+            return Err(unexpected("a row", "BEGIN first"));
         };
         // Skip a row written before the table was added; the copy has it. The server may or may not send such a row,
         // depending on its cache.
@@ -311,7 +315,8 @@ impl PgoutputAssembler {
                 .table(relation)
                 .ok()
                 .map(|table| RelationName::of(table).to_string()),
-            "a new table got too many changes to hold back: they are published before its earlier rows, and may be published twice"
+            "a new table has too many changes to hold in memory until its existing rows are copied: these changes \
+             are published before the existing rows, and may be published twice"
         );
         let held = held.take().unwrap_or_default();
         self.release(lsn, held, None)

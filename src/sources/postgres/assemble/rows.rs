@@ -60,7 +60,10 @@ impl RowParts {
         });
         Ok(columns.into_iter().fold(change, |change, column| {
             change.with_flaw(Flaw {
-                reason: format!("column `{column}` cannot be converted from the database's encoding to UTF-8: mend the application that writes it"),
+                reason: format!(
+                    "column `{column}` cannot be converted from the database's encoding to UTF-8: fix the \
+                     application that writes the column"
+                ),
                 columns: Some(vec![column]),
             })
         }))

@@ -115,8 +115,9 @@ impl StreamTables {
         let (parent, selection) = alike.find_map(|(name, _)| Some((name, self.selection(name)?)))?;
         let name = RelationName::of(table);
         let reason = format!(
-            "the row is from `{name}`, which was dropped since and has the columns of a child of `{parent}`: if it was one, \
-             select `{name}` in the pipeline file until its rows are read"
+            "the row is from table `{name}`, which was dropped since the row was written. Its columns suggest that \
+             it was a child table of `{parent}`: if so, select `{name}` in the pipeline file until tailpost has read \
+             its rows"
         );
         Some((
             parent.clone(),
@@ -126,12 +127,13 @@ impl StreamTables {
 
     fn identify(&mut self, id: u32, entry: Option<&CatalogEntry>) {
         let reason = match entry.map(|entry| entry.primary_key.as_slice()) {
-            Some([]) => "it has no primary key",
+            Some([]) => "the table has no primary key",
             Some(columns) if self.relations.identify(id, columns) => return,
             Some(_) => {
-                "its primary key has a column that the row does not have: it was altered since, or the publication leaves the column out"
+                "the row lacks a column of the table's primary key: the table was altered after the row was written, \
+                 or the publication omits the column"
             }
-            None => "the table is not there any more",
+            None => "the table no longer exists",
         };
         if self.told_keyless.insert(id)
             && let Ok(table) = self.relations.table(id)
@@ -139,7 +141,8 @@ impl StreamTables {
             tracing::warn!(
                 table = format!("{}.{}", table.schema, table.name),
                 reason,
-                "rows of a table with REPLICA IDENTITY FULL have no key: their order is not kept, unless the sink has a `key`"
+                "rows of a table with REPLICA IDENTITY FULL have no key, so their order is not guaranteed unless the \
+                 sink sets `key`"
             );
         }
     }

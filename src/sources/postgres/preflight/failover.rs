@@ -24,7 +24,8 @@ pub(super) async fn primary(
     let standbys: i64 = rows.first().and_then(|row| row.try_get(0).ok()).unwrap_or(0);
     let name = &config.slot;
     if control.version() < SLOTS_FOLLOW {
-        let text = "this version keeps no slot through the promotion of a standby: after one, the pipeline halts; from PostgreSQL 17 on a standby can keep slots in step";
+        let text = "this PostgreSQL version loses the slot when a standby is promoted, and the pipeline then halts; \
+             PostgreSQL 17 and later can synchronise slots to a standby";
         findings.push(match standbys {
             0 => Finding::good(SUBJECT, text),
             _ => Finding::warning(SUBJECT, text),
@@ -38,7 +39,9 @@ pub(super) async fn primary(
         findings.push(Finding::warning(
             SUBJECT,
             format!(
-                "slot `{name}` would not come through the promotion of a standby: while tailpost is stopped, send ALTER_REPLICATION_SLOT {} (FAILOVER true) over a replication connection (psql 'replication=database ...')",
+                "slot `{name}` would be lost if a standby is promoted: while tailpost is stopped, send \
+                 ALTER_REPLICATION_SLOT {} (FAILOVER true) over a replication connection (psql 'replication=database \
+                 ...')",
                 quote_identifier(name)
             ),
         ));
@@ -46,18 +49,22 @@ pub(super) async fn primary(
     }
     findings.push(Finding::good(
         SUBJECT,
-        format!("slot `{name}`: the server keeps it in step on standbys that ask for it"),
+        format!("slot `{name}` has failover enabled, so standbys can synchronise it"),
     ));
     let named = control.setting("synchronized_standby_slots").await?;
     findings.push(if named.is_empty() {
         Finding::warning(
             SUBJECT,
-            "synchronized_standby_slots is empty: the pipeline can relay events that a standby does not have yet, and halts if that one is promoted then; name the standby's slot there",
+            "synchronized_standby_slots is empty: the pipeline can publish events that a standby does not have yet, \
+             and halts if that standby is then promoted; add the standby's slot to this setting",
         )
     } else {
         Finding::good(
             SUBJECT,
-            format!("`synchronized_standby_slots` waits for {named} before an event is relayed"),
+            format!(
+                "the server sends an event to tailpost only after the standbys in `synchronized_standby_slots` \
+                 ({named}) have received it"
+            ),
         )
     });
     Ok(())
@@ -79,19 +86,24 @@ pub(super) async fn standby(
         Some(_) if invalidation.is_some() => Finding::warning(
             SUBJECT,
             format!(
-                "slot `{name}` is invalid here ({}): it would not come through a promotion of this standby",
+                "slot `{name}` is invalid on this standby ({}): the slot would be lost if this standby is promoted",
                 invalidation.unwrap_or_default()
             ),
         ),
         Some(slot) if slot.temporary => Finding::warning(
             SUBJECT,
-            format!("slot `{name}` is not in step here yet: it will be when the primary's has moved past what this standby needs"),
+            format!(
+                "slot `{name}` is not synchronised to this standby yet: the slot on the primary must first advance \
+                 past the position that this standby needs"
+            ),
         ),
-        Some(_) => Finding::good(SUBJECT, format!("slot `{name}` is in step here")),
+        Some(_) => Finding::good(SUBJECT, format!("slot `{name}` is synchronised to this standby")),
         None => Finding::warning(
             SUBJECT,
             format!(
-                "slot `{name}` is not here and would not come through a promotion of this standby: set sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in primary_conninfo",
+                "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted: set \
+                 sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
+                 primary_conninfo",
                 control.setting("sync_replication_slots").await?,
                 control.setting("hot_standby_feedback").await?
             ),

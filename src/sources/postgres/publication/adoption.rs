@@ -126,10 +126,15 @@ impl Adopter<'_> {
             for table in survey.addable() {
                 waits.remove(&table.oid);
                 if let Err(error) = self.add(&control, &mut journal, &survey, table).await {
-                    control.execute("roll back", "ROLLBACK").await?;
+                    control
+                        .execute(
+                            "roll back the transaction that adds a table to the publication",
+                            "ROLLBACK",
+                        )
+                        .await?;
                     let (name, error, statement) = (&table.name, error_chain(&error), survey.add_statement(table));
                     obstacles.push(format!(
-                        "`{name}` is not in the publication: {error}. Mend that, or run {statement}"
+                        "table `{name}` is not in the publication: {error}. Fix this error, or run {statement}"
                     ));
                 }
             }
@@ -144,8 +149,8 @@ impl Adopter<'_> {
                     self.finish(&control, &mut journal, &table).await?;
                 } else if wait.since.elapsed() >= PATIENCE {
                     obstacles.push(format!(
-                        "events of the new table `{}` are held back until the open transactions {} end: look for them in \
-                         backend_xid of pg_stat_activity, and in pg_prepared_xacts",
+                        "events of the new table `{}` are held back until the open transactions {} end: look for \
+                         these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts",
                         table.selected_as,
                         wait.xids.join(", ")
                     ));
@@ -201,7 +206,7 @@ impl Adopter<'_> {
         survey: &Survey<'_>,
         table: &TableFacts,
     ) -> Result<(), PostgresError> {
-        const ACTION: &str = "add the table";
+        const ACTION: &str = "add the table to the publication";
         let pending = PendingTable {
             oid: table.oid,
             selected_as: table.selected_as(self.selector).unwrap_or(&table.name).clone(),
@@ -225,7 +230,8 @@ impl Adopter<'_> {
         tracing::warn!(
             table = %table.name,
             publication = self.publication(),
-            "a new table was added to the publication; the rows that it has now are published, rows that were deleted before are lost"
+            "a new table was added to the publication; its existing rows are published, but rows that were deleted \
+             before are lost"
         );
         Ok(())
     }
@@ -251,7 +257,9 @@ impl Adopter<'_> {
                 return Ok(None);
             };
             let next = self.mark(control, journal, table, copy.step).await?;
-            control.execute("copy the table's rows", &copy.statement).await?;
+            control
+                .execute("copy the table's existing rows into the log", &copy.statement)
+                .await?;
             Ok::<_, PostgresError>(Some(next))
         };
         let next = match copied.await {
@@ -285,7 +293,7 @@ impl Adopter<'_> {
         table: &PendingTable,
         step: AdoptionStep,
     ) -> Result<AdoptionJournal, PostgresError> {
-        const ACTION: &str = "write a marker into the log";
+        const ACTION: &str = "write a marker for the new table into the log";
         let mut next = journal.clone();
         next.pending.retain(|pending| pending.oid != table.oid);
         if matches!(step, AdoptionStep::Added { .. }) {

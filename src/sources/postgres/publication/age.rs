@@ -44,7 +44,7 @@ pub(crate) async fn too_young(
             })
         }
         Ok(Err(error)) => {
-            tracing::debug!(error = %error_chain(&error), "the slot's log could not be tried");
+            tracing::debug!(error = %error_chain(&error), "cannot check whether the publication is older than the slot: decoding a copy of the slot failed");
             None
         }
         Ok(Ok(())) | Err(_) => None,

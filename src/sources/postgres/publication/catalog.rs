@@ -182,7 +182,7 @@ pub(super) struct MatchedRelations {
 
 impl MatchedRelations {
     pub(super) async fn read(control: &Control, selector: &Selector) -> Result<Self, PostgresError> {
-        const ACTION: &str = "read the database's tables";
+        const ACTION: &str = "list the tables of the database";
         if !selector.has_tables() {
             return Ok(Self::default());
         }
@@ -313,7 +313,7 @@ impl MatchedRelations {
 
 /// A cheap summary that changes when a table, an index, a schema or a publication is created, renamed or dropped.
 pub(crate) async fn fingerprint(control: &Control) -> Result<String, PostgresError> {
-    const ACTION: &str = "look for changes of the catalog";
+    const ACTION: &str = "check the system catalog for changed tables and publications";
     let sql = "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
          UNION ALL SELECT xmin FROM pg_namespace UNION ALL SELECT xmin FROM pg_inherits \
          UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel) entries";

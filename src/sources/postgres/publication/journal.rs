@@ -74,7 +74,7 @@ impl AdoptionJournal {
 
 /// Whether the adoption journal lists transaction `xid`. Waits until that transaction is visible.
 pub(crate) async fn lists(control: &Control, publication: &str, xid: u32) -> Result<bool, PostgresError> {
-    const ACTION: &str = "wait for a transaction's end";
+    const ACTION: &str = "wait for the end of a transaction";
     // The server streams a transaction a moment before other sessions can see its changes.
     let sql = "SELECT EXISTS (SELECT FROM pg_locks WHERE transactionid::text = $1)";
     while first(&control.rows(ACTION, sql, &[&xid.to_string()]).await?, ACTION)? {

@@ -55,7 +55,7 @@ impl Survey<'_> {
         for table in missing {
             if let Some(above) = self.published_root(table) {
                 steps.push(format!(
-                    "rows of {} arrive under the name of {}: list that in its place",
+                    "rows of {} arrive under the name of {}: list that table in the pipeline file instead",
                     table.name.quoted(),
                     above.quoted()
                 ));
@@ -69,7 +69,8 @@ impl Survey<'_> {
         let unidentified = self.catalog.unidentified(&added);
         if (publication.updates || publication.deletes) && !unidentified.is_empty() {
             steps.push(format!(
-                "first give {} a primary key or another replica identity, or the application's UPDATE and DELETE will fail",
+                "first give {} a primary key or another replica identity, or else the application's UPDATE and \
+                 DELETE statements will fail",
                 names(&unidentified)
             ));
         }
@@ -80,7 +81,7 @@ impl Survey<'_> {
             steps.push(format!("{} SET (publish_via_partition_root = true)", self.alter()));
         }
         let lost = match asks_root || !added.is_empty() {
-            true => ". What was written there before that is not in the stream",
+            true => ". Rows written before this change are not in the replication stream",
             false => "",
         };
         steps.join("; ") + lost

@@ -164,7 +164,7 @@ impl<'a> Survey<'a> {
             tables: names(&unidentified),
             alternative: match self.selector.has_ordinary_tables() || self.publication.is_some() {
                 true => "",
-                false => ", or leave `on_update` of the outbox processors at skip",
+                false => ", or set `on_update` of the outbox processors to skip",
             },
         })
     }
@@ -191,7 +191,7 @@ impl<'a> Survey<'a> {
     pub(super) fn misfit(&self) -> Option<PostgresError> {
         let publication = self.config.publication.clone();
         let Some(found) = &self.publication else {
-            let remedy = "make it again".to_owned();
+            let remedy = "create the publication again".to_owned();
             return Some(PostgresError::PublicationLost { publication, remedy });
         };
         if self.selector.has_tables() && !found.inserts {
@@ -215,7 +215,8 @@ impl<'a> Survey<'a> {
                 Gap::Fault(error) => comparison.faults.push(error.to_string()),
                 Gap::Awaited(pattern) => {
                     let text = format!(
-                        "no table matches `{pattern}`, which the pipeline lists: create one, or take the pattern out of the list"
+                        "no table matches `{pattern}`, which the pipeline lists: create the table, or remove the \
+                         pattern from the list"
                     );
                     comparison.unmatched.push((pattern.clone(), text));
                 }
@@ -258,9 +259,9 @@ impl<'a> Survey<'a> {
         let mut unlogged = Vec::new();
         if let Some(found) = self.published.get(&table.name) {
             if let Some(condition) = &found.row_filter {
-                comparison
-                    .warnings
-                    .push(self.leaves_out(&format!("rows of {name} without {condition} never arrive")));
+                comparison.warnings.push(self.leaves_out(&format!(
+                    "rows of {name} that do not match the row filter {condition} never arrive"
+                )));
                 comparison.warnings.extend(self.updates_as_inserts(table, condition));
             }
             let left_out = table
@@ -270,7 +271,7 @@ impl<'a> Survey<'a> {
             unlogged.extend(left_out.cloned());
             if !unlogged.is_empty() {
                 comparison.warnings.push(self.leaves_out(&format!(
-                    "rows of {name} come without the columns {}",
+                    "rows of {name} arrive without the columns {}",
                     unlogged.join(", ")
                 )));
             }
@@ -295,22 +296,32 @@ impl<'a> Survey<'a> {
         self.publication.as_ref().filter(|found| found.updates)?;
         let selected = table.selected_as(self.selector)?;
         let effect = match (self.is_outbox(selected), self.selector.has_ordinary_tables()) {
-            (true, true) => "it is published as a new event, or is invalid if it lacks its payload. Remove the row filter, or never update its columns".to_owned(),
+            (true, true) => {
+                "the row is then published as a new event, or is invalid if it lacks its payload. Remove the row \
+                 filter, or never update the columns that the filter uses"
+                    .to_owned()
+            }
             (true, false) => format!(
-                "it is published as a new event, or is invalid if it lacks its payload. Remove the row filter, or {}",
+                "the row is then published as a new event, or is invalid if it lacks its payload. Remove the row \
+                 filter, or run {}",
                 self.publish_inserts_only()
             ),
-            (false, _) => "an UPDATE that makes a row cease to meet it arrives as a DELETE. Remove the row filter if that is not meant".to_owned(),
+            (false, _) => {
+                "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remove the row filter if you \
+                 do not want this"
+                    .to_owned()
+            }
         };
         Some(format!(
-            "publication `{}` turns an UPDATE into an INSERT if it makes a row of {} meet the row filter {condition}: {effect}",
+            "publication `{}` turns an UPDATE into an INSERT if the UPDATE makes a row of {} match the row filter \
+             {condition}: {effect}",
             self.config.publication,
             table.name.quoted()
         ))
     }
 
     fn add_operations_left_out(&self, comparison: &mut CaptureComparison) {
-        const ONCE: &str = "once each of its tables has a primary key or another replica identity";
+        const ONCE: &str = "make sure that each table in the publication has a primary key or another replica identity";
         let Some(found) = &self.publication else { return };
         let operations = found.operations().into_iter();
         let left_out: Vec<&str> = operations
@@ -319,19 +330,20 @@ impl<'a> Survey<'a> {
         if self.selector.has_ordinary_tables() && !left_out.is_empty() {
             let (operations, statement) = (left_out.join(", "), self.set_publish(found, &left_out));
             comparison.warnings.push(self.leaves_out(&format!(
-                "{operations} of ordinary tables never arrive: {ONCE}, {statement}"
+                "the operations {operations} of ordinary tables never arrive: {ONCE}, then run {statement}"
             )));
         }
         if self.selector.sees_updates() && !found.updates {
             let (name, statement) = (&self.config.publication, self.set_publish(found, &["update"]));
             comparison.warnings.push(format!(
-                "`on_update` has no effect: publication `{name}` does not publish UPDATE: {ONCE}, {statement}"
+                "`on_update` has no effect, because publication `{name}` does not publish UPDATE: {ONCE}, then run \
+                 {statement}"
             ));
         }
     }
 
     fn leaves_out(&self, part: &str) -> String {
-        format!("publication `{}` leaves out a part: {part}", self.config.publication)
+        format!("publication `{}` omits some data: {part}", self.config.publication)
     }
 }
 
@@ -340,7 +352,7 @@ fn not_logged(relation: &TableFacts) -> Option<PostgresError> {
     let (table, what) = (relation.name.quoted(), relation.unlogged.clone()?);
     let remedy = match what == UNLOGGED {
         true => format!("ALTER TABLE {table} SET LOGGED"),
-        false => "list the tables that are written to in its place".to_owned(),
+        false => "list the underlying tables in the pipeline file instead".to_owned(),
     };
     Some(PostgresError::NotLogged { table, what, remedy })
 }

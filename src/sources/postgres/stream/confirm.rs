@@ -119,7 +119,8 @@ impl WalStream {
             // checkpoint.
             Ok(None) => return Err(PostgresError::Closed),
             Err(error) => {
-                tracing::warn!(error = %error_chain(&error), "the slot was not confirmed: that needs a second replication connection for a moment");
+                tracing::warn!(error = %error_chain(&error), "cannot confirm the position to the slot: tailpost briefly needs a second replication connection \
+                     for this, and could not open it");
                 return Ok(self);
             }
         };

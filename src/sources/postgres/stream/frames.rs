@@ -73,8 +73,8 @@ impl WalStream {
                 b'c' | b'C' => return Err(PostgresError::ShuttingDown),
                 tag => {
                     return Err(PostgresError::Unexpected {
-                        found: format!("a frame with tag `{}`", char::from(tag).escape_default()),
-                        expected: "copy data",
+                        found: format!("a message with tag `{}`", char::from(tag).escape_default()),
+                        expected: "a CopyData message",
                     });
                 }
             }

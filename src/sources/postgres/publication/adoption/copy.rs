@@ -5,7 +5,7 @@ use crate::sources::postgres::control::{Control, column, first, quote_identifier
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::catalog::GENERATED_COLUMNS;
 
-const ACTION: &str = "prepare the copy of a table's rows";
+const ACTION: &str = "prepare to copy the table's existing rows";
 /// The largest table that is copied. A copy writes about the table's size into the log, which could fill the server's
 /// disk.
 const MAX_TABLE_BYTES: u64 = 1 << 30;
