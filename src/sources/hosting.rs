@@ -36,17 +36,17 @@ impl Hosting {
     /// server outside a managed service.
     pub(super) fn remedy(self, change: &str, self_managed: &str) -> String {
         match self.service() {
-            Some((name, place)) => format!("on {name}, {change} {place}"),
+            Some((name, location)) => format!("on {name}, {change} {location}"),
             None => self_managed.to_owned(),
         }
     }
 
     /// The line of `tailpost check` that says where the managed service keeps the server's settings.
     pub(super) fn finding(self) -> Option<Finding> {
-        let (name, place) = self.service()?;
+        let (name, location) = self.service()?;
         Some(Finding::good(
             "managed service",
-            format!("{name}: change server settings {place}"),
+            format!("{name}: change server settings {location}"),
         ))
     }
 }

@@ -131,13 +131,13 @@ impl AdminOnDemand {
             admin: Arc::clone(&admin),
             until,
         });
-        Handle::current().spawn(let_go(Arc::downgrade(&self.kept), until));
+        Handle::current().spawn(drop_when_idle(Arc::downgrade(&self.kept), until));
         Ok(admin)
     }
 }
 
 /// Drops the admin client once it has been idle long enough. Returns early if the sink is gone.
-async fn let_go(kept: Weak<Mutex<Option<CachedAdmin>>>, mut until: Instant) {
+async fn drop_when_idle(kept: Weak<Mutex<Option<CachedAdmin>>>, mut until: Instant) {
     loop {
         sleep_until(until).await;
         let Some(kept) = kept.upgrade() else { return };

@@ -45,7 +45,7 @@ const RETRY: Restart = Restart {
     jitter: (0.5, 1.5),
 };
 /// Minimum time between two warnings that the collector is not accepting records.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Builds the logs endpoint from the collector's base URL.
 fn logs_below(url: &str) -> Option<Url> {
@@ -81,7 +81,7 @@ pub(super) fn start(
         records,
         batch: Vec::with_capacity(MAX_RECORDS),
         in_trouble: false,
-        told: None,
+        last_warning: None,
     };
     Ok(tokio::spawn(task.run(stop)))
 }
@@ -160,7 +160,7 @@ struct LogExportTask {
     /// as dropped.
     batch: Vec<Dispatch>,
     in_trouble: bool,
-    told: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl LogExportTask {
@@ -243,8 +243,11 @@ impl LogExportTask {
     }
 
     fn waits(&mut self, why: &str) {
-        if self.told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
-            self.told = Some(Instant::now());
+        if self
+            .last_warning
+            .is_none_or(|last_warning| last_warning.elapsed() >= WARN_EVERY)
+        {
+            self.last_warning = Some(Instant::now());
             self.in_trouble = true;
             tracing::warn!(
                 error = why,

@@ -151,22 +151,22 @@ mod tests {
     #[test]
     fn attributes_are_the_members_of_a_line() {
         let origin = DispatchOrigin::new("orders");
-        let mut parked = dispatch(&origin, "e2");
-        parked.event_name = None;
-        parked.status = "dead_letter";
-        parked.severity = Severity::Error;
-        parked.reason = Some("permanent_failure");
-        parked.last_error = Some("422".to_owned());
-        parked.context = Some(SpanContext {
+        let mut dead_letter = dispatch(&origin, "e2");
+        dead_letter.event_name = None;
+        dead_letter.status = "dead_letter";
+        dead_letter.severity = Severity::Error;
+        dead_letter.reason = Some("permanent_failure");
+        dead_letter.last_error = Some("422".to_owned());
+        dead_letter.context = Some(SpanContext {
             trace_id: [1; 16],
             span_id: [2; 8],
         });
         let envelope = LogScope::new(&resource(), &scope());
         let now = UNIX_EPOCH + Duration::from_secs(1_700_000_001);
-        let request = envelope.request(&[dispatch(&origin, "e1"), parked], now);
+        let request = envelope.request(&[dispatch(&origin, "e1"), dead_letter], now);
         let logs = &request.resource_logs[0].scope_logs[0];
         assert_eq!(logs.scope.as_ref().unwrap().name, "tailpost");
-        let [published, parked] = &logs.log_records[..] else {
+        let [published, dead_letter] = &logs.log_records[..] else {
             panic!("{logs:?}");
         };
         let quoted = |text: &str| format!("{text:?}");
@@ -188,16 +188,16 @@ mod tests {
         assert_eq!(published.severity_number(), SeverityNumber::Info);
         assert_eq!(published.event_name, "tailpost.dispatch");
         assert!(published.trace_id.is_empty() && published.span_id.is_empty());
-        assert_eq!((published.flags, parked.flags), (0, 1));
+        assert_eq!((published.flags, dead_letter.flags), (0, 1));
         assert_eq!(
-            (parked.trace_id.as_slice(), parked.span_id.as_slice()),
+            (dead_letter.trace_id.as_slice(), dead_letter.span_id.as_slice()),
             (&[1; 16][..], &[2; 8][..])
         );
         assert_eq!(
-            (parked.severity_number(), parked.severity_text.as_str()),
+            (dead_letter.severity_number(), dead_letter.severity_text.as_str()),
             (SeverityNumber::Error, "ERROR")
         );
-        let names: Vec<&str> = attributes(parked).into_iter().map(|(name, _)| name).collect();
+        let names: Vec<&str> = attributes(dead_letter).into_iter().map(|(name, _)| name).collect();
         assert!(!names.contains(&"event_name"), "{names:?}");
         assert!(names.contains(&"reason") && names.contains(&"last_error"), "{names:?}");
     }

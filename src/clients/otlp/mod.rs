@@ -182,7 +182,7 @@ pub(crate) mod tests {
     pub(crate) use super::dispatches::tests::queue;
     use super::*;
 
-    /// A tracer, and what it was told, with room for so many.
+    /// A tracer and the receiver of its spans. The queue between them holds `room` spans.
     pub(crate) fn tracer(room: usize) -> (Tracer, mpsc::Receiver<Span>) {
         let (queue, spans) = mpsc::channel(room);
         let origin = Arc::new(SpanOrigin {

@@ -102,7 +102,7 @@ impl RegistryClient {
             let RegistryReply::Found(registered) = found else {
                 return Ok(RegistryAnswer::Unusable(format!(
                     "{} does not exist in the registry",
-                    wanted.place()
+                    wanted.error_prefix()
                 )));
             };
             match assembly.add(wanted, &registered) {
@@ -118,13 +118,13 @@ impl RegistryClient {
     }
 
     async fn version(&self, subject: &str, version: SchemaVersion) -> Result<RegistryReply<Registered>, RegistryError> {
-        let mut told: RegistryReply<Registered> = self
+        let mut reply: RegistryReply<Registered> = self
             .get(&["subjects", subject, "versions", &version.to_string()])
             .await?;
-        if let RegistryReply::Found(registered) = &mut told {
+        if let RegistryReply::Found(registered) = &mut reply {
             registered.qualify_references(subject);
         }
-        Ok(told)
+        Ok(reply)
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &[&str]) -> Result<RegistryReply<T>, RegistryError> {

@@ -85,7 +85,7 @@ impl Assembly {
         wanted: WantedReference,
         registered: &Registered,
     ) -> Result<Vec<WantedReference>, String> {
-        let document = document(registered).map_err(|fault| format!("{} {fault}", wanted.place()))?;
+        let document = document(registered).map_err(|fault| format!("{} {fault}", wanted.error_prefix()))?;
         let more = self::wanted(&document, &wanted.uri, registered)?;
         let more = more.into_iter().filter(|one| !self.has(one)).collect();
         self.referenced.insert(wanted.uri.to_string(), document);
@@ -123,7 +123,7 @@ pub(super) struct WantedReference {
 
 impl WantedReference {
     /// The start of an error message about this reference.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn error_prefix(&self) -> String {
         let Reference { subject, version, .. } = &self.reference;
         format!("refers to `{subject}/{version}`, which")
     }

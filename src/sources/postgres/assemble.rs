@@ -28,7 +28,7 @@ use crate::model::batch::LogBatch;
 use crate::model::skip::{SkipCounts, SkipReason};
 
 use self::adoption::Adoptions;
-use self::rows::{Made, RowParts};
+use self::rows::{RowOutcome, RowParts};
 use self::tables::StreamTables;
 use super::encoding::{Encoding, Transcoded, Transcoder};
 use super::error::PostgresError;
@@ -525,10 +525,10 @@ impl PgoutputAssembler {
 
     /// Adds a change of the open transaction to the batch, or counts it as skipped.
     #[inline(always)]
-    fn emit(&mut self, lsn: Lsn, index: u32, made: Made) {
-        match made {
-            Made::Skip(reason) => self.skip(reason),
-            Made::Event(selection, change) => {
+    fn emit(&mut self, lsn: Lsn, index: u32, outcome: RowOutcome) {
+        match outcome {
+            RowOutcome::Skip(reason) => self.skip(reason),
+            RowOutcome::Event(selection, change) => {
                 self.kept_bytes += change.byte_len();
                 self.event(lsn, Some(index), 0, selection, change);
             }

@@ -69,10 +69,10 @@ fn parse_escapes(text: &[u8]) -> Result<Vec<u8>, ByteaError> {
     while let Some(at) = memchr::memchr(b'\\', rest) {
         let (plain, escaped) = rest.split_at(at);
         bytes.extend_from_slice(plain);
-        let (byte, behind) = match escaped {
-            [_, b'\\', behind @ ..] => (b'\\', behind),
-            [_, a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', behind @ ..] => {
-                ((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'), behind)
+        let (byte, after) = match escaped {
+            [_, b'\\', after @ ..] => (b'\\', after),
+            [_, a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', after @ ..] => {
+                ((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'), after)
             }
             _ => {
                 return Err(ByteaError::UnknownEscape {
@@ -81,7 +81,7 @@ fn parse_escapes(text: &[u8]) -> Result<Vec<u8>, ByteaError> {
             }
         };
         bytes.push(byte);
-        rest = behind;
+        rest = after;
     }
     bytes.extend_from_slice(rest);
     Ok(bytes)

@@ -76,15 +76,15 @@ impl<'a> ServerChoice<'a> {
         while let Some(candidate) = self.untried.pop_front() {
             match Box::pin(self.reach(&candidate)).await {
                 Ok(reached) => return Ok(reached),
-                Err(error) => self.pass_over(error)?,
+                Err(error) => self.skip_server(error)?,
             }
         }
         Err(self.failure.take().unwrap_or(PostgresError::Closed))
     }
 
     /// Records the error of one server. Returns the error if no other server may be tried.
-    pub(super) fn pass_over(&mut self, error: PostgresError) -> Result<(), PostgresError> {
-        if !(self.several && error.is_of_one_server()) {
+    pub(super) fn skip_server(&mut self, error: PostgresError) -> Result<(), PostgresError> {
+        if !(self.several && error.concerns_one_server()) {
             return Err(error);
         }
         tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");

@@ -97,18 +97,18 @@ impl ReplicationClient {
 
     /// Starts streaming. Returns the socket, with any bytes already received after the server's answer.
     ///
-    /// `command` is in the connection's encoding. The frames in `behind` go out in the same write.
+    /// `command` is in the connection's encoding. The frames in `following` go out in the same write.
     ///
     /// # Errors
     /// The server refuses to stream from the slot; see [`PostgresError::recovery`].
-    pub(super) async fn start_replication(self, command: &[u8], behind: &[u8]) -> Result<Backend, PostgresError> {
+    pub(super) async fn start_replication(self, command: &[u8], following: &[u8]) -> Result<Backend, PostgresError> {
         let mut backend = self.backend;
         let mut out = BytesMut::new();
         out.put_u8(b'Q');
         out.put_u32(u32::try_from(command.len() + 5).unwrap_or(u32::MAX));
         out.put_slice(command);
         out.put_u8(0);
-        out.put_slice(behind);
+        out.put_slice(following);
         backend.send(&mut out).await?;
         loop {
             // CopyBothResponse, which the message parser does not know.

@@ -160,7 +160,7 @@ impl Control {
         Ok(u64::try_from(bytes).ok())
     }
 
-    /// Whether our role may make publications in this database.
+    /// Whether our role may create publications in this database.
     pub(super) async fn may_create_in_database(&self) -> Result<bool, PostgresError> {
         const ACTION: &str = "check whether the role may create publications";
         let sql = "SELECT has_database_privilege(current_database(), 'CREATE')";
@@ -301,7 +301,7 @@ impl Control {
     /// the slot if the server supports that.
     ///
     /// # Errors
-    /// [`PostgresError::SlotMadeMeanwhile`] if another instance created the slot first.
+    /// [`PostgresError::SlotCreatedMeanwhile`] if another instance created the slot first.
     pub(super) async fn create_slot(&self, name: &str, failover: bool) -> Result<Lsn, PostgresError> {
         const ACTION: &str = "create the replication slot";
         // A slot created on a standby cannot be synchronised to other standbys.
@@ -319,15 +319,15 @@ impl Control {
             .await
             .map_err(|error| match error.code() {
                 Some(code) if *code == SqlState::DUPLICATE_OBJECT => {
-                    PostgresError::SlotMadeMeanwhile { slot: name.to_owned() }
+                    PostgresError::SlotCreatedMeanwhile { slot: name.to_owned() }
                 }
                 _ => PostgresError::control(ACTION, error),
             })?;
-        let place = answers.iter().rev().find_map(|answer| match answer {
+        let consistent_point = answers.iter().rev().find_map(|answer| match answer {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
             _ => None,
         });
-        lsn(place.ok_or_else(|| no_row(ACTION))?.to_owned(), ACTION)
+        lsn(consistent_point.ok_or_else(|| no_row(ACTION))?.to_owned(), ACTION)
     }
 
     /// Drops the slot only if it is still unusable. Another instance may have replaced it with a good slot since our

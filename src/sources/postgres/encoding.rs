@@ -154,7 +154,7 @@ impl Transcoder {
     }
 }
 
-/// Copies one pgoutput message. Each step returns `None` if the message is cut short.
+/// Copies one pgoutput message. Each step returns `None` if the message is truncated.
 struct Rewriter<'a> {
     transcoder: &'a mut Transcoder,
     rest: &'a [u8],

@@ -86,11 +86,12 @@ pub(super) async fn with_fallback<T, F: Future<Output = Result<T, PostgresError>
 ) -> Result<T, PostgresError> {
     match connect(dsn.ssl.mode).await {
         Err(first)
-            if dsn.ssl.mode == SslMode::Prefer && (matches!(first, PostgresError::Tls { .. }) || first.is_of_hba()) =>
+            if dsn.ssl.mode == SslMode::Prefer
+                && (matches!(first, PostgresError::Tls { .. }) || first.is_refused_by_hba()) =>
         {
             let second = connect(SslMode::Disable).await;
             // If the server also refuses the connection without TLS, report the error of the TLS attempt.
-            second.map_err(|second| if second.is_of_hba() { first } else { second })
+            second.map_err(|second| if second.is_refused_by_hba() { first } else { second })
         }
         result => result,
     }

@@ -290,7 +290,7 @@ pub enum PostgresError {
         source: Box<PostgresError>,
     },
     #[error("another instance has just created replication slot `{slot}`")]
-    SlotMadeMeanwhile { slot: String },
+    SlotCreatedMeanwhile { slot: String },
     #[error("cannot read a replication message from PostgreSQL")]
     Wire(#[from] WireError),
     #[error("cannot decode the pgoutput message at {lsn}")]
@@ -334,7 +334,7 @@ impl PostgresError {
             | Self::SlotNotOnStandby { .. }
             | Self::OnStandby { .. }
             | Self::SlotOfPrimary { .. }
-            | Self::SlotMadeMeanwhile { .. }
+            | Self::SlotCreatedMeanwhile { .. }
             | Self::SessionAttributes { .. }
             // Reconnecting makes the server describe every table again. PostgreSQL 14 omits the description when a
             // table's rows start to arrive under another name, as after a change of publish_via_partition_root.
@@ -352,7 +352,7 @@ impl PostgresError {
     }
 
     /// Whether pg_hba.conf refuses the connection.
-    pub(super) fn is_of_hba(&self) -> bool {
+    pub(super) fn is_refused_by_hba(&self) -> bool {
         matches!(self, Self::Server { source, .. } if source.code == "28000")
     }
 
@@ -381,7 +381,7 @@ impl PostgresError {
     }
 
     /// Whether another server in the DSN may work despite this error.
-    pub(super) fn is_of_one_server(&self) -> bool {
+    pub(super) fn concerns_one_server(&self) -> bool {
         matches!(self, Self::OlderTimeline { .. }) || self.recovery() == Recovery::Retry
     }
 
@@ -389,7 +389,7 @@ impl PostgresError {
     pub(in crate::sources) fn may_be_overtaken(&self) -> bool {
         match self {
             // Only another instance should use, advance or create this slot.
-            Self::SlotActive { .. } | Self::SlotAhead { .. } | Self::SlotMadeMeanwhile { .. } => true,
+            Self::SlotActive { .. } | Self::SlotAhead { .. } | Self::SlotCreatedMeanwhile { .. } => true,
             Self::Server { source, .. } => source.recovery() == Recovery::StandBy,
             _ => false,
         }

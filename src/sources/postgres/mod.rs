@@ -4,17 +4,17 @@
 //! |---|---|
 //! | `endpoint`, `login`, `scram`, `backend`, `handover` | any connection: its socket, log-in and messages |
 //! | `client`, `starter` | the replication connection up to START_REPLICATION |
-//! | `choice`, `session`, `control`, `publication`, `setup`, `timeline` | what is asked, made and compared before the stream starts |
+//! | `choice`, `session`, `control`, `publication`, `setup`, `timeline` | the checks before the stream starts, and the creation of publication and slot |
 //! | `pooler` | a pooler between us and the server |
 //! | `wal_level`, `managed` | whether the log can be decoded, and the remedies of managed services |
-//! | `hold` | the slot held while it is asked where to begin |
-//! | `link` | the stream's socket: bytes in, the server answered |
+//! | `hold` | holds the slot while the checkpoint is read |
+//! | `link` | the stream's socket: reads bytes and sends status updates |
 //! | `stream` | frames in, batches out |
 //! | `wire`, `pgoutput`, `tuple`, `relation`, `oversized`, `encoding` | bytes to messages and rows, pure |
 //! | `assemble` | messages to change events with positions, pure |
-//! | `synchronous` | never a synchronous standby |
-//! | `monitor`, `table_watch`, `lookup` | the server beside the stream: log end, slot, process, publication, shutdown |
-//! | `progress` | whether anything comes while the log moves, pure |
+//! | `synchronous` | keeps tailpost from acting as a synchronous standby |
+//! | `monitor`, `table_watch`, `lookup` | queries while the stream runs: log end, slot, process, publication, shutdown |
+//! | `progress` | whether the stream makes progress while the log advances, pure |
 
 mod assemble;
 mod backend;
@@ -32,6 +32,7 @@ mod golden;
 mod handover;
 mod hold;
 mod link;
+mod log_end;
 mod login;
 mod lookup;
 mod managed;
@@ -39,7 +40,6 @@ mod monitor;
 mod outbox_size;
 mod oversized;
 mod pgoutput;
-mod place;
 mod pooler;
 mod preflight;
 mod progress;
@@ -82,8 +82,8 @@ pub use scram::ScramError;
 pub use tuple::TupleError;
 pub use wire::{MessageTag, WireError};
 
+pub(crate) use log_end::log_end;
 pub(crate) use outbox_size::outbox_sizes;
-pub(crate) use place::log_end;
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
 const OLDEST_VERSION: u32 = 140_000;

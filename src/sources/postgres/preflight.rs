@@ -38,7 +38,7 @@ pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, sav
     let endpoints = PostgresEndpoint::all(&config.dsn);
     let several = endpoints.len() > 1;
     for endpoint in endpoints {
-        match look(config, &endpoint, (several, first_start), saved, &tls, &mut findings).await {
+        match check_server(config, &endpoint, (several, first_start), saved, &tls, &mut findings).await {
             Ok(()) => {}
             // With several servers in the DSN, one that is down or is not the primary is only a warning.
             Err(error) if several && error.recovery() == Recovery::Retry => {
@@ -56,7 +56,7 @@ pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, sav
     findings
 }
 
-async fn look(
+async fn check_server(
     config: &config::Postgres,
     endpoint: &PostgresEndpoint,
     (several, first_start): (bool, Option<bool>),

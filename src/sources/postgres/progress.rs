@@ -21,7 +21,7 @@ pub(super) struct WalProgress {
     /// Whether the server has log that we have not received.
     behind: bool,
     /// The LSN in the last keep-alive.
-    told: Option<Lsn>,
+    last_keep_alive: Option<Lsn>,
 }
 
 impl WalProgress {
@@ -29,7 +29,7 @@ impl WalProgress {
         Self {
             since: Instant::now(),
             behind: false,
-            told: None,
+            last_keep_alive: None,
         }
     }
 
@@ -41,7 +41,7 @@ impl WalProgress {
     /// Returns whether a keep-alive's LSN shows progress. The first keep-alive is compared with our position `base`,
     /// and each later one with the previous keep-alive.
     pub(super) fn keep_alive(&mut self, end: Lsn, base: Lsn) -> bool {
-        let before = self.told.replace(end);
+        let before = self.last_keep_alive.replace(end);
         let moved = before.map_or(end > base, |before| before != end);
         if moved {
             self.moved();
@@ -51,7 +51,7 @@ impl WalProgress {
 
     /// Records the current end of the server's log. Returns true if the stream has caught up.
     pub(super) fn observe(&mut self, log_end: Lsn, base: Lsn) -> bool {
-        let have = self.told.map_or(base, |told| told.max(base));
+        let have = self.last_keep_alive.map_or(base, |end| end.max(base));
         self.behind = log_end.0 > have.0.saturating_add(PAGE_HEADER);
         if !self.behind {
             self.moved();
@@ -114,9 +114,9 @@ mod tests {
         let mut progress = WalProgress::new();
         progress.observe(Lsn(9_000), Lsn(1_000));
         progress.keep_alive(Lsn(100), Lsn(1_000));
-        for told in [200, 300, 2_000] {
+        for end in [200, 300, 2_000] {
             advance(MINUTE).await;
-            assert!(progress.keep_alive(Lsn(told), Lsn(1_000)));
+            assert!(progress.keep_alive(Lsn(end), Lsn(1_000)));
             assert_eq!(progress.stalled(), Some(Duration::ZERO));
         }
     }

@@ -97,7 +97,7 @@ pub(super) async fn findings(
             });
             Finding::bad(SUBJECT, error_chain(&lost.unwrap_or_else(|error| error)))
         }
-        (None, _) => match could_be_made(control, &survey).await {
+        (None, _) => match check_can_create(control, &survey).await {
             Ok(()) => Finding::good(
                 SUBJECT,
                 format!("`{name}` does not exist; tailpost creates it at the pipeline's first start"),
@@ -127,8 +127,8 @@ pub(super) async fn findings(
     Ok(findings)
 }
 
-/// Checks that a first start can make the publication.
-async fn could_be_made(control: &Control, survey: &Survey<'_>) -> Result<(), PostgresError> {
+/// Checks that a first start can create the publication.
+async fn check_can_create(control: &Control, survey: &Survey<'_>) -> Result<(), PostgresError> {
     survey.create_statement()?;
     let mut foreign = survey.listed();
     foreign.retain(|table| !table.owned);

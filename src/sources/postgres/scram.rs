@@ -158,7 +158,7 @@ fn parse_challenge<'c>(challenge: &'c str, our_nonce: &str) -> Result<(&'c str, 
     Ok((nonce, salt, iterations.ok_or(ScramError::TooManyIterations { found })?))
 }
 
-/// Hashes on a thread of its own, so that the streams of other pipelines go on.
+/// Hashes on a thread of its own, so that the streams of other pipelines continue.
 async fn salt_password(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
     let hashing = spawn_blocking(move || {
         let mut key = [0; 32];

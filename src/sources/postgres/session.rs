@@ -71,7 +71,7 @@ pub(super) async fn open(
     loop {
         let (reached, client) = choice.next().await?;
         match opening.open_at(reached, client, log).await {
-            Err(SourceError::Postgres(error)) => choice.pass_over(error)?,
+            Err(SourceError::Postgres(error)) => choice.skip_server(error)?,
             result => return result,
         }
     }
@@ -194,7 +194,7 @@ impl Opening<'_> {
                 };
                 (link, position, gap)
             }
-            PostgresStartPlan::MakeSlot { drop_first, from, gap } => {
+            PostgresStartPlan::CreateSlot { drop_first, from, gap } => {
                 let mut client = match replication {
                     Replication::Asking(client) => client,
                     // The slot became unusable while we held it.
@@ -206,7 +206,7 @@ impl Opening<'_> {
                 if drop_first {
                     control.drop_useless_slot(&config.slot).await?;
                 }
-                let made = make_slot(control, &mut client, config).await?;
+                let made = create_new_slot(control, &mut client, config).await?;
                 let position = PostgresPosition {
                     system_identifier: server.system_identifier,
                     timeline: server.timeline,
@@ -269,24 +269,24 @@ impl Opening<'_> {
             report: self.report,
             view: &self.view,
         };
-        let tell = |obstacles: Vec<String>| {
+        let report_obstacles = |obstacles: Vec<String>| {
             obstacles
                 .into_iter()
                 .for_each(|text| self.report.lost(&self.view, text))
         };
-        Box::pin(adopter.run(tell)).await
+        Box::pin(adopter.run(report_obstacles)).await
     }
 }
 
 /// Creates the slot. The server first waits for all open transactions, in every database, so a long wait is logged with
 /// its cause.
-async fn make_slot(
+async fn create_new_slot(
     control: &Control,
     client: &mut ReplicationClient,
     config: &config::Postgres,
 ) -> Result<Lsn, PostgresError> {
     if config.temporary {
-        return make_temporary_slot(client, config).await;
+        return create_temporary_slot(client, config).await;
     }
     let is_standby = control.in_recovery().await?;
     let making = control.create_slot(&config.slot, config.failover);
@@ -321,13 +321,16 @@ async fn make_slot(
 
 /// Creates a temporary slot on the replication connection, because only its creator can read it. The syntax without
 /// parentheses also works on PostgreSQL 14.
-async fn make_temporary_slot(client: &mut ReplicationClient, config: &config::Postgres) -> Result<Lsn, PostgresError> {
+async fn create_temporary_slot(
+    client: &mut ReplicationClient,
+    config: &config::Postgres,
+) -> Result<Lsn, PostgresError> {
     let slot = quote_identifier(&config.slot);
     let command = format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT");
     let rows = client.query(&command).await?;
     // The row holds the slot's name and then the LSN from which the slot has all changes.
-    let place = rows.first().and_then(|row| row.get(1)?.as_deref()?.parse().ok());
-    place.ok_or_else(|| PostgresError::Unexpected {
+    let consistent_point = rows.first().and_then(|row| row.get(1)?.as_deref()?.parse().ok());
+    consistent_point.ok_or_else(|| PostgresError::Unexpected {
         found: "an invalid reply to CREATE_REPLICATION_SLOT".to_owned(),
         expected: "the slot's name and consistent point",
     })

@@ -31,7 +31,7 @@ pub(super) enum PostgresStartPlan {
         gap: Option<String>,
     },
     /// Create the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
-    MakeSlot {
+    CreateSlot {
         drop_first: bool,
         from: Lsn,
         gap: Option<String>,
@@ -92,7 +92,7 @@ pub(super) fn plan(
     if let Some(error) = promoted.and_then(|saved| not_synchronised(saved, server, slot, wanted)) {
         let drop_first = slot.is_some();
         let gap = unless_accepted(error)?;
-        return make(saved, server, wanted, drop_first, gap);
+        return plan_new_slot(saved, server, wanted, drop_first, gap);
     }
     if let Some(slot) = slot {
         check_kind(slot, wanted)?;
@@ -104,7 +104,7 @@ pub(super) fn plan(
                 saved: saved.clone(),
             })?;
         }
-        return make(saved, server, wanted, false, gap);
+        return plan_new_slot(saved, server, wanted, false, gap);
     };
     if let Some(reason) = slot.invalidation() {
         let error = PostgresError::SlotInvalidated {
@@ -112,7 +112,7 @@ pub(super) fn plan(
             reason,
         };
         let gap = unless_accepted(error)?;
-        return make(saved, server, wanted, true, gap);
+        return plan_new_slot(saved, server, wanted, true, gap);
     }
     let confirmed = slot.confirmed.unwrap_or(Lsn::ZERO);
     let at = |base| PostgresPosition {
@@ -161,7 +161,7 @@ pub(super) fn plan(
     Ok(PostgresStartPlan::Resume { position, gap })
 }
 
-fn make(
+fn plan_new_slot(
     saved: Option<&PostgresPosition>,
     server: &ClusterFacts,
     wanted: StartSettings<'_>,
@@ -173,7 +173,7 @@ fn make(
             slot: wanted.slot.to_owned(),
         });
     }
-    Ok(PostgresStartPlan::MakeSlot {
+    Ok(PostgresStartPlan::CreateSlot {
         drop_first,
         from: new_start(saved, server, wanted)?,
         gap,

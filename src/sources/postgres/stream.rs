@@ -154,7 +154,9 @@ impl WalStream {
                 match self.hand_over(batch, log, &mut observed, options).await? {
                     WalHandOver::Done => self.progress.moved(),
                     WalHandOver::Stopped => break WalStreamEnd::Stopped,
-                    WalHandOver::GivenUp { batch, error } => return self.give_way(batch, *error, log).await,
+                    WalHandOver::GivenUp { batch, error } => {
+                        return self.disconnect_until_room(batch, *error, log).await;
+                    }
                 }
                 self.handed = Instant::now();
             }
@@ -213,15 +215,15 @@ impl WalStream {
         tokio::pin!(asking);
         let long = sleep(LONG_QUESTION);
         tokio::pin!(long);
-        let mut is_told = false;
+        let mut has_warned = false;
         let found = loop {
             tokio::select! {
                 biased; // a stop ends the question, whose message will be read again; then the answer
                 () = log.stop.cancelled() => return Ok(ControlFlow::Break(WalStreamEnd::Stopped)),
                 found = &mut asking => break found?,
                 Ok(()) = observed.changed() => leave_if_shutting_down(observed)?,
-                () = &mut long, if !is_told => {
-                    is_told = true;
+                () = &mut long, if !has_warned => {
+                    has_warned = true;
                     tracing::warn!("replication waits for a catalog query: the SQL connection to PostgreSQL is slow, or was \
                          lost and is reconnecting");
                 }
@@ -280,7 +282,7 @@ impl WalStream {
 
     /// Closes the connection, then waits for room for the batch. An unread socket would block the server's checkpointer
     /// when the server must invalidate the slot.
-    async fn give_way(
+    async fn disconnect_until_room(
         self,
         mut batch: Option<LogBatch>,
         error: PostgresError,

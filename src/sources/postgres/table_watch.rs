@@ -29,10 +29,10 @@ impl<'a> TableWatch<'a> {
         let (wake_adopter, mut woken) = mpsc::channel(1);
         let (sender, obstacles) = watch::channel(Vec::new());
         let adopting = async move {
-            let tell = |obstacles| drop(sender.send_replace(obstacles));
+            let report_obstacles = |obstacles| drop(sender.send_replace(obstacles));
             while woken.recv().await.is_some() {
-                if let Err(error) = Box::pin(adopter.run(tell)).await {
-                    tell(vec![format!(
+                if let Err(error) = Box::pin(adopter.run(report_obstacles)).await {
+                    report_obstacles(vec![format!(
                         "cannot start to read a new table, and tailpost will retry: {}",
                         error_chain(&error)
                     )]);

@@ -15,7 +15,7 @@ use super::super::lookup::Lookup;
 use super::super::pgoutput::{LogicalMessage, RelationColumn, RelationMessage, ReplicaIdentity, decode};
 use super::super::publication::adoption::{AdoptionStep, CopiedColumn, CopySnapshot, Marker, ROW_PREFIX};
 use super::super::relation::RelationName;
-use super::rows::{Made, RowParts};
+use super::rows::{RowOutcome, RowParts};
 use super::{PgoutputAssembler, unexpected};
 use crate::model::event::{Change, Operation, Origin, Selection};
 use crate::model::position::Lsn;
@@ -260,7 +260,7 @@ impl PgoutputAssembler {
             .map_err(|source| PostgresError::Row { lsn, source })?;
         if let (false, Some(index)) = (copy.take_held_twin(&change), index) {
             let selection = copy.selection;
-            self.emit(lsn, index, Made::Event(selection, change));
+            self.emit(lsn, index, RowOutcome::Event(selection, change));
         }
         Ok(())
     }
@@ -269,7 +269,7 @@ impl PgoutputAssembler {
     pub(super) fn oversized_copy(&mut self, lsn: Lsn, change: impl Fn(Origin) -> Change) -> Result<(), PostgresError> {
         if let (Some(index), Some(copy)) = (self.next_change(lsn, "a transactional message")?, &self.adoptions.copy) {
             let origin = Origin::Table(RelationName::of(&copy.table).to_string());
-            self.emit(lsn, index, Made::Event(copy.selection, change(origin)));
+            self.emit(lsn, index, RowOutcome::Event(copy.selection, change(origin)));
         }
         Ok(())
     }
@@ -354,7 +354,7 @@ impl PgoutputAssembler {
             self.adoptions.held_bytes -= held.change.byte_len() + CHANGE_BYTES;
             let is_wanted = !superseded.as_ref().is_some_and(|snapshot| snapshot.contains(held.xid));
             if let Some(index) = self.next_change(lsn, "a row")?.filter(|_| is_wanted) {
-                self.emit(lsn, index, Made::Event(held.selection, held.change));
+                self.emit(lsn, index, RowOutcome::Event(held.selection, held.change));
                 if let Some(event) = self.events.last_mut() {
                     event.commit_time_us = held.commit_time_us;
                 }

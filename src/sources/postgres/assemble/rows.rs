@@ -18,7 +18,7 @@ pub(super) struct RowParts {
     pub(super) new: Option<Tuple>,
 }
 
-pub(super) enum Made {
+pub(super) enum RowOutcome {
     Event(Selection, Change),
     Skip(SkipReason),
 }
@@ -90,21 +90,21 @@ impl PgoutputAssembler {
         if index.is_none() && !is_held {
             return Ok(());
         }
-        match (self.make(lsn, relation, operation, read)?, index) {
-            (Made::Event(selection, change), _) if is_held => self.hold(lsn, relation, selection, change)?,
+        match (self.row_outcome(lsn, relation, operation, read)?, index) {
+            (RowOutcome::Event(selection, change), _) if is_held => self.hold(lsn, relation, selection, change)?,
             (made, Some(index)) => self.emit(lsn, index, made),
             (_, None) => {}
         }
         Ok(())
     }
 
-    fn make(
+    fn row_outcome(
         &mut self,
         lsn: Lsn,
         relation: u32,
         operation: Operation,
         read: impl FnOnce(&Arc<Table>) -> Result<Change, TupleError>,
-    ) -> Result<Made, PostgresError> {
+    ) -> Result<RowOutcome, PostgresError> {
         let (table, choice) = self
             .tables
             .choice(relation)
@@ -112,12 +112,12 @@ impl PgoutputAssembler {
         let selection = match choice {
             TableChoice::Unselected => {
                 self.tables.note_skipped(relation, operation);
-                return Ok(Made::Skip(SkipReason::UnlistedTable));
+                return Ok(RowOutcome::Skip(SkipReason::UnlistedTable));
             }
             // Skip the TRUNCATE of a child table. Under the parent's name, it would tell consumers that the whole
             // parent is empty.
             TableChoice::Child(Selection::Table) if operation == Operation::Truncate => {
-                return Ok(Made::Skip(SkipReason::UnlistedTable));
+                return Ok(RowOutcome::Skip(SkipReason::UnlistedTable));
             }
             TableChoice::Named(selection) | TableChoice::Child(selection) | TableChoice::Doubtful(selection, _) => {
                 *selection
@@ -125,7 +125,7 @@ impl PgoutputAssembler {
         };
         if selection == Selection::Outbox {
             if let Some(reason) = self.selector.passes_over(operation) {
-                return Ok(Made::Skip(reason));
+                return Ok(RowOutcome::Skip(reason));
             }
             if operation == Operation::Update {
                 let update = RowChange {
@@ -134,13 +134,13 @@ impl PgoutputAssembler {
                     before: None,
                     after: None,
                 };
-                return Ok(Made::Event(selection, Change::Row(update)));
+                return Ok(RowOutcome::Event(selection, Change::Row(update)));
             }
         }
         let change = read(table).map_err(|source| PostgresError::Row { lsn, source })?;
         Ok(match choice {
-            TableChoice::Doubtful(_, flaw) => Made::Event(selection, change.with_flaw(flaw.clone())),
-            _ => Made::Event(selection, change),
+            TableChoice::Doubtful(_, flaw) => RowOutcome::Event(selection, change.with_flaw(flaw.clone())),
+            _ => RowOutcome::Event(selection, change),
         })
     }
 }

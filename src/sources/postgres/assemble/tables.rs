@@ -47,7 +47,7 @@ pub(super) struct StreamTables {
     /// The replica identity of the table that the server described last.
     last_identity: ReplicaIdentity,
     /// The tables for which the warning about rows without a key was already logged.
-    told_keyless: HashSet<u32>,
+    reported_keyless: HashSet<u32>,
 }
 
 impl StreamTables {
@@ -59,7 +59,7 @@ impl StreamTables {
             renamed: Vec::new(),
             choices: BTreeMap::new(),
             last_identity: ReplicaIdentity::Default,
-            told_keyless: HashSet::new(),
+            reported_keyless: HashSet::new(),
         }
     }
 
@@ -135,7 +135,7 @@ impl StreamTables {
             }
             None => "the table no longer exists",
         };
-        if self.told_keyless.insert(id)
+        if self.reported_keyless.insert(id)
             && let Ok(table) = self.relations.table(id)
         {
             tracing::warn!(

@@ -110,9 +110,9 @@ struct Writers {
 }
 
 impl Adopter<'_> {
-    /// Adds all missing tables to the publication and copies their rows. After each round, `tell` gets the problems
+    /// Adds all missing tables to the publication and copies their rows. After each round, `report_obstacles` gets the problems
     /// that block this.
-    pub(crate) async fn run(self, tell: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
+    pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
         let control = self.connect().await?;
         let mut journal = AdoptionJournal::read(&control, self.publication()).await?;
         if journal.is_over_at(slowest_slot(&control).await?) {
@@ -156,7 +156,7 @@ impl Adopter<'_> {
                     ));
                 }
             }
-            tell(obstacles);
+            report_obstacles(obstacles);
             if journal.pending.is_empty() {
                 return Ok(());
             }

@@ -1,6 +1,7 @@
-//! Finds out whether a slot must read rows that were written before the publication was made. The stream ends at such a row.
+//! Finds out whether a slot must read rows that were written before the publication was created. The stream fails at
+//! such a row.
 //!
-//! The catalog can only suggest it: a slot that is made beside older ones looks as old as they are, and ALTER PUBLICATION makes
+//! The catalog gives only a hint: a new slot looks as old as the older slots on its server, and ALTER PUBLICATION makes
 //! a publication look new. So the start of the slot's log is decoded on a temporary copy of the slot.
 
 use std::time::Duration;

@@ -61,7 +61,7 @@ fn wanted(word: OperatorWord) -> StartSettings<'static> {
 fn base_of(plan: Result<PostgresStartPlan, PostgresError>) -> (u64, bool) {
     match plan.expect("a plan") {
         PostgresStartPlan::Resume { position, gap } => (position.base.0, gap.is_some()),
-        PostgresStartPlan::MakeSlot { .. } => panic!("the slot is there"),
+        PostgresStartPlan::CreateSlot { .. } => panic!("the slot is there"),
     }
 }
 
@@ -119,7 +119,7 @@ fn a_lost_slot_halts_and_a_missing_one_is_made() {
     ));
     assert_eq!(
         plan(None, &server(), None, wanted(OperatorWord::Nothing)).expect("a plan"),
-        PostgresStartPlan::MakeSlot {
+        PostgresStartPlan::CreateSlot {
             drop_first: false,
             from: Lsn::ZERO,
             gap: None
@@ -268,7 +268,7 @@ fn a_slot_that_did_not_come_through_a_promotion_halts_with_how_to_keep_it_the_ne
         }
         assert!(matches!(
             decide(OperatorWord::AcceptGap).expect("a plan"),
-            PostgresStartPlan::MakeSlot { drop_first: first, gap: Some(_), .. } if first == drop_first
+            PostgresStartPlan::CreateSlot { drop_first: first, gap: Some(_), .. } if first == drop_first
         ));
     }
 }
@@ -297,7 +297,7 @@ fn a_primary_that_was_replaced_is_never_accepted_as_a_gap() {
     for word in [OperatorWord::Nothing, OperatorWord::AcceptGap] {
         let error = plan(Some(&ahead), &server(), Some(&slot()), wanted(word)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
-        assert!(error.is_of_one_server());
+        assert!(error.concerns_one_server());
     }
     assert_eq!(
         base_of(plan(

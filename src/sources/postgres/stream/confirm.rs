@@ -18,7 +18,7 @@ use crate::model::position::{Lsn, Position, ShownPlace};
 use crate::sources::LogChannel;
 
 /// How long a stopping stream waits for the monitor to check the last position.
-const LAST_WORD: Duration = Duration::from_secs(2);
+const FINAL_CHECK_WAIT: Duration = Duration::from_secs(2);
 /// How long a running stream waits for the connection that will replace it. This is below our `wal_sender_timeout`.
 const CONNECT: Duration = Duration::from_secs(5);
 
@@ -155,7 +155,11 @@ impl WalStream {
         }
         if let Some(offered) = self.confirmations.waiting() {
             // If the monitor does not allow the confirmation in time, a new stream confirms the position.
-            let _ = timeout(LAST_WORD, observed.wait_for(|observed| observed.examined >= offered)).await;
+            let _ = timeout(
+                FINAL_CHECK_WAIT,
+                observed.wait_for(|observed| observed.examined >= offered),
+            )
+            .await;
             self.confirm(log, observed).await?;
             self = self.restart(log, options).await?;
         }
