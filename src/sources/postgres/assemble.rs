@@ -260,6 +260,7 @@ impl PgoutputAssembler {
     /// `received` is the message as the server sent it.
     fn apply_utf8(&mut self, start: Lsn, sent_us: i64, payload: &Bytes, received: &Bytes) -> Result<(), PostgresError> {
         let message = decode(payload).map_err(|source| PostgresError::Decode { lsn: start, source })?;
+        let parts = |operation, old, new| RowParts { operation, old, new };
         match message {
             LogicalMessage::Message {
                 transactional: true,
@@ -294,50 +295,18 @@ impl PgoutputAssembler {
                 }
             }
             LogicalMessage::Insert { relation, new } => {
-                self.row(
-                    start,
-                    relation,
-                    RowParts {
-                        operation: Operation::Insert,
-                        old: None,
-                        new: Some(new),
-                    },
-                )?;
+                self.row(start, relation, parts(Operation::Insert, None, Some(new)))?;
             }
             LogicalMessage::Update { relation, old, new } => {
-                self.row(
-                    start,
-                    relation,
-                    RowParts {
-                        operation: Operation::Update,
-                        old,
-                        new: Some(new),
-                    },
-                )?;
+                self.row(start, relation, parts(Operation::Update, old, Some(new)))?;
             }
             LogicalMessage::Delete { relation, old } => {
-                self.row(
-                    start,
-                    relation,
-                    RowParts {
-                        operation: Operation::Delete,
-                        old: Some(old),
-                        new: None,
-                    },
-                )?;
+                self.row(start, relation, parts(Operation::Delete, Some(old), None))?;
             }
             // Each truncated table counts as a separate change, so that a position can lie between two tables.
             LogicalMessage::Truncate { relations, .. } => {
                 for relation in relations {
-                    self.row(
-                        start,
-                        relation,
-                        RowParts {
-                            operation: Operation::Truncate,
-                            old: None,
-                            new: None,
-                        },
-                    )?;
+                    self.row(start, relation, parts(Operation::Truncate, None, None))?;
                 }
             }
             LogicalMessage::Begin {

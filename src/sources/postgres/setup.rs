@@ -69,12 +69,7 @@ pub(super) fn plan(
     let mut done = Lsn::ZERO;
     let mut carried = None;
     if let Some(saved) = saved {
-        if saved.system_identifier != server.system_identifier {
-            return Err(PostgresError::OtherServer {
-                found: server.system_identifier,
-                saved: saved.system_identifier,
-            });
-        }
+        check_same_server(saved, server)?;
         match carry_over(saved, server) {
             Ok(position) => carried = Some(position),
             // This server is a replaced primary that may still take writes. `--accept-gap` must not make us read from
@@ -94,9 +89,6 @@ pub(super) fn plan(
         let gap = unless_accepted(error)?;
         return plan_new_slot(saved, server, wanted, drop_first, gap);
     }
-    if let Some(slot) = slot {
-        check_kind(slot, wanted)?;
-    }
     let Some(slot) = slot else {
         if let Some(saved) = saved {
             gap = unless_accepted(PostgresError::SlotLost {
@@ -106,6 +98,7 @@ pub(super) fn plan(
         }
         return plan_new_slot(saved, server, wanted, false, gap);
     };
+    check_kind(slot, wanted)?;
     if let Some(reason) = slot.invalidation() {
         let error = PostgresError::SlotInvalidated {
             slot: wanted.slot.to_owned(),
@@ -125,40 +118,73 @@ pub(super) fn plan(
     let position = match carried {
         // The checkpoint does not fit the server's timeline, and the operator accepted the gap.
         None if saved.is_some() => at(confirmed.max(done)),
-        // `--from-slot` starts at the slot's position, whatever `start` says in the pipeline file.
-        None if wanted.word == OperatorWord::FromSlot => at(confirmed),
-        None => match wanted.start {
-            Start::Earliest => at(confirmed),
-            Start::Latest => at(confirmed.max(server.log_end)),
-            Start::Lsn(start) if start < confirmed => {
-                return Err(PostgresError::StartTooEarly {
-                    slot: wanted.slot.to_owned(),
-                    start,
-                    confirmed,
-                });
+        None => at(start_without_checkpoint(server, confirmed, wanted)?),
+        Some(carried) => match check_position(carried.base, server, confirmed, wanted) {
+            Ok(()) => carried,
+            Err(error) => {
+                gap = unless_accepted(error)?;
+                at(confirmed)
             }
-            Start::Lsn(start) => at(start),
         },
-        // tailpost saves before it confirms, so a slot ahead of the checkpoint was moved by somebody else.
-        Some(carried) if confirmed > carried.base => {
-            let error = PostgresError::SlotAhead {
-                slot: wanted.slot.to_owned(),
-                confirmed,
-                saved: carried.base,
-            };
-            gap = unless_accepted(error)?;
-            at(confirmed)
-        }
-        Some(carried) if carried.base > server.log_end => {
-            gap = unless_accepted(PostgresError::BeyondLog {
-                saved: carried.base,
-                end: server.log_end,
-            })?;
-            at(confirmed)
-        }
-        Some(carried) => carried,
     };
     Ok(PostgresStartPlan::Resume { position, gap })
+}
+
+/// The LSN at which to start reading an existing slot if there is no checkpoint. `confirmed` is the slot's position.
+fn start_without_checkpoint(
+    server: &ClusterFacts,
+    confirmed: Lsn,
+    wanted: StartSettings<'_>,
+) -> Result<Lsn, PostgresError> {
+    // `--from-slot` starts at the slot's position, whatever `start` says in the pipeline file.
+    if wanted.word == OperatorWord::FromSlot {
+        return Ok(confirmed);
+    }
+    match wanted.start {
+        Start::Earliest => Ok(confirmed),
+        Start::Latest => Ok(confirmed.max(server.log_end)),
+        Start::Lsn(start) if start < confirmed => Err(PostgresError::StartTooEarly {
+            slot: wanted.slot.to_owned(),
+            start,
+            confirmed,
+        }),
+        Start::Lsn(start) => Ok(start),
+    }
+}
+
+/// Checks that the checkpoint `saved` lies between the slot's position `confirmed` and the end of the server's log.
+fn check_position(
+    saved: Lsn,
+    server: &ClusterFacts,
+    confirmed: Lsn,
+    wanted: StartSettings<'_>,
+) -> Result<(), PostgresError> {
+    // tailpost saves before it confirms, so a slot ahead of the checkpoint was moved by somebody else.
+    if confirmed > saved {
+        return Err(PostgresError::SlotAhead {
+            slot: wanted.slot.to_owned(),
+            confirmed,
+            saved,
+        });
+    }
+    if saved > server.log_end {
+        return Err(PostgresError::BeyondLog {
+            saved,
+            end: server.log_end,
+        });
+    }
+    Ok(())
+}
+
+/// Checks that the checkpoint was saved for this server.
+fn check_same_server(saved: &PostgresPosition, server: &ClusterFacts) -> Result<(), PostgresError> {
+    if saved.system_identifier != server.system_identifier {
+        return Err(PostgresError::OtherServer {
+            found: server.system_identifier,
+            saved: saved.system_identifier,
+        });
+    }
+    Ok(())
 }
 
 fn plan_new_slot(
