@@ -110,8 +110,8 @@ struct Writers {
 }
 
 impl Adopter<'_> {
-    /// Adds all missing tables to the publication and copies their rows. After each round, `report_obstacles` gets the problems
-    /// that block this.
+    /// Adds all missing tables to the publication and copies their rows. After each round, `report_obstacles` gets
+    /// the problems that block this.
     pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
         let control = self.connect().await?;
         let mut journal = AdoptionJournal::read(&control, self.publication()).await?;
