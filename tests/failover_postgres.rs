@@ -135,9 +135,9 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
     pair.wait_in_step();
     let checked = tailpost(["check".as_ref(), relay.pipeline_file().as_os_str()]);
     for good in [
-        "keeps it in step on standbys",
+        "has failover enabled, so standbys can synchronise it",
         "`synchronized_standby_slots`",
-        "is in step here",
+        "is synchronised to this standby",
     ] {
         assert!(checked.stdout.contains(good), "`{good}`: {}", checked.stdout);
     }
@@ -191,7 +191,7 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
     relay.rewrite(&bed.fill(OUTBOX));
     for word in [&[][..], &["--accept-gap"]] {
         relay.start_with(word);
-        relay.wait_halted(&["timeline 1, older than", "of timeline 2"]);
+        relay.wait_halted(&["timeline 1, older than", "on timeline 2"]);
     }
     reader.exactly(expected.len() + 1);
 }
@@ -216,7 +216,7 @@ fn a_slot_that_was_not_kept_in_step_halts_after_a_promotion_and_an_accepted_gap_
     relay.wait_halted(&[
         &pair.bed.slot,
         "does not exist on the server that was promoted to timeline 2",
-        "not kept in step",
+        "was not synchronised",
         "--accept-gap",
         "17",
     ]);
@@ -249,7 +249,7 @@ fn events_that_the_new_primary_never_had_halt_and_an_accepted_gap_goes_on_from_w
     let mut app = pair.fail_over();
     app.emit("outbox", r#"{"payload": "on the new primary"}"#);
     let error = relay.wait_halted(&[
-        "timeline 1 were relayed",
+        "timeline 1 were published",
         "to timeline 2 at",
         "synchronized_standby_slots",
     ]);
@@ -305,14 +305,14 @@ fn a_server_that_waits_for_a_standby_is_named_as_the_reason_and_its_connection_k
     };
     set(&mut admin, "ALTER SYSTEM SET synchronized_standby_slots = 'absent'");
     bed.app().emit("outbox", r#"{"payload": 1}"#);
-    relay.wait_not_ready("standbys of synchronized_standby_slots (absent) have it");
+    relay.wait_not_ready("standbys in synchronized_standby_slots (absent) have received them");
     // It looks each second, says so once, and stays.
     let before: f64 = relay.metric("tailpost_source_lag_bytes", &[]);
     bed.app().emit("outbox", r#"{"payload": 2}"#);
     eventually(DEADLINE, "the monitor has looked again", || {
         relay.metric("tailpost_source_lag_bytes", &[]) > before
     });
-    assert_eq!(relay.count_log("nothing comes though"), 1, "{}", relay.log());
+    assert_eq!(relay.count_log("sends no changes although"), 1, "{}", relay.log());
     assert_eq!(bed.active_pid(), reading);
     set(&mut admin, "ALTER SYSTEM RESET synchronized_standby_slots");
     relay.wait_settled(2);
@@ -332,7 +332,7 @@ fn a_server_process_that_stands_still_for_no_reason_costs_its_connection_and_is_
     let still = rustix::process::Pid::from_raw(walsender).unwrap();
     rustix::process::kill_process(still, Signal::STOP).unwrap();
     bed.app().emit("outbox", r#"{"payload": 1}"#);
-    relay.wait_log("nothing shows why");
+    relay.wait_log("the cause is unknown");
     // The slot is still that process's.
     relay.wait_not_ready(&format!("active for pid {walsender}"));
     rustix::process::kill_process(still, Signal::CONT).unwrap();

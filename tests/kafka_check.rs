@@ -10,7 +10,7 @@ fn settings_that_end_a_run_fail_the_check() {
     for (conf, cause) in [
         (
             "transaction.timeout.ms: 1000000",
-            "transaction.max.timeout.ms is less than transaction.timeout.ms",
+            "transaction.max.timeout.ms is less than tailpost's transaction.timeout.ms",
         ),
         ("socket.timeout.ms: 200000", "socket.timeout.ms"),
         (

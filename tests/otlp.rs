@@ -264,7 +264,7 @@ fn a_collector_that_does_not_answer_does_not_hold_up_a_stop() {
     collector.wait(1);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    relay.wait_log("did not take the last spans");
+    relay.wait_log("did not accept the last spans");
 }
 
 /// The pipeline of any database, whose dispatch records go to the collector that is named elsewhere.
@@ -385,7 +385,7 @@ fn attempts_that_fail_and_replays_are_log_records() {
     fs::write(relay.pipeline_file(), text.replace(&named, "")).expect("write the file");
     let ended = replay(&["--again"]);
     assert_eq!(ended.code, 2, "{ended:?}");
-    assert!(ended.stderr.contains("no collector is named"), "{ended:?}");
+    assert!(ended.stderr.contains("no OTLP collector is configured"), "{ended:?}");
     let ended = replay(&["--again", "--otlp", &collector.url()]);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
 
@@ -498,7 +498,7 @@ fn a_collector_of_logs_that_does_not_answer_does_not_hold_up_a_stop() {
     relay.wait_published(1);
     collector.wait(1);
     drain(&mut relay);
-    relay.wait_log("did not take the last dispatch records");
+    relay.wait_log("did not accept the last dispatch records");
     let line = relay.wait_log("dispatch records are lost");
     assert!(line.contains("records=1 "), "{line}");
 }
@@ -510,7 +510,7 @@ fn logs_without_a_collector_are_refused_at_the_start() {
     let file = relay.pipeline_file();
     let ended = tailpost(["run".as_ref(), file.as_os_str()]);
     assert_eq!(ended.code, 2, "{ended:?}");
-    assert!(ended.stderr.contains("no collector is named"), "{ended:?}");
+    assert!(ended.stderr.contains("no OTLP collector is configured"), "{ended:?}");
 }
 
 #[test]

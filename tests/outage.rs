@@ -316,7 +316,7 @@ fn a_server_that_is_away_at_the_start_is_waited_for(db: Db) {
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();
     relay.wait_not_ready(match db {
-        Db::Postgres => "waiting: connect to PostgreSQL at 127.0.0.1",
+        Db::Postgres => "waiting: cannot connect to PostgreSQL at 127.0.0.1",
         Db::Mysql | Db::Mariadb => "waiting: cannot connect to 127.0.0.1",
     });
     eventually(DEADLINE, "several tries", || {

@@ -9,7 +9,7 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
 
-const REFUSAL: [&str; 2] = ["does not pass replication connections on", "PgBouncer 1.23 or later"];
+const REFUSAL: [&str; 2] = ["does not forward replication connections", "PgBouncer 1.23 or later"];
 
 /// The checkpoint is shared, so the instance checks that it is the one that holds the slot.
 fn shared_checkpoint(pipeline: &str) -> String {
@@ -195,7 +195,10 @@ fn refusals_of_pgbouncer_end_the_pipeline_and_name_it() {
     refuses(&mut bed.relay(&OUTBOX.replace("<dsn>", &absent)), &["3D000"]);
     for (url, remedy) in [
         (url.replace("repl-pw", "wrong"), "check the user and password"),
-        (format!("{url}&options=-c%20work_mem%3D1MB"), "take `options` out"),
+        (
+            format!("{url}&options=-c%20work_mem%3D1MB"),
+            "remove `options` from the DSN",
+        ),
     ] {
         refuses(&mut bed.relay(&OUTBOX.replace("<dsn>", &url)), &["PgBouncer", remedy]);
     }

@@ -12,7 +12,10 @@ fn postgres_19_starts_at_wal_level_replica() {
     let mut relay = bed.relay(&OUTBOX.replace("prefixes: [outbox]", "prefixes: [outbox], tables: [public.o]"));
     // This session is older than the switch.
     let mut app = bed.app();
-    for finding in ["making the slot switches logical decoding on", "logical decoding is on"] {
+    for finding in [
+        "logical decoding is enabled when the slot is created",
+        "logical decoding is on",
+    ] {
         relay.checked(0, &["ok    wal_level: replica", finding]);
         relay.start_ready();
         app.emit("outbox", &message("Way", "1", "Taken", "{}"));

@@ -9,7 +9,7 @@ use crate::support::{DEADLINE, OUTBOX, TestBed, eventually, unique_name, variabl
 /// What a refusal says is to be done, done.
 fn follow(bed: &TestBed, error: &str) {
     let (_, statements) = error.split_once("ALTER PUBLICATION").unwrap();
-    let (statements, _) = statements.split_once(". What was written").unwrap();
+    let (statements, _) = statements.split_once(". Rows written before").unwrap();
     bed.admin()
         .batch_execute(&format!("ALTER PUBLICATION{statements}"))
         .unwrap();
@@ -46,7 +46,7 @@ fn partitions_that_are_listed_by_name_are_published() {
         app.batch_execute(ONE_EACH).unwrap();
         relay.wait_settled(2);
         assert_eq!(values(&bed, 2), ["a", "b"], "{tables}");
-        relay.checked(0, &["has what the pipeline lists"]);
+        relay.checked(0, &["has all tables that the pipeline lists"]);
     }
 }
 
@@ -58,7 +58,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = bed.outboxes("'*.*'");
-    relay.checked(0, &["has what the pipeline lists"]);
+    relay.checked(0, &["has all tables that the pipeline lists"]);
     relay.start();
     relay.wait_ready();
     app.batch_execute(ONE_EACH).unwrap();
@@ -72,7 +72,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
     // PostgreSQL 14 sends it without the table's description, and has to be asked anew.
     relay.wait_settled(3);
     assert_eq!(values(&bed, 3), ["a", "b", "c"]);
-    relay.checked(0, &["has what the pipeline lists"]);
+    relay.checked(0, &["has all tables that the pipeline lists"]);
 }
 
 #[test]
@@ -85,7 +85,10 @@ fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_nam
     );
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = bed.outboxes("public.o_a");
-    relay.checked(1, &[r#"arrive under the name of "public"."o": list that in its place"#]);
+    relay.checked(
+        1,
+        &[r#"arrive under the name of "public"."o": list that table in the pipeline file instead"#],
+    );
     relay.start();
     relay.wait_halted(&[
         r#""public"."o_a""#,
@@ -112,7 +115,7 @@ fn the_statements_for_a_partitioned_table_mend_each_publication_that_lacks_it() 
         relay.start();
         let error = relay.wait_halted(&[r#""public"."o""#]);
         follow(&bed, &error);
-        relay.checked(0, &["has what the pipeline lists"]);
+        relay.checked(0, &["has all tables that the pipeline lists"]);
         relay.start();
         relay.wait_ready();
         app.batch_execute(ONE_EACH).unwrap();
@@ -187,7 +190,11 @@ fn what_is_never_in_the_log_is_no_outbox() {
             "an unlogged table",
             "SET LOGGED",
         ),
-        ("CREATE VIEW o AS SELECT 'a' AS payload", "a view", "in its place"),
+        (
+            "CREATE VIEW o AS SELECT 'a' AS payload",
+            "a view",
+            "list the underlying tables",
+        ),
     ] {
         let bed = TestBed::new();
         bed.app().batch_execute(made).unwrap();
@@ -247,7 +254,7 @@ fn operations_that_a_publication_leaves_out_are_told_with_the_statement_that_men
         value["op"].as_str().unwrap().to_owned()
     });
     assert_eq!(operations.collect::<Vec<_>>(), ["c", "u", "d", "t"]);
-    relay.checked(0, &["has what the pipeline lists"]);
+    relay.checked(0, &["has all tables that the pipeline lists"]);
 }
 
 #[test]
@@ -266,8 +273,8 @@ fn rows_and_columns_that_a_publication_leaves_out_are_told() {
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = bed.outboxes("public.o");
     let told = [
-        r#"rows of "public"."o" without (tenant = 1) never arrive"#,
-        r#"rows of "public"."o" come without the columns aggregate_id"#,
+        r#"rows of "public"."o" that do not match the row filter (tenant = 1) never arrive"#,
+        r#"rows of "public"."o" arrive without the columns aggregate_id"#,
     ];
     relay.checked(1, &told);
     relay.start();
@@ -311,7 +318,7 @@ fn a_publication_that_another_makes_meanwhile_is_compared_and_taken() {
         relay.wait_ready();
         bed.app().batch_execute("INSERT INTO a_outbox VALUES ('one')").unwrap();
         relay.wait_settled(1);
-        assert_eq!(relay.count_log("publication made"), 0, "{}", relay.log());
+        assert_eq!(relay.count_log("publication created"), 0, "{}", relay.log());
     }
 }
 
@@ -358,7 +365,7 @@ fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates()
         .unwrap();
     let mut relay = bed.ordinary("public.t");
     if version_of(&mut app) < 180_000 {
-        relay.checked(1, &["one with a generated column is none"]);
+        relay.checked(1, &["nor does a key with a generated column"]);
         return;
     }
     relay.start();

@@ -147,7 +147,7 @@ fn an_event_waits_for_a_registry_that_is_away_and_is_not_called_invalid() {
     relay.wait_log("streaming");
     relay.wait_not_ready("schema registry http://");
     bed.app().emit(&paid("1"));
-    relay.wait_log("a schema registry is asked again");
+    relay.wait_log("a request to the schema registry failed; retrying");
     eventually(DEADLINE, "the event is read", || {
         relay.metric("tailpost_events_received_total", &[]) >= 1.0
     });
@@ -155,7 +155,7 @@ fn an_event_waits_for_a_registry_that_is_away_and_is_not_called_invalid() {
     registry.behave(move |request, _| registered.answer(request));
     relay.wait_ready();
     relay.wait_published(1);
-    assert_eq!(relay.count_log("a schema registry is asked again"), 1);
+    assert_eq!(relay.count_log("a request to the schema registry failed; retrying"), 1);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn a_registry_that_refuses_us_ends_the_pipeline_with_the_remedy() {
     let bed = Bed::new(Db::Postgres);
     let registry = Target::new(|_, _| Answer::Status(401));
     let mut relay = started(&bed, &registry);
-    relay.wait_halted(&["does not let us read (it answered 401)", "schemas.registry.auth"]);
+    relay.wait_halted(&["denies read access (HTTP status 401)", "schemas.registry.auth"]);
 }
 
 #[test]

@@ -188,7 +188,7 @@ fn a_lost_slot() {
     let words = Words {
         object: &format!("slot `{}`", bed.slot),
         found: "was invalidated by the server (",
-        expected: "expected one that still has the log to read",
+        expected: "expected a valid slot",
         remedy: "start once with --accept-gap",
     };
     words.are_told(&mut relay, &bed.name, true);
@@ -206,7 +206,7 @@ fn a_broker_that_is_gone() {
         object: &nobody,
         found: "no Kafka broker answers",
         expected: "expected at least one",
-        remedy: "start it, or check brokers",
+        remedy: "start the brokers, or check `brokers`",
     };
     words.are_told(&mut relay, &bed.name, true);
     words.are_in("check", &beforehand);
@@ -232,7 +232,7 @@ fn a_missing_topic() {
     let words = Words {
         object: &topic,
         found: "does not exist",
-        expected: "the broker makes it if auto.create.topics.enable is on",
+        expected: "the broker creates the topic if auto.create.topics.enable is on",
         ..words
     };
     words.are_in("check", &beforehand);
@@ -560,7 +560,11 @@ fn a_slot_of_another_kind() {
     let bed = TestBed::new();
     let create = "SELECT pg_create_logical_replication_slot($1, 'pgoutput', false, true)";
     bed.admin().execute(create, &[&bed.slot]).unwrap();
-    assert_foreseen(&bed, &mut bed.relay(OUTBOX), &["made with two_phase", &bed.slot]);
+    assert_foreseen(
+        &bed,
+        &mut bed.relay(OUTBOX),
+        &["a slot with two_phase enabled", &bed.slot],
+    );
 }
 
 #[test]
