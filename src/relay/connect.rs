@@ -88,7 +88,7 @@ impl<P: Parts> SourceConnector<P> {
             if error.recovery() == Recovery::StandBy {
                 stand_by(&self.status, reason);
             } else {
-                say_again(&self.status, PipelinePart::Source, &reason, wait);
+                report_restart(&self.status, PipelinePart::Source, &reason, wait);
             }
             tokio::select! {
                 biased; // a stop request ends the wait
@@ -111,7 +111,7 @@ pub(super) fn stand_by(status: &PipelineStatus, reason: String) {
 }
 
 /// Counts a restart and enters the waiting state. A repeated reason is logged at debug level only.
-pub(super) fn say_again(status: &PipelineStatus, part: PipelinePart, reason: &str, wait: Duration) {
+pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason: &str, wait: Duration) {
     let what = part.name();
     status.retry(part, wait);
     status.count(|totals| totals.restarts += 1);

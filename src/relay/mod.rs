@@ -13,10 +13,11 @@
 //! - A *boundary* is a position from which the source can resume. The last boundary that the watermark has reached is
 //!   saved as the checkpoint and then passed to the source.
 
-mod branch;
 mod census;
+mod claim;
 mod committing;
 mod connect;
+mod errors;
 mod failures;
 mod fan_out;
 mod gates;
@@ -25,7 +26,9 @@ mod intake;
 mod listeners;
 mod news;
 mod operator;
+mod optional_sink;
 mod parts;
+mod pipeline_sink;
 mod policy;
 mod processing;
 mod reach;
@@ -36,6 +39,7 @@ mod saver;
 mod search;
 mod sending;
 mod sent_events;
+mod session;
 #[cfg(test)]
 mod simulation;
 pub mod supervise;
@@ -69,8 +73,8 @@ use sent_events::SentEvents;
 use transaction::OpenTransaction;
 use window::{InFlightWindow, Unsettled};
 
-pub use branch::status_of;
 pub use halt::HaltError;
+pub use pipeline_sink::status_of;
 pub use policy::{Culprit, Refusal};
 pub use search::SearchState;
 
@@ -79,7 +83,7 @@ pub use search::SearchState;
 pub struct Ended {
     pub end: RelayEnd,
     /// State of the search for a refused record, for the next session.
-    pub left: SearchState,
+    pub search_state: SearchState,
     /// The sink's commit that was still in progress when the relay ended.
     pub unsettled: Option<Unsettled>,
 }
@@ -113,7 +117,7 @@ pub struct RelayParts<S> {
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
     pub port: Option<Port>,
     /// State of the search for a refused record, from the previous session.
-    pub left: SearchState,
+    pub search_state: SearchState,
     /// Number of events that an earlier session already counted as received and that the source will deliver again.
     pub counted: u64,
     /// Whether another instance could take over from the checkpoint without this instance noticing. False with a
@@ -186,7 +190,7 @@ impl<S: Sink> Relay<S> {
             transaction: longest_open.map(|limit| OpenTransaction::new(delivery.transaction_interval, limit)),
             policy: Policy::new(parts.policies, parts.dead_letters, &status),
             failures: Failures::default(),
-            search: Search::new(parts.left),
+            search: Search::new(parts.search_state),
             listeners: Listeners::new(&status, listening),
             operator: Operator::new(status),
             settings: RelaySettings {

@@ -18,7 +18,7 @@ use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
 use crate::stores::sequences::{Sequences, WithSequences};
 
-use super::branch::PipelineSink;
+use super::pipeline_sink::PipelineSink;
 use super::reach::SinkIndex;
 use crate::model::acks::Acks;
 
@@ -38,7 +38,7 @@ pub(crate) trait Parts: Send + Sync + 'static {
         Chain::new(pipeline)
     }
 
-    /// Creates the sink with the index `lane`. The sink reports its deliveries to `acks`.
+    /// Creates the sink with this index. The sink reports its deliveries to `acks`.
     fn sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<Self::Sink, SinkError>;
 
     /// Runs the source for the duration of one database connection.
@@ -123,10 +123,13 @@ impl SourceMaker {
 }
 
 impl PipelineParts {
-    pub(super) fn new(pipeline: &Pipeline, branches: &[PipelineSink], state_dir: PathBuf) -> Self {
-        let sinks = branches
-            .iter()
-            .map(|branch| (SinkParts::new(&branch.pipeline, &state_dir), Arc::clone(&branch.status)));
+    pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], state_dir: PathBuf) -> Self {
+        let sinks = sinks.iter().map(|configured| {
+            (
+                SinkParts::new(&configured.pipeline, &state_dir),
+                Arc::clone(&configured.status),
+            )
+        });
         Self {
             sinks: sinks.collect(),
             checkpoint: CheckpointPlace::new(pipeline),

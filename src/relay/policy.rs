@@ -150,7 +150,7 @@ impl<S: Sink> Relay<S> {
     /// If an earlier session found that the sink refuses the current event, applies the error policy without sending it
     /// again.
     pub(super) fn repeat_refusals(&mut self) {
-        let Some(refusals) = self.search.meet(self.intake.at()) else {
+        let Some(refusals) = self.search.known_refusals(self.intake.at()) else {
             return;
         };
         for refusal in refusals {

@@ -105,7 +105,7 @@ impl Reach {
     }
 
     /// Whether so many sinks have lost the same batch that the commit policy can no longer be satisfied.
-    pub(super) fn is_doomed(&self) -> bool {
+    pub(super) fn is_quorum_lost(&self) -> bool {
         self.batches.iter().any(|batch| !self.is_met(self.all & !batch.lost))
     }
 
@@ -154,7 +154,7 @@ mod tests {
         let mut reach = Reach::new(CommitPolicy::Required, &[true, false]);
         let number = reach.given(position(1));
         reach.lost(1, number);
-        assert!(!reach.is_doomed());
+        assert!(!reach.is_quorum_lost());
         reach.had(0, &position(1));
         assert_eq!(reach.advance(), Some(position(1)));
     }
@@ -169,7 +169,7 @@ mod tests {
         reach.had(0, &position(2));
         reach.had(1, &position(2));
         assert_eq!(reach.advance(), None);
-        assert!(!reach.is_doomed());
+        assert!(!reach.is_quorum_lost());
         reach.had(2, &position(1));
         assert_eq!(reach.advance(), Some(position(2)));
     }
@@ -182,14 +182,14 @@ mod tests {
         }
         reach.had(0, &position(1));
         reach.lost_all_but(0, 1);
-        assert!(!reach.is_doomed());
+        assert!(!reach.is_quorum_lost());
         reach.lost_all_but(1, 2);
         assert!(
-            !reach.is_doomed(),
+            !reach.is_quorum_lost(),
             "the first is with 0 and 2, the second and third with 1 and 2"
         );
         reach.lost_all_but(2, 0);
-        assert!(reach.is_doomed());
+        assert!(reach.is_quorum_lost());
     }
 
     #[test]
@@ -242,7 +242,7 @@ mod tests {
                 let expected = (0..lost.len()).find(|batch| !met(&told, *batch)).unwrap_or(lost.len());
                 prop_assert_eq!(passed, expected);
             }
-            prop_assert_eq!(reach.is_doomed(), passed < lost.len());
+            prop_assert_eq!(reach.is_quorum_lost(), passed < lost.len());
         }
     }
 }

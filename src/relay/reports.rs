@@ -36,7 +36,7 @@ impl<S: Sink> Relay<S> {
             }
         }
         if self.window.event_count() == 0 {
-            self.search.nothing_travels();
+            self.search.nothing_in_flight();
         }
         self.sent.forget_before(self.window.low());
         self.show_oldest();

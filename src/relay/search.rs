@@ -28,10 +28,10 @@ const CULPRIT_ATTEMPTS: u32 = 2;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SearchState {
     /// Number of suspect events, which include the refused record; 0 if there is no search.
-    pub single: u64,
+    pub suspects: u64,
     /// The event after which the suspect events begin, in case the next session starts earlier; `None` if they come
     /// first.
-    pub behind: Option<Box<EventPosition>>,
+    pub after: Option<Box<EventPosition>>,
     /// Events that the sink refused when they were sent alone, and that the source may deliver again.
     pub culprits: Vec<Culprit>,
     /// Identifies the database log that the stored positions belong to; `None` if no position is stored.
@@ -43,21 +43,21 @@ impl SearchState {
     /// again.
     pub(super) fn from(mut self, position: Option<&Position>) -> Self {
         let comes = |at: &EventPosition| position.is_none_or(|position| !position.covers(at));
-        self.behind = self.behind.filter(|at| comes(at));
+        self.after = self.after.filter(|at| comes(at));
         self.culprits.retain(|culprit| comes(&culprit.at));
         self
     }
 
     /// Logs how the search has progressed since the state `before`.
-    pub(super) fn tell(&self, before: &Self) {
+    pub(super) fn log_progress(&self, before: &Self) {
         let is_known = |culprit: &&Culprit| before.culprits.iter().any(|known| known.at == culprit.at);
         let mut found = self.culprits.iter().filter(|culprit| !is_known(culprit)).peekable();
-        if found.peek().is_none() && self.single > 0 && self != before {
-            let behind = self.behind.as_ref().map(tracing::field::display);
+        if found.peek().is_none() && self.suspects > 0 && self != before {
+            let after = self.after.as_ref().map(tracing::field::display);
             tracing::info!(
-                among = self.single,
-                at_once = group(self.single),
-                behind,
+                among = self.suspects,
+                at_once = group(self.suspects),
+                behind = after,
                 "searching for the record that the sink refuses"
             );
         }
@@ -70,21 +70,21 @@ impl SearchState {
 /// The best search progress of each sink since the pipeline's position last advanced. A session that narrows a search
 /// resets the back-off, because only a few more restarts are needed.
 #[derive(Debug)]
-pub(super) struct Steps(Vec<(usize, u64)>);
+pub(super) struct SearchProgress(Vec<(usize, u64)>);
 
-impl Steps {
+impl SearchProgress {
     pub(super) fn new(sink_count: usize) -> Self {
         Self(vec![(0, u64::MAX); sink_count])
     }
 
     /// Whether the last session advanced any sink's search further than all earlier sessions did.
-    pub(super) fn are_further(&mut self, left: &[SearchState]) -> bool {
+    pub(super) fn advanced(&mut self, search_state: &[SearchState]) -> bool {
         let mut further = false;
-        for ((known, least), left) in self.0.iter_mut().zip(left) {
-            let narrowed = left.single > 0 && left.single < *least;
-            match left.culprits.len() > *known {
-                true => (*known, *least) = (left.culprits.len(), u64::MAX),
-                false if narrowed => *least = left.single,
+        for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
+            let narrowed = search_state.suspects > 0 && search_state.suspects < *least;
+            match search_state.culprits.len() > *known {
+                true => (*known, *least) = (search_state.culprits.len(), u64::MAX),
+                false if narrowed => *least = search_state.suspects,
                 false => continue,
             }
             further = true;
@@ -97,9 +97,9 @@ impl Steps {
 #[derive(Debug)]
 pub(super) struct Search {
     /// Number of suspect events that are not sent yet.
-    single: u64,
+    suspects: u64,
     /// The event after which the suspect events begin, with its position as text; `None` once the relay has reached it.
-    behind: Option<(String, Box<EventPosition>)>,
+    after: Option<(String, Box<EventPosition>)>,
     /// Maximum number of suspect events in flight at once.
     group: u64,
     /// Whether the next record is the last one known to be accepted, directly before the suspect events.
@@ -116,7 +116,7 @@ pub(super) struct Search {
     /// Identifies the database log that the stored positions and the incoming events belong to.
     history: Option<LogHistory>,
     /// The search state for the next session, set when the sink fails.
-    left: Option<SearchState>,
+    search_state: Option<SearchState>,
     /// The last event before the most recently reached boundary. Tracked only if another sink can hold the checkpoint
     /// back.
     reached: Option<EventPosition>,
@@ -131,25 +131,25 @@ struct Alone {
 }
 
 impl Search {
-    pub(super) fn new(left: SearchState) -> Self {
+    pub(super) fn new(search_state: SearchState) -> Self {
         let SearchState {
-            single,
-            behind,
+            suspects,
+            after,
             culprits,
             history,
-        } = left;
+        } = search_state;
         let culprits = culprits.into_iter().map(|culprit| (culprit.at.to_string(), culprit));
         Self {
-            single,
-            behind: behind.map(|at| (at.to_string(), at)),
-            group: group(single),
+            suspects,
+            after: after.map(|at| (at.to_string(), at)),
+            group: group(suspects),
             at_begin: false,
             at_end: false,
             alone: None,
             culprits: culprits.collect(),
             history,
             met: Vec::new(),
-            left: None,
+            search_state: None,
             reached: None,
         }
     }
@@ -159,7 +159,7 @@ impl Search {
         let history = end.history();
         if self.history.as_ref().is_some_and(|known| *known != history) {
             // In a different log, the same positions can hold different events.
-            self.behind = None;
+            self.after = None;
             self.culprits.clear();
             self.met.clear();
         }
@@ -167,31 +167,31 @@ impl Search {
     }
 
     /// Decides whether the next record is sent alone, in a limited group, or without a limit.
-    pub(super) fn travel(&self, unsent: &UnsentRecord) -> Travel {
-        let is_on = self.single > 0 && self.behind.is_none();
+    pub(super) fn grouping(&self, unsent: &UnsentRecord) -> Grouping {
+        let is_on = self.suspects > 0 && self.after.is_none();
         // During a search, the replacement for a refused record is sent alone, so that no other record fails with it.
         // The last accepted record is also sent alone: if the first group then fails, the group's start is known.
         let goes_alone = self.group == 1 || self.at_begin || !unsent.refusals.is_empty();
         match self.alone.is_some() || (is_on && goes_alone) {
-            true => Travel::Alone { is_searched: is_on },
-            false if is_on => Travel::Group(self.group),
+            true => Grouping::Alone { is_searched: is_on },
+            false if is_on => Grouping::Group(self.group),
             // Wait for the last suspect group, or its failure could not be told apart from a failure of later records.
-            false if self.at_end => Travel::Group(1),
-            false => Travel::Free,
+            false if self.at_end => Grouping::Group(1),
+            false => Grouping::Unlimited,
         }
     }
 
     /// Notes that a suspect record, or the first record after the suspects, was sent.
-    pub(super) fn sent(&mut self, travel: Travel, at: Option<EventPosition>, fate: Fate, refusals: Vec<Refusal>) {
-        if self.single == 0 {
+    pub(super) fn sent(&mut self, grouping: Grouping, at: Option<EventPosition>, fate: Fate, refusals: Vec<Refusal>) {
+        if self.suspects == 0 {
             return;
         }
-        if let Travel::Alone { .. } = travel {
+        if let Grouping::Alone { .. } = grouping {
             self.alone = at.map(|at| Alone { at, fate, refusals });
         }
-        self.single -= 1;
+        self.suspects -= 1;
         self.at_begin = false;
-        self.at_end = self.single == 0;
+        self.at_end = self.suspects == 0;
     }
 
     /// Notes the last event before a boundary that the watermark has reached.
@@ -200,24 +200,24 @@ impl Search {
     }
 
     /// Notes that no record is in flight any more.
-    pub(super) fn nothing_travels(&mut self) {
+    pub(super) fn nothing_in_flight(&mut self) {
         self.alone = None;
         self.at_end = false;
     }
 
     /// Starts the search when the relay reaches the last event known to be accepted. That event is sent again with the
     /// suspects.
-    pub(super) fn come_to(&mut self, at: Option<&EventPosition>) {
-        let Some((behind, _)) = &self.behind else { return };
-        if at.is_some_and(|at| at.to_string() == *behind) {
-            self.behind = None;
+    pub(super) fn arrive_at(&mut self, at: Option<&EventPosition>) {
+        let Some((after, _)) = &self.after else { return };
+        if at.is_some_and(|at| at.to_string() == *after) {
+            self.after = None;
             self.at_begin = true;
-            self.single += 1;
+            self.suspects += 1;
         }
     }
 
     /// Returns the refusals that an earlier session recorded for the event at this position.
-    pub(super) fn meet(&mut self, at: Option<&EventPosition>) -> Option<Vec<Refusal>> {
+    pub(super) fn known_refusals(&mut self, at: Option<&EventPosition>) -> Option<Vec<Refusal>> {
         if self.culprits.is_empty() {
             return None;
         }
@@ -230,19 +230,19 @@ impl Search {
     }
 
     /// Takes the search state for the next session.
-    pub(super) fn take_left(&mut self, window: &InFlightWindow, reached: SessionReach) -> SearchState {
-        match self.left.take() {
-            Some(left) => left,
+    pub(super) fn take_state(&mut self, window: &InFlightWindow, reached: SessionReach) -> SearchState {
+        match self.search_state.take() {
+            Some(search_state) => search_state,
             None => self.leave(window, reached, false),
         }
     }
 
-    fn leave_with(&mut self, mut left: SearchState, culprit: Culprit) {
+    fn leave_with(&mut self, mut search_state: SearchState, culprit: Culprit) {
         let text = culprit.at.to_string();
-        left.culprits.retain(|known| known.at.to_string() != text);
-        left.culprits.push(culprit);
-        left.history = self.history.clone();
-        self.left = Some(left);
+        search_state.culprits.retain(|known| known.at.to_string() != text);
+        search_state.culprits.push(culprit);
+        search_state.history = self.history.clone();
+        self.search_state = Some(search_state);
     }
 
     /// Computes the search state for the next session. `by_record` says that a record caused the failure, so a search
@@ -253,22 +253,22 @@ impl Search {
             SessionReach::Event(at) => (window.since_boundary(), Some(Box::new(at))),
             SessionReach::Start => (window.next_seq().0, None),
         };
-        let (single, behind) = match (self.behind.take(), by_record) {
+        let (suspects, after) = match (self.after.take(), by_record) {
             // The newly refused record comes before the events that were suspect so far.
             (Some(_), true) => (window.next_seq().0, None),
-            (Some((_, behind)), false) => (self.single, Some(behind)),
+            (Some((_, after)), false) => (self.suspects, Some(after)),
             (None, true) => (since, reached),
             // An unrelated failure interrupted the search, so the next session continues it.
-            (None, false) if self.single > 0 || self.at_end => (self.single + since, reached),
+            (None, false) if self.suspects > 0 || self.at_end => (self.suspects + since, reached),
             (None, false) => (0, None),
         };
         let to_come = self.culprits.drain().map(|(_, culprit)| culprit);
         let culprits: Vec<_> = self.met.drain(..).chain(to_come).collect();
-        let has_places = behind.is_some() || !culprits.is_empty();
+        let has_places = after.is_some() || !culprits.is_empty();
         SearchState {
-            single,
+            suspects,
             history: self.history.clone().filter(|_| has_places),
-            behind,
+            after,
             culprits,
         }
     }
@@ -276,8 +276,8 @@ impl Search {
 
 /// How many other records may be in flight together with a record.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Travel {
-    Free,
+pub(super) enum Grouping {
+    Unlimited,
     /// At most this many records may be in flight, including this record.
     Group(u64),
     /// The record is sent alone. `is_searched` is false if it is not suspect and only waits for another record that was
@@ -287,11 +287,11 @@ pub(super) enum Travel {
     },
 }
 
-impl Travel {
+impl Grouping {
     /// Maximum number of records in flight, including this record.
     pub(super) fn most(self) -> u64 {
         match self {
-            Self::Free => u64::MAX,
+            Self::Unlimited => u64::MAX,
             Self::Group(size) => size,
             Self::Alone { .. } => 1,
         }
@@ -330,12 +330,12 @@ impl<S: Sink> Relay<S> {
                     error: error.clone(),
                     attempts: CULPRIT_ATTEMPTS,
                 });
-                let rest = self.search.single;
-                let mut left = self.search.leave(&self.window, reached, true);
-                left.single += rest;
-                self.search.leave_with(left, Culprit { at, refusals });
+                let rest = self.search.suspects;
+                let mut search_state = self.search.leave(&self.window, reached, true);
+                search_state.suspects += rest;
+                self.search.leave_with(search_state, Culprit { at, refusals });
             }
-            _ => self.search.left = Some(self.search.leave(&self.window, reached, by_record)),
+            _ => self.search.search_state = Some(self.search.leave(&self.window, reached, by_record)),
         }
         RelayEnd::SinkFailed(error.into())
     }
@@ -343,8 +343,8 @@ impl<S: Sink> Relay<S> {
     /// The next session treats this event as refused, without a search.
     pub(super) fn leave_culprit(&mut self, culprit: Culprit) {
         let reached = self.take_reached();
-        let left = self.search.leave(&self.window, reached, false);
-        self.search.leave_with(left, culprit);
+        let search_state = self.search.leave(&self.window, reached, false);
+        self.search.leave_with(search_state, culprit);
     }
 
     pub(super) fn take_reached(&mut self) -> SessionReach {
@@ -360,11 +360,11 @@ impl<S: Sink> Relay<S> {
     }
 }
 
-/// The group size for a search among `single` suspect events. The square root keeps both the number of groups and the
+/// The group size for a search among `suspects` suspect events. The square root keeps both the number of groups and the
 /// number of events in the failing group small.
-fn group(single: u64) -> u64 {
-    match single {
+fn group(suspects: u64) -> u64 {
+    match suspects {
         0..=FEW => 1,
-        _ => single.isqrt(),
+        _ => suspects.isqrt(),
     }
 }

@@ -11,7 +11,7 @@ use super::Relay;
 use super::intake::ResumePoint;
 use super::news::{News, SentRecord};
 use super::policy::Refusal;
-use super::search::Travel;
+use super::search::Grouping;
 use super::transaction::OpenTransaction;
 
 /// Number of events that the relay handles before it checks for acknowledgements again.
@@ -68,7 +68,7 @@ impl<S: Sink> Relay<S> {
                         return self.finish_batch();
                     };
                     let commit_time_us = event.commit_time_us;
-                    self.search.come_to(self.intake.at());
+                    self.search.arrive_at(self.intake.at());
                     (chain.process(event), commit_time_us)
                 }
             };
@@ -91,8 +91,8 @@ impl<S: Sink> Relay<S> {
     /// Sends a record. Returns false if the record must wait for room and was kept for a later try.
     fn send(&mut self, unsent: UnsentRecord) -> bool {
         let bytes = unsent.outgoing.byte_len() as u64 + RECORD_OVERHEAD;
-        let travel = self.search.travel(&unsent);
-        if self.window.event_count() as u64 >= travel.most() || !self.window.has_room(bytes) {
+        let grouping = self.search.grouping(&unsent);
+        if self.window.event_count() as u64 >= grouping.most() || !self.window.has_room(bytes) {
             self.unsent = Some(unsent);
             return false;
         }
@@ -117,8 +117,8 @@ impl<S: Sink> Relay<S> {
         if let Some(transaction) = &mut self.transaction {
             transaction.taken(commit_time_us);
         }
-        if travel.is_searched() {
-            self.sent_in_search(travel, fate, refusals);
+        if grouping.is_searched() {
+            self.sent_in_search(grouping, fate, refusals);
         } else if refusals.iter().any(|refusal| refusal.error.is_given_up()) {
             // The checkpoint passes the event even while the rest of its batch waits.
             self.boundary_after_current();
@@ -169,11 +169,11 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    fn sent_in_search(&mut self, travel: Travel, fate: Fate, refusals: Vec<Refusal>) {
-        self.search.sent(travel, self.intake.at().cloned(), fate, refusals);
+    fn sent_in_search(&mut self, grouping: Grouping, fate: Fate, refusals: Vec<Refusal>) {
+        self.search.sent(grouping, self.intake.at().cloned(), fate, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
         // sink commits once per group instead.
-        if self.transaction.is_none() || self.window.event_count() as u64 >= travel.most() {
+        if self.transaction.is_none() || self.window.event_count() as u64 >= grouping.most() {
             self.boundary_after_current();
         }
     }

@@ -17,8 +17,8 @@ use crate::sources::{LogChannel, OperatorWord, SourceError, SourceOptions};
 use crate::stores::audit::Journal;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
-use super::branch::PipelineSink;
 use super::parts::{Parts, SourceMaker};
+use super::pipeline_sink::PipelineSink;
 use super::reach::SinkIndex;
 use super::supervise::{PipelineError, Supervisor};
 use crate::model::acks::Acks;
@@ -45,7 +45,7 @@ pub(crate) async fn tail(
     };
     let supervisor = Supervisor {
         parts: Arc::new(parts),
-        branches: PipelineSink::all(&pipeline, &status),
+        sinks: PipelineSink::all(&pipeline, &status),
         pipeline,
         once: false,
         word: OperatorWord::Nothing,

@@ -158,13 +158,13 @@ fn load(path: &Path) -> Pipeline {
     config::load(path, &HashMap::new()).unwrap().pipeline
 }
 
-fn start(errors: &str, single: u64, script: Script) -> Bench {
-    start_behind(errors, among(single), script)
+fn start(errors: &str, suspects: u64, script: Script) -> Bench {
+    start_behind(errors, among(suspects), script)
 }
 
 /// A life that follows one which left this.
-fn start_behind(errors: &str, left: SearchState, script: Script) -> Bench {
-    start_pipeline(&pipeline(errors), left, script)
+fn start_behind(errors: &str, search_state: SearchState, script: Script) -> Bench {
+    start_pipeline(&pipeline(errors), search_state, script)
 }
 
 /// An event that was refused of this when it travelled alone.
@@ -179,16 +179,21 @@ fn culprit(number: u64, fault: RecordFault) -> Culprit {
 }
 
 /// One of the next events is refused.
-fn among(single: u64) -> SearchState {
+fn among(suspects: u64) -> SearchState {
     SearchState {
-        single,
+        suspects,
         ..SearchState::default()
     }
 }
 
 /// With dead letters.
-fn start_parking(errors: ErrorPolicies, oversized: OversizedDeadLetter, left: SearchState, script: Script) -> Bench {
-    start_pipeline(&parking(errors, oversized), left, script)
+fn start_parking(
+    errors: ErrorPolicies,
+    oversized: OversizedDeadLetter,
+    search_state: SearchState,
+    script: Script,
+) -> Bench {
+    start_pipeline(&parking(errors, oversized), search_state, script)
 }
 
 fn parking(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> Pipeline {
@@ -204,16 +209,16 @@ fn parking(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> Pipeline {
     }
 }
 
-fn start_pipeline(pipeline: &Pipeline, left: SearchState, script: Script) -> Bench {
+fn start_pipeline(pipeline: &Pipeline, search_state: SearchState, script: Script) -> Bench {
     let status = crate::relay::status_of(pipeline);
-    start_with(pipeline, &Journal::default(), status, left, script, true)
+    start_with(pipeline, &Journal::default(), status, search_state, script, true)
 }
 
 fn start_with(
     pipeline: &Pipeline,
     journal: &Journal,
     status: Arc<PipelineStatus>,
-    left: SearchState,
+    search_state: SearchState,
     script: Script,
     is_only_sink: bool,
 ) -> Bench {
@@ -233,7 +238,7 @@ fn start_with(
         delivery: pipeline.delivery,
         status: Arc::clone(&status),
         port: journal.port(pipeline.sink.id(), acks.clone()),
-        left,
+        search_state,
         counted: 0,
         overtakable: false,
         acks_in_any_order: false,
@@ -297,10 +302,10 @@ fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBat
 }
 
 /// What a relay leaves whose sink failed.
-async fn left_of(relay: JoinHandle<Ended>) -> SearchState {
-    let Ended { end, left, .. } = relay.await.unwrap();
+async fn search_state_of(relay: JoinHandle<Ended>) -> SearchState {
+    let Ended { end, search_state, .. } = relay.await.unwrap();
     assert!(matches!(end, RelayEnd::SinkFailed(_)), "{end:?}");
-    left
+    search_state
 }
 
 impl Bench {
@@ -429,7 +434,7 @@ async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
         .acks
         .failed(Seq(2), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     bench.acks.failed(Seq(3), refused(DeliveryErrorKind::Unavailable));
-    assert_eq!(left_of(bench.relay).await, among(4));
+    assert_eq!(search_state_of(bench.relay).await, among(4));
     assert!(
         bench.acked.borrow().is_none(),
         "the batch's end is no place to go on from"
@@ -451,7 +456,11 @@ async fn among_many_events_the_culprit_is_searched_in_groups() {
         bench.acks.failed(Seq(seq), refused(fault));
     }
     let Bench { relay, acked, .. } = bench;
-    assert_eq!(left_of(relay).await, among(9), "one of a group, and nobody knows which");
+    assert_eq!(
+        search_state_of(relay).await,
+        among(9),
+        "one of a group, and nobody knows which"
+    );
     let acked = acked.borrow().clone();
     assert_eq!(
         acked.as_ref().and_then(change),
@@ -481,7 +490,7 @@ async fn what_was_refused_is_waited_for_when_the_sink_breaks_first() {
         .acks
         .failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
-    assert_eq!(left_of(bench.relay).await, among(2));
+    assert_eq!(search_state_of(bench.relay).await, among(2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -495,8 +504,8 @@ async fn the_culprit_that_travels_alone_is_left_to_the_next_life() {
         .acks
         .failed(Seq(1), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     let Bench { relay, acked, sink, .. } = bench;
-    let SearchState { single, culprits, .. } = left_of(relay).await;
-    assert_eq!(single, 2, "it and what follows it");
+    let SearchState { suspects, culprits, .. } = search_state_of(relay).await;
+    assert_eq!(suspects, 2, "it and what follows it");
     assert_eq!(sink.0.lock().unwrap().sent.len(), 2, "nothing travelled beside it");
     let culprits: Vec<_> = culprits.into_iter().map(|culprit| culprit.at).collect();
     assert_eq!(culprits, [event(2, true).position]);
@@ -513,11 +522,11 @@ async fn the_culprit_that_travels_alone_is_left_to_the_next_life() {
 #[tokio::test(start_paused = true)]
 async fn what_a_former_life_found_to_be_the_culprit_follows_the_policy_in_its_place() {
     let culprit = culprit(2, RecordFault::Refused);
-    let left = SearchState {
+    let search_state = SearchState {
         culprits: vec![culprit],
         ..SearchState::default()
     };
-    let mut bench = start_behind("rejected: skip", left, Script::default());
+    let mut bench = start_behind("rejected: skip", search_state, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(2).await, ["1", "3"]);
     bench.acks.acked(Seq(0));
@@ -641,9 +650,9 @@ async fn lives(
         if let Some(Position::Postgres(position)) = bench.acked.borrow().as_ref() {
             first = position.partial.map_or(4, |partial| partial.change.0 + 1);
         }
-        let Ended { end, left, .. } = bench.relay.await.unwrap();
+        let Ended { end, search_state, .. } = bench.relay.await.unwrap();
         match end {
-            RelayEnd::SinkFailed(_) => session = left.from(bench.acked.borrow().as_ref()),
+            RelayEnd::SinkFailed(_) => session = search_state.from(bench.acked.borrow().as_ref()),
             end => return (lives, end),
         }
     }
@@ -753,13 +762,13 @@ async fn a_culprit_that_was_not_come_to_is_left_to_the_next_life_again() {
     bench.give(batch(1..=3, None)).await;
     bench.sent(1).await;
     bench.acks.failed(Seq(0), refused(DeliveryErrorKind::Unavailable));
-    assert_eq!(left_of(bench.relay).await.culprits, [known]);
+    assert_eq!(search_state_of(bench.relay).await.culprits, [known]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_culprit_of_another_history_of_the_log_is_none() {
     let culprit = culprit(2, RecordFault::Refused);
-    let left = SearchState {
+    let search_state = SearchState {
         culprits: vec![culprit],
         history: Some(LogHistory::Postgres {
             system_identifier: 7,
@@ -767,7 +776,7 @@ async fn a_culprit_of_another_history_of_the_log_is_none() {
         }),
         ..SearchState::default()
     };
-    let bench = start_behind("rejected: skip", left, Script::default());
+    let bench = start_behind("rejected: skip", search_state, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(3).await, ["1", "2", "3"], "another event stands there");
 }

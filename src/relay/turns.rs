@@ -225,7 +225,7 @@ impl<S: Sink> Relay<S> {
             }
         }
         let reached = self.take_reached();
-        let left = self.search.take_left(&self.window, reached);
+        let search_state = self.search.take_state(&self.window, reached);
         self.tell(&News::Ended);
         // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
         // record.
@@ -236,7 +236,11 @@ impl<S: Sink> Relay<S> {
             (Some(halt), RelayEnd::Drained) => RelayEnd::Halted(halt),
             (_, end) => end,
         };
-        Ended { end, left, unsettled }
+        Ended {
+            end,
+            search_state,
+            unsettled,
+        }
     }
 }
 

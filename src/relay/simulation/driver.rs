@@ -20,7 +20,7 @@ use crate::config::{ErrorPolicies, ErrorPolicy};
 use crate::model::delivery::DeliveryErrorKind;
 use crate::model::error_text::error_chain;
 use crate::model::status::PipelineStatus;
-use crate::relay::branch::PipelineSink;
+use crate::relay::pipeline_sink::PipelineSink;
 use crate::relay::supervise::{PipelineError, Supervisor};
 use crate::sinks::SinkError;
 use crate::sources::OperatorWord;
@@ -150,7 +150,7 @@ impl Process {
                 place: place.clone(),
                 mode: scenario.mode,
             }),
-            branches: PipelineSink::all(&pipeline, &status),
+            sinks: PipelineSink::all(&pipeline, &status),
             pipeline,
             once: false,
             word: OperatorWord::Nothing,

@@ -66,7 +66,7 @@ fn place(change: u64) -> Position {
 /// How one life went.
 struct Session {
     end: RelayEnd,
-    left: SearchState,
+    search_state: SearchState,
     /// Of what was acknowledged, the labels.
     acked: Vec<String>,
     /// The last event of those that this sink has, as it told.
@@ -84,14 +84,14 @@ impl Run {
     }
 
     /// A life that begins behind an event.
-    async fn live(&self, from: u64, left: SearchState, mut cut: Option<usize>) -> Session {
+    async fn live(&self, from: u64, search_state: SearchState, mut cut: Option<usize>) -> Session {
         let pipeline = parking(PARK, OversizedDeadLetter::Halt);
         let status = crate::relay::status_of(&pipeline);
         let mut bench = start_with(
             &pipeline,
             &Journal::default(),
             status,
-            left,
+            search_state,
             Script::default(),
             self.leads,
         );
@@ -147,10 +147,10 @@ impl Run {
         }
         giving.abort();
         let had = bench.acked.borrow().as_ref().and_then(change);
-        let Ended { end, left, .. } = bench.relay.await.unwrap();
+        let Ended { end, search_state, .. } = bench.relay.await.unwrap();
         Session {
             end,
-            left,
+            search_state,
             acked,
             had: had.unwrap_or(from),
         }
@@ -158,11 +158,11 @@ impl Run {
 
     /// Lives until nothing is left: the labels of what was acknowledged, and how many lives that took.
     async fn run(&self) -> (BTreeSet<String>, usize) {
-        let (mut from, mut had, mut left) = (0, 0, SearchState::default());
+        let (mut from, mut had, mut search_state) = (0, 0, SearchState::default());
         let (mut acked, mut cuts) = (BTreeSet::new(), self.cuts.iter().copied());
         for lives in 1.. {
             let lag = self.lags[lives % self.lags.len()];
-            let session = self.live(from, left, cuts.next()).await;
+            let session = self.live(from, search_state, cuts.next()).await;
             let numbers: Vec<u64> = session.acked.iter().map(|label| number(label)).collect();
             assert!(
                 numbers.is_sorted_by(|one, next| one < next),
@@ -174,14 +174,14 @@ impl Run {
                 assert!(matches!(session.end, RelayEnd::Drained), "{:?}", session.end);
                 return (acked, lives);
             }
-            assert!(lives < 40, "it comes to no end: {:?}", session.left);
+            assert!(lives < 40, "it comes to no end: {:?}", session.search_state);
             had = had.max(session.had);
             let ends: Vec<u64> = self.ends().into_iter().filter(|end| *end <= had).collect();
             from = match self.leads {
                 true => had,
                 false => ends.into_iter().rev().nth(lag).unwrap_or(0).max(from),
             };
-            left = session.left.from(Some(&place(from)));
+            search_state = session.search_state.from(Some(&place(from)));
         }
         unreachable!()
     }

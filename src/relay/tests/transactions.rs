@@ -235,7 +235,7 @@ async fn what_is_searched_begins_at_the_last_commit_also_beside_other_sinks() {
     }
     bench.acks.failed(Seq(19), refused(DeliveryErrorKind::Unavailable));
     assert_eq!(
-        left_of(bench.relay).await.single,
+        search_state_of(bench.relay).await.suspects,
         10,
         "the second group, and the position that goes with it"
     );

@@ -20,7 +20,7 @@ pub(crate) struct PipelineSink {
     pub(super) pipeline: Pipeline,
     pub(super) status: Arc<PipelineStatus>,
     /// Whether the pipeline always waits for this sink: it is required, and the commit policy is not a quorum.
-    pub(super) held: bool,
+    pub(super) is_waited_for: bool,
 }
 
 impl PipelineSink {
@@ -31,12 +31,12 @@ impl PipelineSink {
         let required = std::iter::once(true).chain(required);
         let statuses = std::iter::once(status).chain(status.further_sinks()).cloned();
         let parts = pipeline.of_each_sink().zip(statuses).zip(required);
-        let branches = parts.map(|((pipeline, status), required)| Self {
+        let sinks = parts.map(|((pipeline, status), required)| Self {
             pipeline,
             status,
-            held: required && counted,
+            is_waited_for: required && counted,
         });
-        branches.collect()
+        sinks.collect()
     }
 
     /// Builds the relay parts for this sink, assuming that it is one of several and that none of its events was counted
@@ -46,7 +46,7 @@ impl PipelineSink {
         parts: &P,
         journal: &Journal,
         (sink, window): (P::Sink, InFlightWindow),
-        left: SearchState,
+        search_state: SearchState,
         overtakable: bool,
     ) -> RelayParts<P::Sink> {
         let pipeline = &self.pipeline;
@@ -59,7 +59,7 @@ impl PipelineSink {
             policies: pipeline.errors,
             delivery: pipeline.delivery,
             status: Arc::clone(&self.status),
-            left,
+            search_state,
             counted: 0,
             overtakable,
             is_only_sink: false,
