@@ -233,7 +233,7 @@ fn three_poison_messages_among_ten_thousand_are_parked_and_the_others_arrive_in_
     let [position, event_id] = said(&letters[2], ["position", "event-id"]);
     assert_eq!(position, event_id);
 
-    assert_eq!(relay.count_log("event parked"), 3);
+    assert_eq!(relay.count_log("event dead-lettered"), 3);
     assert!(!relay.log().contains("cell-"), "a payload is in the log");
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
@@ -392,7 +392,7 @@ fn a_partition_that_is_missing_is_parked(exactly_once: bool) {
     assert!(
         error
             .unwrap()
-            .contains("it has no partition of the number that the event names"),
+            .contains("the partition that the event names does not exist"),
         "{error:?}"
     );
     // What comes later is not held up.
@@ -568,7 +568,7 @@ fn a_dead_letter_topic_that_is_not_there_is_waited_for() {
     relay.wait_not_ready(&missing);
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
     relay.wait_ready();
-    eventually(DEADLINE, "the dead letter is parked", || {
+    eventually(DEADLINE, "the dead letter is stored", || {
         relay.dead_lettered("poison_message") == 1
     });
     let mut reader = bed.reader(&["events"]);
@@ -595,7 +595,7 @@ fn a_dead_letter_topic_that_may_not_be_written_stops_it_until_it_may() {
     assert_eq!(arrived(&bed, 1), [0]);
     acl::allow(&bed.kafka.brokers, &bed.topic("dead"), "User:ANONYMOUS");
     relay.start();
-    eventually(DEADLINE, "the dead letter is parked", || {
+    eventually(DEADLINE, "the dead letter is stored", || {
         relay.dead_lettered("poison_message") == 1
     });
     relay.wait_published(1);

@@ -233,7 +233,7 @@ fn one_that_is_shut_out_once_takes_its_right_back_and_doubles_nothing() {
     emit(&bed, "2");
     relay.wait_published(2);
     let line = relay.wait_log("sink is started again");
-    assert!(line.contains("was ended from outside"), "{line}");
+    assert!(line.contains("the brokers aborted the Kafka transaction"), "{line}");
     assert_eq!(relay.count_log("standing by"), 0, "{}", relay.log());
     assert_eq!(committed(&bed), ["1", "2"]);
     // The other one can write nothing any more.
@@ -271,7 +271,7 @@ fn one_that_is_shut_out_again_at_once_stands_by_until_the_other_is_gone() {
     relay.wait_ready();
     let rival = Rival::of(&bed);
     let count = emit_until(&bed, "one that stands by", || relay.count_log("standing by") > 0);
-    relay.wait_not_ready("standing by: the Kafka transaction of");
+    relay.wait_not_ready("standing by: the brokers aborted the Kafka transaction of");
     rival.end();
     // It comes back by itself, at a slow pace.
     relay.wait_published(count);
@@ -347,7 +347,7 @@ fn a_transaction_that_a_frozen_broker_lets_grow_too_old_is_sent_again_and_seen_o
     relay.wait_published(1);
     let frozen = broker.freeze();
     emit(&bed, "2");
-    relay.wait_not_ready("commit the Kafka transaction: it took longer than transaction.timeout.ms");
+    relay.wait_not_ready("cannot commit the Kafka transaction: it took longer than transaction.timeout.ms");
     frozen.thaw();
     relay.wait_published(2);
     assert_eq!(committed(&bed), ["1", "2"]);

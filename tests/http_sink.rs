@@ -404,7 +404,7 @@ fn run_and_check_use_the_proxy_except_for_this_machine() {
             .relay(&pipeline)
             .env("HTTP_PROXY", &proxy.url())
             .env("NO_PROXY", "other.invalid");
-        relay.checked(0, &[&format!("{}: takes connections", receiver.address())]);
+        relay.checked(0, &[&format!("{}: accepts connections", receiver.address())]);
         relay.start_ready();
         bed.app().emit(&event("1", "1"));
         relay.wait_published(1);

@@ -80,7 +80,7 @@ fn a_file_is_one_process_s() {
     let held = fs::File::open(&path).expect("the file");
     held.lock().expect("the lock");
     relay.start();
-    relay.wait_halted(&["open `events.jsonl` to add lines to it"]);
+    relay.wait_halted(&["cannot open `events.jsonl` to append lines"]);
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing(db:
     // A broker that comes back elects leaders, and librdkafka may then repeat a record without telling us: see `NO_ELECTION`.
     // At least once allows that; `exactly_once` has its own tests with a killed broker.
     account.assert_sound();
-    let repeated = relay.count_log("nobody told where");
+    let repeated = relay.count_log("did not report the offset");
     // Said once each time, whatever the number of requests that failed; so impatient, it may find a busy broker away too.
     assert!(relay.count_log(away) >= 2, "{}", relay.log());
     assert_eq!(
@@ -297,7 +297,7 @@ fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
     bed.app().emit_all(&[event(1), event(2)]).expect("written");
     bed.wait_done_to_the_end(&relay);
     assert_eq!(proxy.changed(), 1);
-    relay.wait_log("nobody told where");
+    relay.wait_log("did not report the offset");
     let mut reader = bed.committed_reader(&["events"]);
     let number = |record: &Record| String::from_utf8_lossy(record.value.as_deref().expect("a payload")).parse();
     let ids = reader

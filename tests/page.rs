@@ -82,7 +82,7 @@ fn assert_alarm_is_seen(browser: &mut Browser, alarm: &str, picture: &str) {
     }
     let alarm = &browser.texts(alarm)[0];
     assert!(alarm.contains("answers 500"), "{alarm}");
-    assert!(alarm.contains("What to do see to the target"), "{alarm}");
+    assert!(alarm.contains("What to do check the target"), "{alarm}");
 }
 
 #[test]

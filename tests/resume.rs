@@ -150,7 +150,7 @@ fn stopped_inside_a_transaction_the_drain_saves_the_place_and_each_comes_once(db
         stopped_between(db, number, |relay| {
             relay.sigterm();
             assert_eq!(relay.wait_exit(DEADLINE), 0);
-            assert!(relay.log().contains("drain_timeout is over"), "{}", relay.log());
+            assert!(relay.log().contains("drain_timeout expired"), "{}", relay.log());
         });
     }
 }

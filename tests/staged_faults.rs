@@ -2,7 +2,7 @@
 //! name the same cause: the object, what was found, what was expected, and the remedy.
 //!
 //! `check` sees servers and not events. So it cannot foresee a poison message, a payload that breaks its schema, or a
-//! target that takes connections and then fails; it says what it looked at. A dead letter leaves `/readyz` at 200.
+//! target that accepts connections and then fails; it says what it looked at. A dead letter leaves `/readyz` at 200.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -224,8 +224,8 @@ fn a_missing_topic() {
     let topic = bed.events();
     let words = Words {
         object: &format!("topic `{topic}`"),
-        found: "does not exist and the broker does not make it",
-        expected: "expected one that is there",
+        found: "does not exist and the broker does not create it",
+        expected: "expected an existing topic",
         remedy: "create it, or set create_topics",
     };
     words.are_told(&mut relay, &bed.name, true);
@@ -321,7 +321,7 @@ fn to_target(bed: &Bed, target: &Target, more: &str) -> Relay {
 fn assert_target_is_checked(relay: &Relay, target: &Target) {
     let subject = format!("ok    HTTP {}", target.address());
     let line = checked(&relay.pipeline_file(), &subject);
-    assert!(line.ends_with("takes connections; no request was made"), "{line}");
+    assert!(line.ends_with("accepts connections; no request was sent"), "{line}");
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn a_target_that_answers_500() {
         object: &target.url(),
         found: "answers 500",
         expected: "with a status in `success`",
-        remedy: "see to the target",
+        remedy: "check the target",
     };
     words.are_told(&mut relay, &bed.name, true);
     assert_target_is_checked(&relay, &target);

@@ -166,7 +166,7 @@ fn sigterm_with_a_stuck_sink_ends_when_drain_timeout_is_over_and_a_second_one_at
     let committed = load.finish();
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
-    assert_eq!(relay.count_log("drain_timeout is over"), 1, "{}", relay.log());
+    assert_eq!(relay.count_log("drain_timeout expired"), 1, "{}", relay.log());
     assert_eq!(bed.reader_of(&relay), None);
 
     relay.rewrite(&bed.fill(&with_room(200, ", drain_timeout: 10m")));

@@ -26,12 +26,12 @@ pub(super) enum Claimed {
 impl<P: Parts> Supervisor<P> {
     pub(super) fn log_checkpoint(&self, from: Option<&Position>, store: &mut P::Store) {
         let Some(from) = from else {
-            tracing::info!("there is no checkpoint yet");
+            tracing::info!("the pipeline has no saved checkpoint yet");
             return;
         };
         tracing::info!(position = %from, "checkpoint read");
         if store.gap_accepted() {
-            tracing::warn!(position = %from, "the position was set by hand; events before it may be missing, or come again");
+            tracing::warn!(position = %from, "the position was set by hand; events before it may be missing or delivered twice");
             self.status.count(|totals| totals.accepted_gaps += 1);
         }
     }
@@ -74,7 +74,7 @@ impl<P: Parts> Supervisor<P> {
         };
         self.log_checkpoint(from.as_ref(), store);
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
-            tracing::info!("the commit whose outcome was not known has gone through");
+            tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");
             self.status.settled(&unsettled.progress());
             if let Some(notices) = self.status.notices() {
                 notices.add(&unsettled.settled.dead_lettered, &[]);

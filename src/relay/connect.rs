@@ -69,7 +69,7 @@ impl<P: Parts> SourceConnector<P> {
                 // An apparent gap may only mean that another instance has advanced. The next session reads that
                 // instance's checkpoint.
                 Err(error) if error.recovery() != Recovery::Halt || (claimed && error.may_be_overtaken()) => {
-                    tracing::debug!(error = %error_chain(&error), "the source failed while it was stopped");
+                    tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
                     return (Ok(()), self.word);
                 }
                 end => return (end, self.word),

@@ -21,12 +21,13 @@ pub enum PipelineError {
     #[error(transparent)]
     Halted(#[from] HaltError),
     #[error(
-        "the process was stopped for {seconds} s while it was to end; what was not acknowledged is sent again at the next start"
+        "the process was suspended for {seconds} s during its shutdown; unacknowledged events are sent again at the \
+         next start"
     )]
     Suspended { seconds: u64 },
-    #[error("fewer than {size} of {of} sinks have taken what was read, and `commit_policy` asks for that many")]
+    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
     NoQuorum { size: usize, of: usize },
-    #[error("a task of the pipeline failed; this is a fault of tailpost")]
+    #[error("a task of the pipeline failed; this is a bug in tailpost")]
     Task(#[from] JoinError),
 }
 
@@ -39,9 +40,9 @@ pub(super) enum SessionError {
     Checkpoint(#[from] CheckpointError),
     #[error(transparent)]
     Source(#[from] SourceError),
-    #[error("the process was stopped for {seconds} s, in which another instance may have taken over")]
+    #[error("the process was suspended for {seconds} s, so another instance may have taken over")]
     Suspended { seconds: u64 },
-    #[error("fewer than {size} of {of} sinks have taken what was read, and `commit_policy` asks for that many")]
+    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
     NoQuorum { size: usize, of: usize },
 }
 

@@ -11,15 +11,18 @@ pub enum HaltError {
     Process { error: ProcessError },
     #[error("event at {at}: {error}; policy errors.rejected: halt")]
     Rejected { at: String, error: DeliveryError },
-    #[error("{error}; it cannot be parked: {reason}")]
+    #[error("{error}; it cannot be dead-lettered: {reason}")]
     ProcessUnparkable { error: ProcessError, reason: Unparkable },
-    #[error("event at {at} cannot be parked: {reason}")]
+    #[error("the event at {at} cannot be dead-lettered: {reason}")]
     Unparkable { at: String, reason: Unparkable },
     #[error("{error}")]
     Schemas { error: RegistryError },
-    #[error("the event at {at} waits for its schema: {error}")]
+    #[error("cannot fetch the schema for the event at {at}: {error}")]
     Schema { at: String, error: RegistryError },
-    #[error("dead letter of the event at {at}: {error}; the pipeline stops, since the event would be lost")]
+    #[error(
+        "cannot store the dead letter of the event at {at}: {error}; the pipeline stops, because the event would be \
+         lost"
+    )]
     DeadLetter { at: String, error: DeliveryError },
     /// Adds the sink's id to the error, in a pipeline with several sinks.
     #[error("sink `{id}`")]

@@ -64,7 +64,10 @@ impl<S: Sink> Relay<S> {
         if !mem::replace(&mut self.operator.rests, true) {
             self.operator.status.rests(true);
             let in_flight = self.window.event_count();
-            tracing::info!(in_flight, "paused; what is in flight is waited for and saved");
+            tracing::info!(
+                in_flight,
+                "paused; the events in flight are still delivered, and their position is saved"
+            );
             if self.transaction.is_none()
                 && let Some(point) = self.after_handled()
             {
@@ -170,7 +173,7 @@ impl<S: Sink> Relay<S> {
         if !self.operator.status.required {
             return Err(NotGivenUp::NotRequired);
         }
-        let text = format!("an operator gave up the event at {at}; the sink starts again without it");
+        let text = format!("an operator gave up the event at {at}; the sink restarts without it");
         let refusals = vec![refusal];
         self.leave_culprit(Culprit { at, refusals });
         let kind = DeliveryErrorKind::Unavailable;

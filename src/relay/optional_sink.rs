@@ -75,7 +75,7 @@ impl<P: Parts> OptionalSink<P> {
             }
             let wait = backoff.wait();
             let reason = error.to_string();
-            tracing::warn!(error = %reason, lost, again_in = ?wait, "the sink failed; the pipeline does not wait for it");
+            tracing::warn!(error = %reason, lost, again_in = ?wait, "the sink failed and will be restarted; the pipeline does not wait for it");
             status.sink_gone(Some(reason));
             tokio::select! {
                 () = stop.cancelled() => break None,
@@ -94,10 +94,12 @@ impl<P: Parts> OptionalSink<P> {
                 let reason = error.to_string();
                 match self.in_quorum {
                     false => {
-                        tracing::error!(error = %reason, lost, "the sink is given up; the pipeline goes on without it")
+                        tracing::error!(error = %reason, lost, "the sink failed permanently; the pipeline continues without it")
                     }
                     // Whether the pipeline continues depends on the other sinks of the quorum.
-                    true => tracing::warn!(error = %reason, lost, "the sink is given up; the quorum is of the others"),
+                    true => {
+                        tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it")
+                    }
                 }
                 status.registry_trouble(None);
                 status.sink_gone(Some(reason));
@@ -105,7 +107,7 @@ impl<P: Parts> OptionalSink<P> {
             None if lost > 0 => {
                 tracing::warn!(
                     lost,
-                    "the sink ends before it has all that it was given; it is not waited for"
+                    "the sink stopped before it delivered all its events; the pipeline does not wait for it"
                 );
             }
             None => {}
@@ -174,7 +176,7 @@ pub(super) enum OptionalSinkError {
     #[error("{}", error_chain(.0))]
     Halted(HaltError),
     /// The process was suspended and another instance may have taken over the source, so the session must end.
-    #[error("the process was stopped for {seconds} s")]
+    #[error("the process was suspended for {seconds} s")]
     Suspended { seconds: u64 },
 }
 

@@ -91,12 +91,12 @@ impl Policy {
         error: &dyn fmt::Display,
     ) {
         let (reason, remedy) = (reason.label(), reason.remedy());
-        tracing::warn!(%at, reason, attempts, %error, remedy, "event parked");
+        tracing::warn!(%at, reason, attempts, %error, remedy, "event dead-lettered");
         let (error, at) = (error.to_string(), at.to_string());
         // A processing error already contains the event's position, so do not repeat it.
         self.status.parked(&match error.contains(&at) {
-            true => format!("event parked: {error}; {remedy}"),
-            false => format!("event at {at} parked: {error}; {remedy}"),
+            true => format!("event dead-lettered: {error}; {remedy}"),
+            false => format!("event at {at} dead-lettered: {error}; {remedy}"),
         });
     }
 
@@ -227,7 +227,7 @@ impl<S: Sink> Relay<S> {
         let dead_letters = self.policy.dead_letters.as_ref().filter(|_| is_too_large);
         match dead_letters.map(|dead_letters| dead_letters.stub(dead_letter)) {
             Some(Ok(stub)) => {
-                tracing::warn!(at, %error, "the dead letter is parked as a stub");
+                tracing::warn!(at, %error, "the dead letter is too large, so a stub without the payload is stored instead");
                 return Some(stub);
             }
             Some(Err(reason)) => self.halt(HaltError::Unparkable { at, reason }),

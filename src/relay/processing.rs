@@ -78,7 +78,7 @@ impl Processing {
             let Some((text, at)) = faults.warned else { continue };
             if let Some(spared) = self.repeats.due(&format!("sequence of {processor}"), Instant::now()) {
                 let spared = (spared > 0).then_some(spared);
-                tracing::warn!(%processor, at, error = text, spared, "out of sequence");
+                tracing::warn!(%processor, at, error = text, spared, "an event of an aggregate is out of sequence");
             }
         }
     }

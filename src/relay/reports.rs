@@ -143,7 +143,9 @@ impl<S: Sink> Relay<S> {
         if let Err(given_back) = self.sink.send(seq, dead_letter.into()) {
             let text = match given_back.reason {
                 NotTaken::Rejected(error) => error.text,
-                NotTaken::NoRoom | NotTaken::CommitFirst => "no room for a dead letter".to_owned(),
+                NotTaken::NoRoom | NotTaken::CommitFirst => {
+                    "the sink has no room for the dead letter of a refused record".to_owned()
+                }
             };
             let kind = DeliveryErrorKind::Unavailable;
             self.window.acks().broken(DeliveryError { kind, text });

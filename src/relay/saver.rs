@@ -73,7 +73,8 @@ pub(super) async fn run<S: CheckpointStore>(
                     if tries == 1 {
                         tracing::error!(
                             error = %text,
-                            "the checkpoint cannot be saved; nothing is confirmed until it can"
+                            "the checkpoint cannot be saved; nothing is confirmed to the database until a save \
+                             succeeds"
                         );
                     }
                     status.checkpoint_trouble(Some(text));

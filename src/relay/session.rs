@@ -355,7 +355,7 @@ fn taken_over(ended: Result<(), SourceError>) -> Result<Option<SessionError>, Pi
 async fn close<S: Sink>(required: Vec<RequiredSink<S>>) {
     for RequiredSink { sink, .. } in required {
         if let Err(error) = sink.close(Instant::now()).await {
-            tracing::debug!(error = %error_chain(&error), "sink closed");
+            tracing::debug!(error = %error_chain(&error), "the sink closed with an error");
         }
     }
 }

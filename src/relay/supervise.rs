@@ -85,7 +85,7 @@ pub async fn run(
         }
         Err(error) => {
             let reason = error_chain(error);
-            tracing::error!(error = %reason, "pipeline ended");
+            tracing::error!(error = %reason, "pipeline failed and has stopped");
             status.enter(State::Failed { reason });
         }
     }
@@ -125,7 +125,8 @@ impl<P: Parts> Supervisor<P> {
                 Some(error) if error.leaves_the_rest_to_the_next_start() => {
                     tracing::warn!(
                         error = %error_chain(&error),
-                        "failed while draining; what was not acknowledged is sent again at the next start"
+                        "the pipeline failed while it was stopping; unacknowledged events are sent again at the next \
+                         start"
                     );
                     return Ok(());
                 }
@@ -176,7 +177,7 @@ impl<P: Parts> Supervisor<P> {
         let mut store = self.parts.store()?;
         if !self.pipeline.labels.is_empty() || !self.pipeline.annotations.is_empty() {
             let (labels, annotations) = (&self.pipeline.labels, &self.pipeline.annotations);
-            tracing::info!(?labels, ?annotations, "pipeline begins");
+            tracing::info!(?labels, ?annotations, "pipeline starting");
         }
         let from = match store.is_shared() {
             true => None,

@@ -175,7 +175,7 @@ impl<S: Sink> Relay<S> {
             () = until(drain_until), if drain_until.is_some() => {
                 tracing::warn!(
                     in_flight = self.window.event_count(),
-                    "drain_timeout is over; what was not acknowledged is sent again at the next start"
+                    "drain_timeout expired; unacknowledged events are sent again at the next start"
                 );
                 return Some(RelayEnd::Drained);
             }
@@ -230,7 +230,7 @@ impl<S: Sink> Relay<S> {
         // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
         // record.
         if let Err(error) = self.sink.close(Instant::now()).await {
-            tracing::debug!(error = %error_chain(&error), "sink closed");
+            tracing::debug!(error = %error_chain(&error), "the sink closed with an error");
         }
         let end = match (self.policy.halted.take(), end) {
             (Some(halt), RelayEnd::Drained) => RelayEnd::Halted(halt),

@@ -46,7 +46,7 @@ impl Medium for StdoutLines {
         written.map_err(|error| DeliveryError {
             // Do not retry: the reader of standard output will not come back.
             kind: DeliveryErrorKind::Refused,
-            text: format!("write to stdout: {error}"),
+            text: format!("cannot write to stdout: {error}"),
         })
     }
 }
@@ -61,7 +61,7 @@ pub(super) struct FileLines {
 
 /// The sink's file cannot be opened for appending.
 #[derive(Debug, thiserror::Error)]
-#[error("open `{}` to add lines to it", path.display())]
+#[error("cannot open `{}` to append lines", path.display())]
 pub struct LinesError {
     path: PathBuf,
     source: io::Error,
@@ -123,7 +123,7 @@ impl Medium for FileLines {
         render(&mut self.lines, records);
         let unavailable = |error: &io::Error| DeliveryError {
             kind: DeliveryErrorKind::Unavailable,
-            text: format!("write to `{}`: {error}; {}", self.path.display(), remedy(error)),
+            text: format!("cannot write to `{}`: {error}; {}", self.path.display(), remedy(error)),
         };
         // If the file was moved away, for example by log rotation, open a new file at the path.
         if !is_at(&self.file, &self.path) {
@@ -146,7 +146,7 @@ impl Medium for FileLines {
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "expected room for the lines: make room on its disk",
-        _ => "expected a file that takes lines: see to its disk and to the process's rights",
+        _ => "expected a writable file: check its disk and the permissions of the process",
     }
 }
 
@@ -214,6 +214,6 @@ mod tests {
     fn a_path_that_is_none_is_for_a_person() {
         let error = FileLines::open(Path::new("/nowhere/events.jsonl")).unwrap_err();
         assert!(!error.can_heal());
-        assert_eq!(error.to_string(), "open `/nowhere/events.jsonl` to add lines to it");
+        assert_eq!(error.to_string(), "cannot open `/nowhere/events.jsonl` to append lines");
     }
 }

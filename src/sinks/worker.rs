@@ -55,7 +55,7 @@ impl Sink for Worker {
 
 impl<T: Send + 'static> Worker<T> {
     pub(super) fn start(medium: impl Medium<T>, acks: Acks, status: Arc<PipelineStatus>) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "what may be in flight bounds it")]
+        #[expect(clippy::disallowed_methods, reason = "the in-flight window bounds this queue")]
         let (queue, given) = channel();
         let stop = Arc::new(AtomicBool::new(false));
         let job = WorkerThread {
@@ -83,7 +83,7 @@ impl<T: Send + 'static> Worker<T> {
         let end = Instant::now() + CLOSING;
         while !thread.is_finished() {
             if Instant::now() >= end {
-                tracing::warn!("a write of the sink does not come back, and is left behind");
+                tracing::warn!("a write of the sink hangs; the sink closes without waiting for it");
                 return;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -132,7 +132,7 @@ impl WorkerThread {
                 Err(error) if error.kind == DeliveryErrorKind::Unavailable => {
                     failed = true;
                     if self.status.sink_trouble(Some(error.text.clone())) {
-                        tracing::warn!(error = %error, records = records.len(), "a write is tried again");
+                        tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
                     }
                     thread::park_timeout(wait);
                     wait = (wait * 2).min(LONGEST_RETRY);
@@ -152,7 +152,7 @@ impl Drop for WorkerThread {
         if thread::panicking() {
             self.acks.broken(DeliveryError {
                 kind: DeliveryErrorKind::Unavailable,
-                text: "a sink's thread failed; this is a fault of tailpost".to_owned(),
+                text: "a sink's thread failed; this is a bug in tailpost".to_owned(),
             });
         }
     }

@@ -73,13 +73,13 @@ impl Failed {
         match self {
             Self::Unreached => "expected a connection: start the target, or correct `url` of the sink",
             Self::Away | Self::Overloaded => {
-                "expected a status in `success`: the target is away or overloaded, and is waited for"
+                "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
             }
             Self::TimedOut => {
-                "expected an answer in that time: find out what keeps the target, or raise `retry.attempt_timeout`"
+                "expected an answer in that time: find out why the target is slow, or raise `retry.attempt_timeout`"
             }
             Self::Cut | Self::Answered => {
-                "expected an answer that is whole, with a status in `success`: see to the target; it is tried again"
+                "expected a complete answer with a status in `success`: check the target; the request is retried"
             }
         }
     }
@@ -131,18 +131,21 @@ impl Rules {
         }
         if self.halt_on.contains(status) {
             let why = format!(
-                "{answer}: it does not let us write; correct `auth`, `tls` or `headers` of the sink, or take {status} out of \
-                 `halt_on` if it means an event"
+                "{answer}: the target denies access; correct `auth`, `tls` or `headers` of the sink, or remove \
+                 {status} from `halt_on` if it concerns only one event"
             );
             return AnswerVerdict::Forbidden { why };
         }
         if let (300..=399, Some(location)) = (status, headers.get(LOCATION)) {
             let said = format!("location: {}", shown_text(location.as_bytes()));
-            let why = format!("{answer}: redirects are not followed, write the `url` that it points to");
+            let why =
+                format!("{answer}: redirects are not followed; set `url` to the address that the redirect points to");
             return AnswerVerdict::Refused { why, said };
         }
         AnswerVerdict::Refused {
-            why: format!("{answer}: for good, since it is neither in `success` nor in `retry_on`"),
+            why: format!(
+                "{answer}: the event is refused, because this status is neither in `success` nor in `retry_on`"
+            ),
             said,
         }
     }
@@ -199,7 +202,8 @@ mod tests {
             AnswerVerdict::Refused { why, said } => (why, said),
             other => panic!("{other:?}"),
         };
-        let why = "http://h answers 400: for good, since it is neither in `success` nor in `retry_on`";
+        let why =
+            "http://h answers 400: the event is refused, because this status is neither in `success` nor in `retry_on`";
         assert_eq!(
             refused(400, &[], b"no\nsuch field"),
             (why.to_owned(), "no such field".to_owned())

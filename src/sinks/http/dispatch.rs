@@ -99,7 +99,7 @@ impl Dispatcher {
             Some(ended) = self.under_way.join_next() => match ended {
                 Ok((job, verdict)) => self.settle(job, verdict)?,
                 Err(error) => {
-                    let (kind, text) = (DeliveryErrorKind::Unavailable, format!("a request's task failed: {error}"));
+                    let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of an HTTP request failed: {error}"));
                     self.acks.broken(DeliveryError { kind, text });
                     return Err(DispatchEnd);
                 }
@@ -324,7 +324,7 @@ impl Dispatcher {
                 most,
                 events,
                 wait_ms,
-                "delivery is tried again"
+                "the delivery failed and will be retried"
             );
         } else {
             tracing::debug!(
@@ -333,7 +333,7 @@ impl Dispatcher {
                 most,
                 events,
                 wait_ms,
-                "delivery is tried again"
+                "the delivery failed and will be retried"
             );
         }
         match self.is_withdrawn(&job) {
@@ -368,7 +368,7 @@ impl Drop for Dispatcher {
         if std::thread::panicking() {
             let (kind, text) = (
                 DeliveryErrorKind::Unavailable,
-                "the sink's task failed; this is a fault of tailpost".to_owned(),
+                "the HTTP sink's task failed; this is a bug in tailpost".to_owned(),
             );
             self.acks.broken(DeliveryError { kind, text });
         }

@@ -97,7 +97,7 @@ impl HttpSink {
             troubled: RetriedJobs::default(),
             hold: TargetPause::default(),
         };
-        #[expect(clippy::disallowed_methods, reason = "what may be in flight bounds it")]
+        #[expect(clippy::disallowed_methods, reason = "the in-flight window bounds this queue")]
         let (given, taken) = mpsc::unbounded_channel();
         let dispatcher = tokio::spawn(dispatcher.run(taken).in_current_span());
         Ok(Self { given, dispatcher })
@@ -169,11 +169,11 @@ pub async fn preflight(config: &config::Http) -> Vec<Finding> {
     let subject = format!("{role} {host}:{port}");
     let address = (host.trim_matches(['[', ']']), port);
     vec![match timeout(CHECK, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Finding::good(subject, "takes connections; no request was made"),
-        Ok(Err(error)) => Finding::bad(subject, format!("{error}: start it, or correct {setting}")),
+        Ok(Ok(_)) => Finding::good(subject, "accepts connections; no request was sent"),
+        Ok(Err(error)) => Finding::bad(subject, format!("{error}: start the server, or correct {setting}")),
         Err(_) => Finding::bad(
             subject,
-            format!("no connection within {CHECK:?}: start it, or correct {setting}"),
+            format!("no connection within {CHECK:?}: start the server, or correct {setting}"),
         ),
     }]
 }

@@ -42,13 +42,14 @@ impl HttpTarget {
         };
         let url = match Url::parse(url) {
             Ok(url) => url,
-            Err(error) => return refused(format!("the event's URL is none: {error}")),
+            Err(error) => return refused(format!("the URL for this event is invalid: {error}")),
         };
         let host = url.origin().ascii_serialization();
         let body = match self.requests.body(&job.items) {
             Ok(body) => body,
             Err(NotBatchable { .. }) => {
-                let why = "the event's value is not JSON, of which a `batch` is made: send it without one, or as `body: envelope`";
+                let why =
+                    "the event's value is not JSON, which `batch` requires: remove `batch`, or set `body: envelope`";
                 return refused(why.to_owned());
             }
         };
@@ -59,7 +60,7 @@ impl HttpTarget {
             .find(|count| *count > MAX_HEADERS)
         {
             return refused(format!(
-                "its record has {count} headers, of which a request takes {MAX_HEADERS}"
+                "the record has {count} headers, expected at most {MAX_HEADERS} for one request"
             ));
         }
         match timeout(self.attempt_timeout, self.send(job, url, &host, body)).await {
@@ -78,7 +79,8 @@ impl HttpTarget {
             },
             Err(_) => AnswerVerdict::Later {
                 why: format!(
-                    "{host} did not answer within {:?} (`retry.attempt_timeout`); it may have carried out what it was sent",
+                    "{host} did not answer within {:?} (`retry.attempt_timeout`); it may have processed the request \
+                     anyway",
                     self.attempt_timeout
                 ),
                 said: String::new(),

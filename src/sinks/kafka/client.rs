@@ -273,7 +273,7 @@ impl ClientContext for SinkContext {
                 *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal.clone());
                 self.acks.broken(refusal);
             }
-            None => tracing::debug!(error = %error, reason, "librdkafka reports"),
+            None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),
         }
     }
 }
@@ -321,8 +321,8 @@ fn without_offset(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Unavailable,
         text: format!(
-            "for a record of topic `{topic}` nobody told where it was written, as when a broker's answer is lost or a partition \
-             is just being made: it is sent again"
+            "Kafka did not report the offset of a record for topic `{topic}`, so the record is sent again; this \
+             happens when a broker's answer is lost or a partition is being created"
         ),
     }
 }

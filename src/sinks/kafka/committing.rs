@@ -79,8 +79,10 @@ impl Call {
 
     fn trouble(self, transactional_id: &str, code: RDKafkaErrorCode) -> String {
         match self {
-            Self::Init => format!("Kafka does not begin transactions of `{transactional_id}` yet: {code}"),
-            Self::Commit { .. } => format!("Kafka does not commit the transaction of `{transactional_id}` yet: {code}"),
+            Self::Init => format!("still waiting for Kafka to begin transactions for `{transactional_id}`: {code}"),
+            Self::Commit { .. } => {
+                format!("still waiting for Kafka to commit the transaction of `{transactional_id}`: {code}")
+            }
         }
     }
 
@@ -96,7 +98,7 @@ impl Call {
                     true => Err(TransactionError {
                         kind: TransactionErrorKind::Abortable,
                         code: RDKafkaErrorCode::Inconsistent,
-                        reason: "nobody told where a record was written".to_owned(),
+                        reason: "Kafka did not report the offset of a record".to_owned(),
                     }),
                 }
             }
@@ -145,7 +147,7 @@ impl Transactions {
     }
 
     fn produce(&self, producer: &SharedProducer, seq: Seq, position: &Position) -> Result<(), KafkaSinkError> {
-        const ACTION: &str = "save the position";
+        const ACTION: &str = "save the checkpoint";
         let PositionTarget {
             topic,
             pipeline,
@@ -279,7 +281,9 @@ impl Transactions {
         });
         match aborted.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(error = %error, "the transaction is left to the brokers to abort"),
+            Ok(Err(error)) => {
+                tracing::debug!(error = %error, "cannot abort the Kafka transaction; the brokers abort it when it times out")
+            }
             Err(panic) => {
                 tracing::error!(error = %panic, "the Kafka producer failed while its transaction was aborted")
             }

@@ -72,7 +72,8 @@ pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, 
         match found {
             Ok(Diagnosis::Answers(cause)) => producer.context().explain(cause),
             Ok(Diagnosis::LowerLimit(bytes)) => producer.context().start_over(format!(
-                "the brokers read requests of {bytes} bytes at most, which was not known: the records in flight are sent again"
+                "the brokers turned out to accept requests of at most {bytes} bytes; the records in flight are sent \
+                 again"
             )),
             Ok(Diagnosis::NoAnswer) | Err(_) => producer.context().withdraw_cause(),
         }

@@ -12,19 +12,21 @@ use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind,
 /// Why the sink ended.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaSinkError {
-    #[error("make a Kafka producer: {reason}; check client_conf")]
+    #[error("cannot create the Kafka producer: {reason}; check client_conf")]
     Client { reason: String },
-    #[error("the Kafka producer is of no use any more ({reason}); a new one takes over")]
+    #[error("the Kafka producer failed ({reason}) and is replaced by a new one")]
     Fatal { reason: String },
     #[error(
-        "the Kafka transaction of `{transactional_id}` was ended from outside ({reason}): another instance took over, or it took longer than transaction.timeout.ms"
+        "the brokers aborted the Kafka transaction of `{transactional_id}` ({reason}): another instance took over, \
+         or it took longer than transaction.timeout.ms"
     )]
     Fenced { transactional_id: String, reason: String },
     #[error(
-        "a topic takes {batch_size} bytes in a batch at most: a new producer keeps to that, which begins where the last transaction ended"
+        "a topic accepts batches of at most {batch_size} bytes: the producer restarts with smaller batches, from the \
+         end of the last transaction"
     )]
     SmallerBatches { batch_size: u64 },
-    #[error("{action}: {reason}")]
+    #[error("cannot {action}: {reason}")]
     Transaction { action: &'static str, reason: String },
     #[error("{count} records were not acknowledged in time; they will be sent again")]
     Unacknowledged { count: usize },
@@ -86,11 +88,11 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
         Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => {
             (DeliveryErrorKind::Unavailable, "create the topic, or set create_topics")
         }
-        _ => (DeliveryErrorKind::Unavailable, "it is sent again"),
+        _ => (DeliveryErrorKind::Unavailable, "the record is sent again"),
     };
     DeliveryError {
         kind,
-        text: format!("deliver to topic `{topic}`: {code}; {remedy}"),
+        text: format!("cannot deliver to topic `{topic}`: {code}; {remedy}"),
     }
 }
 
@@ -99,8 +101,8 @@ pub(super) fn no_partition(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Record(RecordFault::Refused),
         text: format!(
-            "deliver to topic `{topic}`: it has no partition of the number that the event names; add partitions to it, or leave \
-             `columns.partition` of the outbox processor out"
+            "cannot deliver to topic `{topic}`: the partition that the event names does not exist; add partitions to \
+             the topic, or remove `columns.partition` from the outbox processor"
         ),
     }
 }
@@ -113,7 +115,7 @@ pub(super) fn position_error(error: &KafkaError, topic: &str, service: KafkaServ
             DeliveryErrorKind::Record(_) => DeliveryErrorKind::Refused,
             other => other,
         },
-        text: format!("save the position: {text}"),
+        text: format!("cannot save the checkpoint: {text}"),
     }
 }
 

@@ -53,7 +53,7 @@ impl Hurry {
 /// handle.
 #[expect(
     unsafe_code,
-    reason = "the client crate's flush takes reports, and no less than 100 ms"
+    reason = "rdkafka's flush also polls reports, and waits at least 100 ms"
 )]
 fn flush(producer: &SharedProducer) {
     let milliseconds = i32::try_from(LONGEST.as_millis()).unwrap_or(i32::MAX);

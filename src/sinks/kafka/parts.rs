@@ -47,7 +47,7 @@ pub(crate) fn timestamp_field(pipeline: &Pipeline) -> String {
     let mut origins: Vec<String> = columns
         .map(|column| format!("`{}` (columns.timestamp)", column.name))
         .collect();
-    origins.push("the commit's time".to_owned());
+    origins.push("the commit time".to_owned());
     origins.join(", or ")
 }
 

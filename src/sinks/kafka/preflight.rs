@@ -124,7 +124,7 @@ fn other_shortage(admin: &Admin, metadata: &Metadata, named: &[String]) -> Optio
     let shortage = replicas::first_shortage(admin, metadata, |name| others.contains(&name))?;
     Some(Finding::warning(
         "replicas",
-        format!("events may go there: {}", shortage.text),
+        format!("events may be routed to this topic: {}", shortage.text),
     ))
 }
 
@@ -149,7 +149,12 @@ fn transaction_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Optio
         &kafka.transactional_id,
         admin.service(),
     )?;
-    (wanted > limit).then(|| Finding::bad("transactions", format!("{wanted} ms is over {limit} ms; {remedy}")))
+    (wanted > limit).then(|| {
+        Finding::bad(
+            "transactions",
+            format!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms; {remedy}"),
+        )
+    })
 }
 
 /// The topics that the pipeline file names literally. Templates with fields are left out, because they depend on the

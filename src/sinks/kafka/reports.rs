@@ -33,10 +33,7 @@ impl Reports {
     ///
     /// # Errors
     /// When the pipe cannot be created, for example for lack of file descriptors.
-    #[expect(
-        unsafe_code,
-        reason = "the client crate does not tell when there is something to poll"
-    )]
+    #[expect(unsafe_code, reason = "rdkafka has no way to signal that reports are waiting")]
     pub(super) fn of(producer: &SharedProducer) -> io::Result<Self> {
         let (wakes, arrived) = pipe::pipe()?;
         let queue = Queue::main(producer.client());
@@ -87,7 +84,7 @@ impl Reports {
     }
 }
 
-#[expect(unsafe_code, reason = "what librdkafka writes to is closed")]
+#[expect(unsafe_code, reason = "librdkafka must stop writing to the pipe before it is closed")]
 impl Drop for Reports {
     fn drop(&mut self) {
         // SAFETY: the queue is valid. With descriptor -1 librdkafka stops writing, so the pipe can be closed.

@@ -19,8 +19,7 @@ const FRAME: u64 = 64;
 pub(super) fn read(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<u64> {
     documented(admin.service(), client_setting(kafka, &["message.max.bytes"])).or_else(|| {
         let settings = describe(admin, SettingsOf::Broker, broker);
-        let settings =
-            settings.inspect_err(|code| tracing::debug!(%code, "the broker does not tell its request limit"));
+        let settings = settings.inspect_err(|code| tracing::debug!(%code, "cannot read the broker's request limit"));
         settings.ok()?.number("socket.request.max.bytes")
     })
 }

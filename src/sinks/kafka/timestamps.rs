@@ -76,14 +76,14 @@ impl TimestampRange {
         let (warned, reason) = if age_ms > self.max_age_ms {
             (
                 &mut self.warned_of_old,
-                "it is older than half of the topic's retention.ms or message.timestamp.before.max.ms, so Kafka would soon \
-                 delete or refuse the record",
+                "the timestamp is older than half of the topic's retention.ms or message.timestamp.before.max.ms, so \
+                 Kafka would soon delete or refuse the record",
             )
         } else if age_ms < -self.max_ahead_ms {
             (
                 &mut self.warned_of_future,
-                "it lies further in the future than the topic's message.timestamp.after.max.ms allows; check the clocks, and \
-                 note that a time without a zone is read as UTC",
+                "the timestamp is further in the future than the topic's message.timestamp.after.max.ms allows; \
+                 check the clocks, and note that a time without a zone is read as UTC",
             )
         } else {
             return;

@@ -108,10 +108,11 @@ pub(super) fn prepare(
                                 false => DeliveryErrorKind::Unavailable,
                             },
                             text: format!(
-                                "topic `{name}` does not exist and the broker does not make it ({code}), expected one that is there: \
-                                 create it, or set create_topics"
+                                "topic `{name}` does not exist and the broker does not create it ({code}), expected \
+                                 an existing topic: create it, or set create_topics"
                             ),
-                        }.into());
+                        }
+                        .into());
                     }
                     std::thread::sleep(AUTO_CREATION_WAIT);
                 }
@@ -151,7 +152,7 @@ fn wait_online(admin: &Admin, topic: &str, partitions: usize) {
             match admin.client.inner().fetch_watermarks(topic, partition, left) {
                 Ok(_) => break,
                 Err(error) => {
-                    tracing::debug!(topic, partition, error = %error, "the partition is not open yet");
+                    tracing::debug!(topic, partition, error = %error, "the partition is not ready for writes yet");
                     let code = error.rdkafka_error_code();
                     patience.answered(Instant::now(), code.is_some_and(is_being_made));
                 }
@@ -219,7 +220,7 @@ fn existence(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>
                     | RDKafkaErrorCode::BrokerTransportFailure
                     | RDKafkaErrorCode::AllBrokersDown,
                 ) => LookupError::no_answer(asking.brokers()),
-                _ => unavailable(format!("read the metadata of topic `{name}`: {error}")).into(),
+                _ => unavailable(format!("cannot read the metadata of topic `{name}`: {error}")).into(),
             }
         })?;
     // An answer without brokers may lack topics too. Do not trust it, because a missing topic can get the record
@@ -233,7 +234,7 @@ fn existence(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>
     match code {
         Some(RDKafkaErrorCode::TopicAuthorizationFailed) => Err(DeliveryError {
             kind: DeliveryErrorKind::Refused,
-            text: format!("topic `{name}` may not be described: allow the user to describe and write to it"),
+            text: format!("the Kafka user may not describe topic `{name}`: allow the user to describe and write to it"),
         }
         .into()),
         Some(RDKafkaErrorCode::InvalidTopic) => Err(DeliveryError {
@@ -266,7 +267,7 @@ pub(super) fn create(
 
 pub(super) fn creation_failure(name: &str, error: &CreationError) -> DeliveryError {
     use RDKafkaErrorCode as Code;
-    let text = format!("create topic `{name}`: {error}");
+    let text = format!("cannot create topic `{name}`: {error}");
     match error.code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => DeliveryError {
             kind: DeliveryErrorKind::Refused,
@@ -300,12 +301,13 @@ fn settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<KafkaS
                 topic = name,
                 limit = DEFAULT_LIMIT,
                 reason = %reason,
-                "the topic's max.message.bytes may not be read (ACL DESCRIBE_CONFIGS); the broker judges larger records, and the default retention.ms is assumed"
+                "the Kafka user may not read the topic's max.message.bytes (ACL DESCRIBE_CONFIGS); only the broker \
+                 checks the size of records, and the default retention.ms is assumed"
             );
             Ok(KafkaSettings::default())
         }
         reason => Err(unavailable(format!(
-            "read max.message.bytes of topic `{name}`: {reason}"
+            "cannot read max.message.bytes of topic `{name}`: {reason}"
         ))),
     }
 }
