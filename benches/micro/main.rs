@@ -123,14 +123,14 @@ fn process(criterion: &mut Criterion) {
     });
 }
 
-fn ledger(criterion: &mut Criterion) {
+fn window(criterion: &mut Criterion) {
     let limits = WindowLimits {
         events: EVENTS as usize,
         bytes: u64::MAX,
         uncommitted: None,
     };
-    let mut ledger = InFlightWindow::new(limits);
-    let acks = ledger.acks();
+    let mut window = InFlightWindow::new(limits);
+    let acks = window.acks();
     let position = Position::Postgres(PostgresPosition {
         system_identifier: 1,
         timeline: 1,
@@ -138,18 +138,18 @@ fn ledger(criterion: &mut Criterion) {
         partial: None,
         last_event_end: Lsn::ZERO,
     });
-    let mut group = criterion.benchmark_group("ledger");
+    let mut group = criterion.benchmark_group("window");
     group.throughput(Throughput::Elements(EVENTS));
     group.bench_function("send and ack", |bench| {
         bench.iter(|| {
-            let (first, now) = (ledger.next_seq(), Instant::now());
+            let (first, now) = (window.next_seq(), Instant::now());
             for _ in 0..EVENTS {
-                ledger.sent(1000, 0, now, Fate::Published);
+                window.sent(1000, 0, now, Fate::Published);
             }
-            ledger.boundary(position.clone(), SkipCounts::default());
+            window.boundary(position.clone(), SkipCounts::default());
             (first.0..first.0 + EVENTS).for_each(|seq| acks.acked(Seq(seq)));
             let mut progress = Progress::default();
-            ledger.advance(&mut progress);
+            window.advance(&mut progress);
             assert_eq!(progress.settled.published, EVENTS);
         });
     });
@@ -184,5 +184,5 @@ fn enqueue(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, decode, json, process, ledger, enqueue);
+criterion_group!(benches, decode, json, process, window, enqueue);
 criterion_main!(benches);

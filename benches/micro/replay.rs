@@ -1,4 +1,4 @@
-//! A fixed replay: bytes of a stream through decoder, processors and ledger, without sockets and threads, so that the
+//! A fixed replay: bytes of a stream through decoder, processors and window, without sockets and threads, so that the
 //! instructions that it takes can be counted and compared. `benches/micro/instructions.sh` does so.
 //!
 //!     replay SCENARIO    postgres_messages, postgres_rows or mysql_rows
@@ -23,43 +23,43 @@ const EVENTS: u64 = 10_000;
 /// What the relay does with a batch, with a sink that acks it as a whole.
 struct Replay {
     chain: Chain,
-    ledger: InFlightWindow,
+    window: InFlightWindow,
     acks: Acks,
     published: u64,
 }
 
 impl Replay {
     fn new(pipeline: &Pipeline) -> Self {
-        let ledger = InFlightWindow::new(WindowLimits {
+        let window = InFlightWindow::new(WindowLimits {
             events: pipeline.delivery.max_in_flight_events,
             bytes: u64::MAX,
             uncommitted: None,
         });
         Self {
             chain: Chain::new(pipeline),
-            acks: ledger.acks(),
-            ledger,
+            acks: window.acks(),
+            window,
             published: 0,
         }
     }
 
     fn batch(&mut self, batch: LogBatch) {
-        let (first, sent) = (self.ledger.next_seq(), Instant::now());
+        let (first, sent) = (self.window.next_seq(), Instant::now());
         for event in batch.events {
             let commit_time_us = event.commit_time_us;
             match self.chain.process(event) {
                 Ok(Outcome::Publish(record)) => {
                     let bytes = record.byte_len() as u64 + RECORD_OVERHEAD;
                     black_box(&record);
-                    self.ledger.sent(bytes, commit_time_us, sent, Fate::Published);
+                    self.window.sent(bytes, commit_time_us, sent, Fate::Published);
                 }
                 other => panic!("expected a record, found {other:?}"),
             }
         }
-        self.ledger.boundary(batch.end, batch.skipped);
-        (first.0..self.ledger.next_seq().0).for_each(|seq| self.acks.acked(Seq(seq)));
+        self.window.boundary(batch.end, batch.skipped);
+        (first.0..self.window.next_seq().0).for_each(|seq| self.acks.acked(Seq(seq)));
         let mut progress = Progress::default();
-        self.ledger.advance(&mut progress);
+        self.window.advance(&mut progress);
         self.published += progress.settled.published;
     }
 }

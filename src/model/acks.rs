@@ -57,7 +57,7 @@ pub(crate) struct AckBoard {
     pub(crate) tried: Mutex<Vec<Tried>>,
     pub(crate) changed: Notify,
     /// Whether a wake-up of the relay is already pending. This saves most acknowledgements from sending another.
-    pub(crate) told: AtomicBool,
+    pub(crate) wake_pending: AtomicBool,
     /// Every record below this sequence number is committed; `None` if the sink is not transactional.
     pub(crate) committed: Option<AtomicU64>,
 }
@@ -72,7 +72,7 @@ impl AckBoard {
             keeps_tried: AtomicBool::new(false),
             tried: Mutex::default(),
             changed: Notify::new(),
-            told: AtomicBool::new(false),
+            wake_pending: AtomicBool::new(false),
             committed: commits.then(|| AtomicU64::new(0)),
         }
     }
@@ -85,8 +85,8 @@ impl AckBoard {
         (&self.done[(bit / 64) as usize], 1 << (bit % 64))
     }
 
-    fn tell(&self) {
-        if !self.told.swap(true, Ordering::AcqRel) {
+    fn wake_once(&self) {
+        if !self.wake_pending.swap(true, Ordering::AcqRel) {
             self.changed.notify_one();
         }
     }
@@ -97,7 +97,7 @@ impl Acks {
     pub fn acked(&self, seq: Seq) {
         let (word, bit) = self.0.slot(seq);
         word.fetch_or(bit, Ordering::Release);
-        self.0.tell();
+        self.0.wake_once();
     }
 
     /// Reports that every record up to `last` is committed. The sink must also acknowledge each record, before or after
@@ -105,7 +105,7 @@ impl Acks {
     pub fn committed_through(&self, last: Seq) {
         if let Some(committed) = &self.0.committed {
             committed.fetch_max(last.0 + 1, Ordering::Release);
-            self.0.tell();
+            self.0.wake_once();
         }
     }
 
@@ -119,7 +119,7 @@ impl Acks {
         let mut all = self.0.refused.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(refused);
         drop(all);
-        self.0.tell();
+        self.0.wake_once();
     }
 
     /// Reports a failed attempt that the sink will retry. Must be called before the record is acknowledged.
@@ -134,12 +134,12 @@ impl Acks {
             error: error.to_owned(),
         });
         drop(all);
-        self.0.tell();
+        self.0.wake_once();
     }
 
     /// Wakes the relay although there is no new delivery report.
     pub(crate) fn wake(&self) {
-        // Ignore the `told` flag: the relay may have left it set on purpose, without handling the reports.
+        // Ignore the `wake_pending` flag: the relay may have left it set on purpose, without handling the reports.
         self.0.changed.notify_one();
     }
 
@@ -154,6 +154,6 @@ impl Acks {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push(failure);
-        self.0.tell();
+        self.0.wake_once();
     }
 }

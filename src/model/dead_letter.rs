@@ -56,7 +56,7 @@ pub struct Stub {
 impl DeadLetter {
     /// The dead letter as a topic stores it: the record, with a header for each other field after its own headers.
     pub fn to_record(&self) -> Record {
-        use letter_headers::*;
+        use dead_letter_headers::*;
         let text = |text: &str| Some(Bytes::copy_from_slice(text.as_bytes()));
         let fields = [
             (REASON, text(self.reason.label())),
@@ -84,7 +84,7 @@ impl DeadLetter {
 
     /// The details that only some dead letters have, under the names of their headers.
     pub(crate) fn notes(&self) -> Vec<(&'static str, Bytes)> {
-        use letter_headers::*;
+        use dead_letter_headers::*;
         let mut notes = Vec::new();
         match &self.origin {
             Some(RawOrigin::Prefix(prefix)) => notes.push((PREFIX, prefix.clone().into())),
@@ -101,7 +101,7 @@ impl DeadLetter {
 }
 
 /// The names of the headers that tailpost adds to a dead letter. `REASON` is always the first of them.
-pub(crate) mod letter_headers {
+pub(crate) mod dead_letter_headers {
     pub(crate) const REASON: &str = "tailpost-dlq-reason";
     pub(crate) const DETAIL: &str = "tailpost-dlq-detail";
     pub(crate) const ERROR: &str = "tailpost-dlq-error";

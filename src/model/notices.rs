@@ -30,14 +30,14 @@ pub struct Notice {
 
 /// The dead letters that have not been reported to the webhook yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Untold {
+pub struct UnreportedDeadLetters {
     /// The details of the first [`MOST`] unreported dead letters.
     pub letters: Vec<Notice>,
     /// The number of unreported dead letters for each reason.
     pub reasons: BTreeMap<&'static str, u64>,
 }
 
-impl Untold {
+impl UnreportedDeadLetters {
     pub fn count(&self) -> u64 {
         self.reasons.values().sum()
     }
@@ -59,14 +59,14 @@ impl Untold {
 pub struct Notices {
     /// Builds the notice for a dead letter. Only the store knows which headers name an event's type and aggregate.
     describe: Box<dyn Fn(&DeadLetter) -> Notice + Send + Sync>,
-    untold: Mutex<Untold>,
+    unreported: Mutex<UnreportedDeadLetters>,
     changed: Notify,
 }
 
 impl fmt::Debug for Notices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Notices")
-            .field("untold", &self.untold)
+            .field("unreported", &self.unreported)
             .finish_non_exhaustive()
     }
 }
@@ -75,7 +75,7 @@ impl Notices {
     pub(crate) fn new(describe: impl Fn(&DeadLetter) -> Notice + Send + Sync + 'static) -> Self {
         Self {
             describe: Box::new(describe),
-            untold: Mutex::default(),
+            unreported: Mutex::default(),
             changed: Notify::new(),
         }
     }
@@ -90,33 +90,33 @@ impl Notices {
             return;
         }
         let reasons = counts.iter().map(|(reason, count)| (reason.label(), *count));
-        self.untold().add(reasons, letters.iter().cloned());
+        self.unreported().add(reasons, letters.iter().cloned());
         self.changed.notify_one();
     }
 
     /// Takes all unreported dead letters. Returns `None` if there are none.
-    pub(crate) fn take(&self) -> Option<Untold> {
-        let untold = std::mem::take(&mut *self.untold());
-        (untold.count() > 0).then_some(untold)
+    pub(crate) fn take(&self) -> Option<UnreportedDeadLetters> {
+        let unreported = std::mem::take(&mut *self.unreported());
+        (unreported.count() > 0).then_some(unreported)
     }
 
     /// Puts back dead letters whose notification failed, ahead of those that were added since.
-    pub(crate) fn put_back(&self, mut taken: Untold) {
-        let mut untold = self.untold();
-        let since = std::mem::take(&mut *untold);
+    pub(crate) fn put_back(&self, mut taken: UnreportedDeadLetters) {
+        let mut unreported = self.unreported();
+        let since = std::mem::take(&mut *unreported);
         taken.add(since.reasons, since.letters);
-        *untold = taken;
+        *unreported = taken;
     }
 
     /// Waits until there is at least one unreported dead letter. Cancel safe.
     pub(crate) async fn any(&self) {
-        while self.untold().count() == 0 {
+        while self.unreported().count() == 0 {
             self.changed.notified().await;
         }
     }
 
-    fn untold(&self) -> MutexGuard<'_, Untold> {
-        self.untold.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unreported(&self) -> MutexGuard<'_, UnreportedDeadLetters> {
+        self.unreported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -153,9 +153,9 @@ mod tests {
         let notices = notices();
         add(&notices, 0..60);
         add(&notices, 60..150);
-        let untold = notices.take().unwrap();
-        assert_eq!((untold.letters.len(), untold.count()), (MOST, 150));
-        assert_eq!(untold.letters.last(), Some(&notice(99)));
+        let unreported = notices.take().unwrap();
+        assert_eq!((unreported.letters.len(), unreported.count()), (MOST, 150));
+        assert_eq!(unreported.letters.last(), Some(&notice(99)));
         assert_eq!(notices.take(), None);
     }
 
@@ -166,9 +166,9 @@ mod tests {
         let taken = notices.take().unwrap();
         add(&notices, 2..3);
         notices.put_back(taken);
-        let untold = notices.take().unwrap();
-        assert_eq!(untold.letters, [notice(0), notice(1), notice(2)]);
-        assert_eq!(untold.reasons, [("poison_message", 3)].into());
+        let unreported = notices.take().unwrap();
+        assert_eq!(unreported.letters, [notice(0), notice(1), notice(2)]);
+        assert_eq!(unreported.reasons, [("poison_message", 3)].into());
     }
 
     #[tokio::test]

@@ -32,7 +32,7 @@ use crate::model::status::log_reach::LogReach;
 use crate::model::status::rate::Rate;
 
 pub use self::snapshot::{SinkSnapshot, Snapshot};
-pub use self::stock::{OutboxSize, StoredLetters};
+pub use self::stock::{DeadLetterCounts, OutboxSize};
 pub use self::totals::Totals;
 pub use self::waiting::{FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
 pub use crate::model::status::source_view::{RetainedLog, SourceView};
@@ -98,14 +98,14 @@ pub(crate) struct StatusFields {
     totals: Totals,
     published: Rate,
     /// Counts recent dead letters; `None` unless a readiness limit needs the count.
-    parked: Option<Rate>,
+    recent_dead_letters: Option<Rate>,
     saved: Option<(Position, Instant)>,
     pub(crate) confirmed: Option<(ShownPlace, Instant)>,
     pub(crate) kept: Option<RetainedLog>,
     delivery: Histogram,
     end_to_end: Histogram,
     retry_delays: Histogram,
-    stored_letters: Option<StoredLetters>,
+    stored_dead_letters: Option<DeadLetterCounts>,
     outbox_sizes: Vec<OutboxSize>,
 }
 
@@ -207,14 +207,14 @@ impl PipelineStatus {
                 attempts: 0,
                 totals: Totals::default(),
                 published: Rate::new(Instant::now()),
-                parked: None,
+                recent_dead_letters: None,
                 saved: None,
                 confirmed: None,
                 kept: None,
                 delivery: Histogram::default(),
                 end_to_end: Histogram::default(),
                 retry_delays: Histogram::default(),
-                stored_letters: None,
+                stored_dead_letters: None,
                 outbox_sizes: Vec::new(),
             }),
             streams: AtomicU64::new(0),
@@ -282,7 +282,7 @@ impl PipelineStatus {
     /// Starts counting the dead letters of the last `within`. The counted period can be up to a twelfth longer.
     pub fn watch_dead_letters(&self, within: Duration) {
         for status in self.all() {
-            status.inner().parked = Some(Rate::over(within, Instant::now()));
+            status.inner().recent_dead_letters = Some(Rate::over(within, Instant::now()));
         }
     }
 
@@ -378,7 +378,7 @@ impl PipelineStatus {
 
     /// Records the cause of a new dead letter as the last error. The pipeline continues, but an operator should
     /// investigate.
-    pub fn parked(&self, cause: &str) {
+    pub fn dead_lettered(&self, cause: &str) {
         self.inner().note_error(cause);
     }
 
@@ -467,8 +467,8 @@ impl PipelineStatus {
         for (reason, count) in &settled.dead_lettered {
             *inner.totals.dead_lettered.entry(reason.label()).or_default() += count;
         }
-        if let Some(parked) = &mut inner.parked {
-            parked.add(Instant::now(), settled.dead_lettered.values().sum());
+        if let Some(recent_dead_letters) = &mut inner.recent_dead_letters {
+            recent_dead_letters.add(Instant::now(), settled.dead_lettered.values().sum());
         }
         inner.totals.skipped.merge(settled.skipped.clone());
         inner.delivery.merge(&progress.delivery);

@@ -339,7 +339,7 @@ pub(super) mod tests {
     use crate::model::acks::Seq;
     use crate::model::position::{LogPlace, Lsn, Position, PostgresPosition};
     use crate::model::skip::SkipReason;
-    use crate::model::status::{FailedAttempts, OutboxSize, SourceView, StoredLetters, WaitingEvent};
+    use crate::model::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceView, WaitingEvent};
 
     fn position(base: u64) -> Position {
         Position::Postgres(PostgresPosition {
@@ -396,7 +396,7 @@ pub(super) mod tests {
         view.confirmed(position(0x1800).place());
         status.in_flight(2, 900, Some(0));
         status.sink_retry(Some((retry(4, true), "answers 500")), "answers 500");
-        status.stored_letters(Some(StoredLetters { open: 2, replayed: 1 }));
+        status.stored_dead_letters(Some(DeadLetterCounts { open: 2, replayed: 1 }));
         status.outbox_sizes(vec![OutboxSize {
             table: "shop.outbox".to_owned(),
             rows: 7,

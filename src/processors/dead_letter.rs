@@ -61,7 +61,7 @@ pub struct DeadLetters {
 
 /// The reason why no dead letter can be made for an event. The event is still in the database's log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unparkable {
+pub enum DeadLetterError {
     #[error(
         "its bytes were discarded while it was read, so only a stub without the payload can be dead-lettered: set \
          `dead_letter.config.oversized: stub` to allow that"
@@ -101,7 +101,7 @@ impl DeadLetters {
     ///
     /// # Errors
     /// When the source discarded the event's bytes and stubs are not allowed.
-    pub fn of_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, Unparkable> {
+    pub fn of_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, DeadLetterError> {
         let event: &ChangeEvent = &error.change;
         let outline = &error.outline;
         let mut stub = None;
@@ -121,7 +121,7 @@ impl DeadLetters {
             }
             Change::Oversized(oversized) => {
                 if self.oversized == OversizedDeadLetter::Halt {
-                    return Err(Unparkable::Discarded);
+                    return Err(DeadLetterError::Discarded);
                 }
                 stub = Some(Stub {
                     bytes: oversized.bytes,
@@ -197,13 +197,13 @@ impl DeadLetters {
     ///
     /// # Errors
     /// When stubs are not allowed, or the dead letter is a stub already.
-    pub fn stub(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, Unparkable> {
+    pub fn stub(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, DeadLetterError> {
         let (topic, bytes) = (Arc::clone(&self.topic), dead_letter.to_record().byte_len());
         if dead_letter.stub.is_some() {
-            return Err(Unparkable::StubTooLarge { topic, bytes });
+            return Err(DeadLetterError::StubTooLarge { topic, bytes });
         }
         if self.oversized == OversizedDeadLetter::Halt {
-            return Err(Unparkable::TooLarge { topic, bytes });
+            return Err(DeadLetterError::TooLarge { topic, bytes });
         }
         let record = &mut dead_letter.record;
         let mut room = MAX_STUB_HEADERS;

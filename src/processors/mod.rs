@@ -28,7 +28,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub(crate) use dead_letter::Revived;
-pub use dead_letter::{DeadLetters, Unparkable};
+pub use dead_letter::{DeadLetterError, DeadLetters};
 pub use error::{ErrorKind, Outline, Problem, ProcessError, Remedy};
 pub use outbox::OutboxProcessor;
 pub(crate) use unknown::UnknownColumn;

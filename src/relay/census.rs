@@ -17,7 +17,7 @@ use crate::config::{Pipeline, SourceConfig};
 use crate::model::error_text::error_chain;
 use crate::model::status::{PipelineStatus, State};
 use crate::sources::{SourceError, mysql, postgres};
-use crate::stores::dead_letters::LetterCensus;
+use crate::stores::dead_letters::DeadLetterCensus;
 
 /// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
 const LOCAL_PACE: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const REMOTE_PACE: Duration = Duration::from_secs(30);
 /// Starts the counting tasks. They run until the set is shut down.
 pub(super) fn start(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    if let Some(census) = LetterCensus::new(pipeline, state_dir) {
+    if let Some(census) = DeadLetterCensus::new(pipeline, state_dir) {
         tasks.spawn(count_letters(census, Counter::new(status)).in_current_span());
     }
     if pipeline.source.selects_outbox_tables() {
@@ -35,15 +35,15 @@ pub(super) fn start(pipeline: &Pipeline, state_dir: &Path, status: &Arc<Pipeline
     tasks
 }
 
-async fn count_letters(mut census: LetterCensus, mut counter: Counter) {
+async fn count_letters(mut census: DeadLetterCensus, mut counter: Counter) {
     let pace = if census.is_remote() { REMOTE_PACE } else { LOCAL_PACE };
     while counter.is_asked().await {
         let Ok((counted, same)) = spawn_blocking(move || (census.count(), census)).await else {
-            return counter.status.stored_letters(None);
+            return counter.status.stored_dead_letters(None);
         };
         census = same;
         let letters = counter.checked("dead letters", counted);
-        counter.status.stored_letters(letters);
+        counter.status.stored_dead_letters(letters);
         sleep(pace).await;
     }
 }

@@ -156,7 +156,7 @@ mod tests {
         Fails(SourceError),
         /// Once it was said where to begin.
         FailsClaimed(SourceError),
-        /// While the life is being ended for another reason.
+        /// While the session is being ended for another reason.
         FailsStopped(SourceError),
         Ends,
     }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lock_lost_under_the_claim_ends_the_life_at_once() {
+    async fn a_lock_lost_under_the_claim_ends_the_session_at_once() {
         let lost = SourceError::TakenOver(Box::new(in_use()));
         let (end, left) = end(vec![Connection::FailsClaimed(lost), Connection::Ends]).await;
         assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_source_that_another_instance_took_between_two_connections_ends_the_life() {
+    async fn a_source_that_another_instance_took_between_two_connections_ends_the_session() {
         let closed = Connection::FailsClaimed(MysqlError::Closed.into());
         let (end, left) = end(vec![closed, Connection::Fails(in_use()), Connection::Ends]).await;
         assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_another_instance_did_while_the_life_ends_is_no_loss() {
+    async fn what_another_instance_did_while_the_session_ends_is_no_loss() {
         let ahead = PostgresError::SlotAhead {
             slot: "orders".to_owned(),
             confirmed: Lsn(12),

@@ -2,7 +2,7 @@
 
 use crate::clients::schema_registry::RegistryError;
 use crate::model::delivery::DeliveryError;
-use crate::processors::{ProcessError, Unparkable};
+use crate::processors::{DeadLetterError, ProcessError};
 
 /// An event that stops the pipeline because it must not be skipped.
 #[derive(Debug, thiserror::Error)]
@@ -12,9 +12,12 @@ pub enum HaltError {
     #[error("event at {at}: {error}; policy errors.rejected: halt")]
     Rejected { at: String, error: DeliveryError },
     #[error("{error}; it cannot be dead-lettered: {reason}")]
-    ProcessUnparkable { error: ProcessError, reason: Unparkable },
+    ProcessWithoutDeadLetter {
+        error: ProcessError,
+        reason: DeadLetterError,
+    },
     #[error("the event at {at} cannot be dead-lettered: {reason}")]
-    Unparkable { at: String, reason: Unparkable },
+    NoDeadLetter { at: String, reason: DeadLetterError },
     #[error("{error}")]
     Schemas { error: RegistryError },
     #[error("cannot fetch the schema for the event at {at}: {error}")]

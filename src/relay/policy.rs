@@ -94,7 +94,7 @@ impl Policy {
         tracing::warn!(%at, reason, attempts, %error, remedy, "event dead-lettered");
         let (error, at) = (error.to_string(), at.to_string());
         // A processing error already contains the event's position, so do not repeat it.
-        self.status.parked(&match error.contains(&at) {
+        self.status.dead_lettered(&match error.contains(&at) {
             true => format!("event dead-lettered: {error}; {remedy}"),
             false => format!("event at {at} dead-lettered: {error}; {remedy}"),
         });
@@ -122,7 +122,7 @@ impl<S: Sink> Relay<S> {
                         .log_dead_letter(&error.position, dead_letter.reason, None, &error);
                     self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
                 }
-                Err(reason) => self.halt(HaltError::ProcessUnparkable { error, reason }),
+                Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
             },
             (ErrorPolicy::Skip, _) => {
                 self.policy.log_skipped(&error);
@@ -230,7 +230,7 @@ impl<S: Sink> Relay<S> {
                 tracing::warn!(at, %error, "the dead letter is too large, so a stub without the payload is stored instead");
                 return Some(stub);
             }
-            Some(Err(reason)) => self.halt(HaltError::Unparkable { at, reason }),
+            Some(Err(reason)) => self.halt(HaltError::NoDeadLetter { at, reason }),
             None => {
                 let error = error.clone();
                 self.halt(HaltError::DeadLetter { at, error });

@@ -162,7 +162,7 @@ fn start(errors: &str, suspects: u64, script: Script) -> Bench {
     start_behind(errors, among(suspects), script)
 }
 
-/// A life that follows one which left this.
+/// A session that follows one which left this.
 fn start_behind(errors: &str, search_state: SearchState, script: Script) -> Bench {
     start_pipeline(&pipeline(errors), search_state, script)
 }
@@ -494,7 +494,7 @@ async fn what_was_refused_is_waited_for_when_the_sink_breaks_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_culprit_that_travels_alone_is_left_to_the_next_life() {
+async fn the_culprit_that_travels_alone_is_left_to_the_next_session() {
     let bench = start("rejected: skip", 3, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(1).await, ["1"]);
@@ -515,12 +515,12 @@ async fn the_culprit_that_travels_alone_is_left_to_the_next_life() {
     assert_eq!(
         position.partial.map(|partial| partial.change),
         Some(Lsn(1)),
-        "the next life begins with it"
+        "the next session begins with it"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_former_life_found_to_be_the_culprit_follows_the_policy_in_its_place() {
+async fn what_a_former_session_found_to_be_the_culprit_follows_the_policy_in_its_place() {
     let culprit = culprit(2, RecordFault::Refused);
     let search_state = SearchState {
         culprits: vec![culprit],
@@ -612,18 +612,18 @@ async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
     assert_eq!(totals.dead_lettered, parked.into());
 }
 
-/// One life after another until one ends otherwise than by its sink: the labels of what each sent, and that end. Three
+/// One session after another until one ends otherwise than by its sink: the labels of what each sent, and that end. Three
 /// events, the second of them invalid if that is said; what has one of the labels in `refuses` is too large, by the
 /// report of a delivery, and what is in flight with it fails too.
-async fn lives(
+async fn sessions(
     errors: ErrorPolicies,
     oversized: OversizedDeadLetter,
     invalid: bool,
     refuses: &[&str],
 ) -> (Vec<Vec<String>>, RelayEnd) {
-    let (mut lives, mut session, mut first) = (Vec::new(), SearchState::default(), 1);
+    let (mut sessions, mut session, mut first) = (Vec::new(), SearchState::default(), 1);
     loop {
-        assert!(lives.len() < 10, "it comes to no end: {lives:?}");
+        assert!(sessions.len() < 10, "it comes to no end: {sessions:?}");
         let mut bench = start_parking(errors, oversized, session, Script::default());
         bench.give(batch(first..=3, invalid.then_some(2))).await;
         bench.batches.take();
@@ -646,14 +646,14 @@ async fn lives(
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let sent = bench.sink.0.lock().unwrap().sent.clone();
-        lives.push(sent.into_iter().map(|(_, label)| label).collect());
+        sessions.push(sent.into_iter().map(|(_, label)| label).collect());
         if let Some(Position::Postgres(position)) = bench.acked.borrow().as_ref() {
             first = position.partial.map_or(4, |partial| partial.change.0 + 1);
         }
         let Ended { end, search_state, .. } = bench.relay.await.unwrap();
         match end {
             RelayEnd::SinkFailed(_) => session = search_state.from(bench.acked.borrow().as_ref()),
-            end => return (lives, end),
+            end => return (sessions, end),
         }
     }
 }
@@ -666,29 +666,32 @@ fn halted(end: RelayEnd) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_was_refused_in_its_batch_is_parked_and_the_others_go_on() {
-    let (lives, end) = lives(PARK, OversizedDeadLetter::Halt, false, &["2"]).await;
+async fn a_record_that_was_refused_in_its_batch_is_dead_lettered_and_the_others_go_on() {
+    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Halt, false, &["2"]).await;
     assert!(matches!(end, RelayEnd::Drained), "{end:?}");
-    assert_eq!(lives, [vec!["1", "2", "3"], vec!["1", "2"], vec!["letter 2", "3"]]);
+    assert_eq!(sessions, [vec!["1", "2", "3"], vec!["1", "2"], vec!["letter 2", "3"]]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_that_was_refused_halts_and_is_not_sent_for_ever() {
-    let (lives, end) = lives(PARK, OversizedDeadLetter::Halt, false, &["2", "letter 2"]).await;
+    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Halt, false, &["2", "letter 2"]).await;
     let error = halted(end);
     assert!(
         error.contains("also too large for the dead-letter topic `dead`"),
         "{error}"
     );
-    assert_eq!(lives, [vec!["1", "2", "3"], vec!["1", "2"], vec!["letter 2"], vec![]]);
+    assert_eq!(
+        sessions,
+        [vec!["1", "2", "3"], vec!["1", "2"], vec!["letter 2"], vec![]]
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_that_was_refused_is_parked_as_a_stub_where_that_is_wanted() {
-    let (lives, end) = lives(PARK, OversizedDeadLetter::Stub, false, &["2", "letter 2"]).await;
+async fn a_dead_letter_that_was_refused_is_dead_lettered_as_a_stub_where_that_is_wanted() {
+    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Stub, false, &["2", "letter 2"]).await;
     assert!(matches!(end, RelayEnd::Drained), "{end:?}");
     assert_eq!(
-        lives,
+        sessions,
         [
             vec!["1", "2", "3"],
             vec!["1", "2"],
@@ -701,23 +704,23 @@ async fn a_dead_letter_that_was_refused_is_parked_as_a_stub_where_that_is_wanted
 #[tokio::test(start_paused = true)]
 async fn a_stub_that_was_refused_halts() {
     let refuses = ["2", "letter 2", "stub 2"];
-    let (lives, end) = lives(PARK, OversizedDeadLetter::Stub, false, &refuses).await;
+    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Stub, false, &refuses).await;
     let error = halted(end);
     assert!(error.contains("does not even take a stub"), "{error}");
-    assert_eq!(lives.len(), 5, "{lives:?}");
+    assert_eq!(sessions.len(), 5, "{sessions:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_of_an_invalid_event_that_was_refused_follows_no_policy_of_records() {
     for rejected in [ErrorPolicy::Skip, ErrorPolicy::Halt, ErrorPolicy::DeadLetter] {
         let errors = ErrorPolicies { rejected, ..PARK };
-        let (lives, end) = lives(errors, OversizedDeadLetter::Halt, true, &["letter 2"]).await;
+        let (sessions, end) = sessions(errors, OversizedDeadLetter::Halt, true, &["letter 2"]).await;
         let error = halted(end);
         assert!(
             error.contains("also too large for the dead-letter topic `dead`"),
             "{error}"
         );
-        assert_eq!(lives, [vec!["1", "letter 2", "3"], vec!["1", "letter 2"], vec![]]);
+        assert_eq!(sessions, [vec!["1", "letter 2", "3"], vec!["1", "letter 2"], vec![]]);
     }
 }
 
@@ -748,7 +751,7 @@ async fn a_dead_letter_that_its_topic_never_takes_halts_in_its_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_culprit_that_was_not_come_to_is_left_to_the_next_life_again() {
+async fn a_culprit_that_was_not_come_to_is_left_to_the_next_session_again() {
     let known = culprit(3, RecordFault::TooLarge);
     let bench = start_parking(
         PARK,

@@ -191,7 +191,7 @@ impl InFlightWindow {
     pub fn advance(&mut self, progress: &mut Progress) {
         // Clear the wake-up flag before reading the bits, so that an acknowledgement in between wakes the relay again.
         // This must be a swap: the reads could be reordered before a plain store.
-        self.shared.told.swap(false, Ordering::AcqRel);
+        self.shared.wake_pending.swap(false, Ordering::AcqRel);
         let committed = self.shared.committed.as_ref();
         let committed = committed.map(|committed| committed.load(Ordering::Acquire));
         self.pass_acked();
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_ledger_has_a_place_for_the_position_that_is_committed_with_it() {
+    fn a_full_window_has_a_place_for_the_position_that_is_committed_with_it() {
         let mut window = committing(64, u64::MAX, 64);
         while window.has_room(1) {
             window.sent(1, 0, Instant::now(), Fate::Published);

@@ -107,7 +107,7 @@ impl SinkParts {
             TargetParts::File(path) => AnyTarget::Thread(Worker::start(FileLines::open(path)?, of_target, shown)),
             TargetParts::Stdout => AnyTarget::Thread(Worker::start(StdoutLines::default(), of_target, shown)),
             TargetParts::Shown(closed) => {
-                AnyTarget::Thread(Worker::start(StdoutLines::telling(closed.clone()), of_target, shown))
+                AnyTarget::Thread(Worker::start(StdoutLines::cancelling(closed.clone()), of_target, shown))
             }
         };
         let file = self.letters.as_ref().map(DeadLetterMedium::open).transpose()?;

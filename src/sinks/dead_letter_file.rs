@@ -3,24 +3,24 @@
 use crate::config::LetterFile;
 use crate::model::dead_letter::DeadLetter;
 use crate::model::error_text::error_chain;
-use crate::stores::dead_letters::{Letter, LetterStore, LetterStoreError};
+use crate::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, StoredDeadLetter};
 
 use super::worker::Medium;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 /// The SQLite file that stores a pipeline's dead letters.
-pub(super) struct DeadLetterMedium(LetterStore);
+pub(super) struct DeadLetterMedium(DeadLetterStore);
 
 impl DeadLetterMedium {
-    pub(super) fn open(file: &LetterFile) -> Result<Self, LetterStoreError> {
-        Ok(Self(LetterStore::open(file)?))
+    pub(super) fn open(file: &LetterFile) -> Result<Self, DeadLetterStoreError> {
+        Ok(Self(DeadLetterStore::open(file)?))
     }
 }
 
 impl Medium<DeadLetter> for DeadLetterMedium {
     fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
-        let letters: Vec<Letter> = dead_letters.iter().map(Letter::from).collect();
-        self.0.park(&letters).map_err(|error| DeliveryError {
+        let letters: Vec<StoredDeadLetter> = dead_letters.iter().map(StoredDeadLetter::from).collect();
+        self.0.insert(&letters).map_err(|error| DeliveryError {
             kind: match error.can_heal() {
                 true => DeliveryErrorKind::Unavailable,
                 false => DeliveryErrorKind::Refused,

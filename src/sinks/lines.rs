@@ -25,7 +25,7 @@ pub(super) struct StdoutLines {
 }
 
 impl StdoutLines {
-    pub(super) fn telling(closed: CancellationToken) -> Self {
+    pub(super) fn cancelling(closed: CancellationToken) -> Self {
         Self {
             closed: Some(closed),
             ..Self::default()

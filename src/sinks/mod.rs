@@ -12,7 +12,7 @@ mod worker;
 use crate::config::{self, Pipeline};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::finding::Finding;
-use crate::stores::dead_letters::LetterStoreError;
+use crate::stores::dead_letters::DeadLetterStoreError;
 
 pub use crate::clients::http::HttpClientError;
 pub(crate) use any::{AnySink, SinkParts};
@@ -34,7 +34,7 @@ pub enum SinkError {
     #[error(transparent)]
     Lines(#[from] LinesError),
     #[error(transparent)]
-    Letters(#[from] LetterStoreError),
+    DeadLetterStore(#[from] DeadLetterStoreError),
     /// A delivery failed and this sink will not retry it. The sink must end, so that later records cannot overtake the
     /// failed record.
     #[error("delivery failed")]
@@ -51,7 +51,7 @@ impl SinkError {
             Self::Kafka(error) => matches!(error, KafkaSinkError::Fenced { .. }),
             Self::Delivery(error) => error.kind == DeliveryErrorKind::Fenced,
             Self::Of { source, .. } => source.is_fenced(),
-            Self::Http(_) | Self::Lines(_) | Self::Letters(_) => false,
+            Self::Http(_) | Self::Lines(_) | Self::DeadLetterStore(_) => false,
         }
     }
 
@@ -64,7 +64,7 @@ impl SinkError {
             // The HTTP client's setup failed, for example on a certificate file. An operator must fix that.
             Self::Http(_) => false,
             Self::Lines(error) => error.can_heal(),
-            Self::Letters(error) => error.can_heal(),
+            Self::DeadLetterStore(error) => error.can_heal(),
         }
     }
 }

@@ -170,7 +170,7 @@ impl BatchSender {
     }
 
     /// Reports each batch that is sent to the pipeline's `status`.
-    pub fn told_to(mut self, status: Arc<PipelineStatus>) -> Self {
+    pub fn reporting_to(mut self, status: Arc<PipelineStatus>) -> Self {
         self.status = Some(status);
         self
     }

@@ -53,7 +53,7 @@ impl Selector {
 
     /// The reason to skip this change of an outbox row; `None` if it must be emitted. An UPDATE that `on_update`
     /// reports is emitted as an event without row data.
-    pub(super) fn passes_over(&self, operation: Operation) -> Option<SkipReason> {
+    pub(super) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
         match (operation, self.on_update) {
             (Operation::Update, OnUpdate::Warn | OnUpdate::Halt) => None,
             _ => SkipReason::of_outbox_row(operation),

@@ -15,7 +15,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tailpost::model::position::{MysqlPosition, Position, PostgresPosition};
-use tailpost::stores::dead_letters::{LetterStore, StoredLetter};
+use tailpost::stores::dead_letters::{DeadLetterRow, DeadLetterStore};
 use tempfile::TempDir;
 
 use super::cli::{Ended, tailpost, tailpost_in};
@@ -113,8 +113,8 @@ impl Relay {
     }
 
     /// The dead letters in this file of the state folder.
-    pub fn letters(&self, file: &str) -> Vec<StoredLetter> {
-        let store = LetterStore::open_existing(&self.state_dir().join(file)).expect("a file of dead letters");
+    pub fn letters(&self, file: &str) -> Vec<DeadLetterRow> {
+        let store = DeadLetterStore::open_existing(&self.state_dir().join(file)).expect("a file of dead letters");
         let mut all = Vec::new();
         store.each(|kept| all.push(kept)).expect("read the dead letters");
         all

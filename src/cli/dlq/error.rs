@@ -7,18 +7,18 @@ use rdkafka::error::KafkaError;
 
 use crate::clients::otlp::OtlpError;
 use crate::sinks::SinkError;
-use crate::stores::dead_letters::{LetterId, LetterStoreError, LetterTopicError};
+use crate::stores::dead_letters::{DeadLetterId, DeadLetterStoreError, DeadLetterTopicError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DlqError {
     #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
     NoDeadLetterStore { pipeline: String },
     #[error("{place} has no dead letter {id}")]
-    Unknown { id: LetterId, place: String },
+    Unknown { id: DeadLetterId, place: String },
     #[error("cannot replay dead letter {id}: {why}")]
-    NotToBeSent { id: LetterId, why: String },
+    NotToBeSent { id: DeadLetterId, why: String },
     #[error("dead letter {id} was already replayed and published at {at}: pass --again to send it once more")]
-    Replayed { id: LetterId, at: String },
+    Replayed { id: DeadLetterId, at: String },
     #[error("no dead letters are selected: pass an ID, a filter such as --reason, or --all")]
     NothingChosen,
     #[error("an ID already selects one dead letter: pass no filter together with an ID")]
@@ -39,19 +39,23 @@ pub(super) enum DlqError {
          remaining dead letters were not sent",
         patience.as_secs()
     )]
-    NoAnswer { id: LetterId, patience: Duration },
+    NoAnswer { id: DeadLetterId, patience: Duration },
     #[error("cannot fetch the schema for dead letter {id}: {why}")]
-    Schema { id: LetterId, why: String },
+    Schema { id: DeadLetterId, why: String },
     #[error("cannot replay dead letter {id}")]
-    Sink { id: LetterId, source: SinkError },
+    Sink { id: DeadLetterId, source: SinkError },
     #[error("dead letter {id} was replayed, but the outcome cannot be recorded in topic `{topic}`: {why}")]
-    Mark { id: LetterId, topic: String, why: String },
+    Mark {
+        id: DeadLetterId,
+        topic: String,
+        why: String,
+    },
     #[error("cannot start the export of dispatch records")]
     Dispatches(#[from] OtlpError),
     #[error(transparent)]
-    Store(#[from] LetterStoreError),
+    Store(#[from] DeadLetterStoreError),
     #[error(transparent)]
-    Topic(#[from] LetterTopicError),
+    Topic(#[from] DeadLetterTopicError),
     #[error("cannot delete records of topic `{topic}`")]
     Delete { topic: String, source: KafkaError },
     #[error("cannot read the dead letters: {reason}")]

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use crate::config::quantity::{DURATION, parse_duration};
 use crate::model::calendar::rfc3339;
-use crate::stores::dead_letters::{Letter, ListedLetter};
+use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 /// The filters that select dead letters. A dead letter must match all of them.
 #[derive(Debug, Clone, Default, Args)]
@@ -87,7 +87,7 @@ impl FilterArguments {
     }
 
     /// Whether a dead letter matches the options, apart from `--replayed` and `--limit`.
-    pub(super) fn takes(&self, letter: &Letter) -> bool {
+    pub(super) fn takes(&self, letter: &StoredDeadLetter) -> bool {
         let is = |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
         // Both times have the same RFC 3339 format, so they can be compared as text.
         let since = self.since.is_none_or(|since| *letter.parked_at >= *rfc3339(since));
@@ -104,7 +104,7 @@ impl FilterArguments {
     }
 
     /// Applies `--replayed` and `--limit`, which need all dead letters to be read first.
-    pub(super) fn choose(&self, letters: &mut Vec<ListedLetter>) {
+    pub(super) fn choose(&self, letters: &mut Vec<ListedDeadLetter>) {
         if let Some(replayed) = self.replayed {
             letters.retain(|listed| listed.is_replayed() == (replayed == YesNo::Yes));
         }
@@ -130,10 +130,10 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-    use crate::stores::dead_letters::{LetterId, Replay};
+    use crate::stores::dead_letters::{DeadLetterId, Replay};
 
-    fn letter() -> Letter {
-        Letter {
+    fn letter() -> StoredDeadLetter {
+        StoredDeadLetter {
             pipeline: "orders".to_owned(),
             source: "pg1".to_owned(),
             sink: "k1".to_owned(),
@@ -244,8 +244,8 @@ mod tests {
 
     #[test]
     fn only_what_is_published_is_replayed() {
-        let listed = |id, outcome: Option<&str>| ListedLetter {
-            id: LetterId::Row(id),
+        let listed = |id, outcome: Option<&str>| ListedDeadLetter {
+            id: DeadLetterId::Row(id),
             letter: letter(),
             replay: outcome.map(|outcome| Replay {
                 at: "t".to_owned(),

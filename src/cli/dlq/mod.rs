@@ -22,13 +22,13 @@ use crate::config::Pipeline;
 use crate::model::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::stores::dead_letters::LetterId;
+use crate::stores::dead_letters::DeadLetterId;
 
 use error::DlqError;
 use filter::FilterArguments;
 use purge::PurgeArguments;
 use replay::ReplayArguments;
-use stored::LetterPlace;
+use stored::OpenedDeadLetters;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {
@@ -106,7 +106,7 @@ struct DlqShowArguments {
     target: DlqTarget,
     /// The ID of the dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID")]
-    id: LetterId,
+    id: DeadLetterId,
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
@@ -154,7 +154,7 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
 }
 
 async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {
-    let mut stored = LetterPlace::open(pipeline, &command.target().state_dir)?;
+    let mut stored = OpenedDeadLetters::open(pipeline, &command.target().state_dir)?;
     match command {
         DlqCommand::List(arguments) => {
             let letters = stored.matching(&arguments.filter).await?;

@@ -9,11 +9,11 @@ use clap::Args;
 use crate::clients::kafka::admin::Admin;
 use crate::config::{Kafka, Pipeline};
 use crate::model::calendar::rfc3339;
-use crate::stores::dead_letters::{LetterId, ListedLetter};
+use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter};
 
 use super::error::DlqError;
 use super::filter::FilterArguments;
-use super::stored::LetterPlace;
+use super::stored::OpenedDeadLetters;
 use super::{DlqTarget, print};
 
 #[derive(Debug, Args)]
@@ -36,13 +36,13 @@ pub(super) struct PurgeArguments {
 
 pub(super) async fn run(
     pipeline: &Pipeline,
-    stored: &mut LetterPlace<'_>,
+    stored: &mut OpenedDeadLetters<'_>,
     arguments: &PurgeArguments,
 ) -> Result<(), DlqError> {
     if arguments.filter.is_empty() && !arguments.all {
         return Err(DlqError::NothingChosen);
     }
-    if let LetterPlace::Topic { cluster, name, .. } = stored {
+    if let OpenedDeadLetters::Topic { cluster, name, .. } = stored {
         let (cluster, name) = (*cluster, *name);
         return of_topic(stored, cluster, name, arguments).await;
     }
@@ -52,10 +52,10 @@ pub(super) async fn run(
     if !confirmed(letters.len(), &stored.place(), arguments)? {
         return Ok(());
     }
-    if let LetterPlace::File { store, .. } = stored {
-        let row = |listed: &ListedLetter| match listed.id {
-            LetterId::Row(id) => Some(id),
-            LetterId::Record { .. } => None,
+    if let OpenedDeadLetters::File { store, .. } = stored {
+        let row = |listed: &ListedDeadLetter| match listed.id {
+            DeadLetterId::Row(id) => Some(id),
+            DeadLetterId::Record { .. } => None,
         };
         store.remove(&letters.iter().filter_map(row).collect::<Vec<_>>())?;
     }
@@ -65,7 +65,7 @@ pub(super) async fn run(
 /// Purges a dead-letter topic. Kafka can only delete everything before an offset, including the dead letters of other
 /// pipelines.
 async fn of_topic(
-    stored: &mut LetterPlace<'_>,
+    stored: &mut OpenedDeadLetters<'_>,
     cluster: &Kafka,
     topic: &str,
     arguments: &PurgeArguments,
@@ -90,15 +90,15 @@ async fn of_topic(
 /// Returns the number of dead letters to delete, and for each partition the offset to delete up to. Deletion stops at
 /// the first dead letter that was stored at `until` or later.
 fn cuts(
-    letters: &[ListedLetter],
+    letters: &[ListedDeadLetter],
     mut ends: BTreeMap<i32, i64>,
     until: Option<SystemTime>,
 ) -> (usize, BTreeMap<i32, i64>) {
     let until = until.map(rfc3339);
     let places = || {
         letters.iter().filter_map(|listed| match listed.id {
-            LetterId::Record { partition, offset } => Some((partition, offset, &listed.letter.parked_at)),
-            LetterId::Row(_) => None,
+            DeadLetterId::Record { partition, offset } => Some((partition, offset, &listed.letter.parked_at)),
+            DeadLetterId::Row(_) => None,
         })
     };
     for (partition, offset, parked_at) in places() {

@@ -12,7 +12,7 @@ use crate::model::error_text::error_chain;
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
 use crate::processors::{Chain, Outcome, ProcessError, Revived};
-use crate::stores::dead_letters::Letter;
+use crate::stores::dead_letters::StoredDeadLetter;
 
 /// The command-line options that affect how the record is built.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,11 @@ pub(super) enum Remade {
 ///
 /// # Errors
 /// When the schema registry does not return the event's schema. The text says why.
-pub(super) async fn remake(letter: &Letter, pipeline: &Pipeline, options: RemakeOptions<'_>) -> Result<Remade, String> {
+pub(super) async fn remake(
+    letter: &StoredDeadLetter,
+    pipeline: &Pipeline,
+    options: RemakeOptions<'_>,
+) -> Result<Remade, String> {
     let Some(stored) = letter.stored_event().filter(|_| !options.as_is) else {
         return Ok(stored_record(letter, options.to));
     };
@@ -87,7 +91,7 @@ pub(super) async fn remake(letter: &Letter, pipeline: &Pipeline, options: Remake
     }
 }
 
-fn stored_record(letter: &Letter, to: Option<&str>) -> Remade {
+fn stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
     match to.or(letter.target.as_deref()) {
         _ if letter.is_stub() => {
             Remade::LeftOut("the dead letter is only a stub: the event's content was not stored".to_owned())
@@ -138,7 +142,7 @@ fn route_everything(pipeline: &mut Pipeline) {
 mod tests {
     use super::super::replay::tests::letter;
     use super::*;
-    use crate::model::dead_letter::letter_headers as names;
+    use crate::model::dead_letter::dead_letter_headers as names;
 
     #[test]
     fn a_stored_record_needs_its_bytes_and_a_target() {

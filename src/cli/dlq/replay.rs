@@ -18,14 +18,14 @@ use crate::model::calendar::rfc3339;
 use crate::model::record::{Header, Record};
 use crate::model::trace::span::Parent;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
-use crate::stores::dead_letters::{Letter, LetterId, ListedLetter, PUBLISHED, marker};
+use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, marker};
 
 use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::{FilterArguments, YesNo};
 use super::remake::{Remade, RemakeOptions, remake};
 use super::sender::{ReplayDelivery, Sender};
-use super::stored::LetterPlace;
+use super::stored::OpenedDeadLetters;
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 const REPLAYED_AT: &str = "tailpost-replayed-at";
@@ -36,7 +36,7 @@ pub(super) struct ReplayArguments {
     pub(super) target: DlqTarget,
     /// The ID of one dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID", conflicts_with = "all")]
-    id: Option<LetterId>,
+    id: Option<DeadLetterId>,
     /// Replay all dead letters of the pipeline.
     #[arg(long)]
     all: bool,
@@ -106,7 +106,7 @@ struct Counts {
 
 pub(super) async fn run(
     pipeline: &Pipeline,
-    stored: &mut LetterPlace<'_>,
+    stored: &mut OpenedDeadLetters<'_>,
     arguments: &ReplayArguments,
 ) -> Result<ExitCode, DlqError> {
     let is_http = |sink: &SinkConfig| matches!(sink, SinkConfig::Http(_));
@@ -119,7 +119,7 @@ pub(super) async fn run(
     let letters = chosen(pipeline, stored, arguments).await?;
     let mut replayer = Replayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
-    for ListedLetter { id, letter, .. } in &letters {
+    for ListedDeadLetter { id, letter, .. } in &letters {
         result = replayer.replay(*id, letter).await;
         if result.is_err() {
             replayer.counts.failed += 1;
@@ -149,7 +149,7 @@ pub(super) async fn run(
 
 /// The state of one run of `tailpost dlq replay`.
 struct Replayer<'a> {
-    stored: &'a LetterPlace<'a>,
+    stored: &'a OpenedDeadLetters<'a>,
     arguments: &'a ReplayArguments,
     /// For each sink, a copy of the pipeline with only that sink, and a sender to it. The leading sink comes first.
     sinks: Vec<(Pipeline, Sender)>,
@@ -161,7 +161,11 @@ struct Replayer<'a> {
 }
 
 impl<'a> Replayer<'a> {
-    fn new(pipeline: &Pipeline, stored: &'a LetterPlace<'a>, arguments: &'a ReplayArguments) -> Result<Self, DlqError> {
+    fn new(
+        pipeline: &Pipeline,
+        stored: &'a OpenedDeadLetters<'a>,
+        arguments: &'a ReplayArguments,
+    ) -> Result<Self, DlqError> {
         let sinks = pipeline.of_each_sink().map(|pipeline| {
             let sender = Sender::new(&pipeline, arguments.timeout);
             (pipeline, sender)
@@ -186,7 +190,7 @@ impl<'a> Replayer<'a> {
     }
 
     /// Sends one dead letter, marks it, counts it and says how it ended.
-    async fn replay(&mut self, id: LetterId, letter: &Letter) -> Result<(), DlqError> {
+    async fn replay(&mut self, id: DeadLetterId, letter: &StoredDeadLetter) -> Result<(), DlqError> {
         let arguments = self.arguments;
         // A dead letter that names no sink belongs to the leading sink.
         let is_its_sink =
@@ -220,7 +224,13 @@ impl<'a> Replayer<'a> {
         }
     }
 
-    async fn send(&mut self, sink: usize, id: LetterId, letter: &Letter, mut record: Record) -> Result<(), DlqError> {
+    async fn send(
+        &mut self,
+        sink: usize,
+        id: DeadLetterId,
+        letter: &StoredDeadLetter,
+        mut record: Record,
+    ) -> Result<(), DlqError> {
         if let Some(pace) = &mut self.pace {
             pace.tick().await;
         }
@@ -250,12 +260,12 @@ impl<'a> Replayer<'a> {
         self.say(format!("{id}\tpublished to {}\n", record.topic))
     }
 
-    fn fail(&mut self, id: LetterId, why: &str) -> Result<(), DlqError> {
+    fn fail(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
         self.counts.failed += 1;
         self.say(format!("{id}\tfailed: {why}\n"))
     }
 
-    fn leave_out(&mut self, id: LetterId, why: &str) -> Result<(), DlqError> {
+    fn leave_out(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
         self.counts.left_out += 1;
         self.say(format!("{id}\tleft out: {why}\n"))
     }
@@ -285,9 +295,9 @@ impl<'a> Replayer<'a> {
 /// The dead letters that the arguments select, in the order in which they were stored.
 async fn chosen(
     pipeline: &Pipeline,
-    stored: &mut LetterPlace<'_>,
+    stored: &mut OpenedDeadLetters<'_>,
     arguments: &ReplayArguments,
-) -> Result<Vec<ListedLetter>, DlqError> {
+) -> Result<Vec<ListedDeadLetter>, DlqError> {
     if let Some(id) = arguments.id {
         if !arguments.filter.is_empty() {
             return Err(DlqError::IdAndFilter);
@@ -315,7 +325,7 @@ async fn chosen(
 }
 
 /// Adds the headers that mark a replay, and those from `--set-header`.
-fn add_headers(record: &mut Record, letter: &Letter, set: &[(String, String)], now: SystemTime) {
+fn add_headers(record: &mut Record, letter: &StoredDeadLetter, set: &[(String, String)], now: SystemTime) {
     let own = [
         (REPLAY_OF.to_owned(), letter.event_id.clone()),
         (REPLAYED_AT.to_owned(), rfc3339(now)),
@@ -330,7 +340,7 @@ fn add_headers(record: &mut Record, letter: &Letter, set: &[(String, String)], n
 }
 
 /// The dispatch record of a replayed dead letter. It counts as a repeat of the delivery that failed.
-fn entry(letter: &Letter, record: &Record, why: Option<String>) -> AuditEntry {
+fn entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> AuditEntry {
     AuditEntry {
         about: record.about.as_deref().cloned().unwrap_or_else(|| letter.about()),
         position: letter.position.clone(),
@@ -349,9 +359,9 @@ fn entry(letter: &Letter, record: &Record, why: Option<String>) -> AuditEntry {
 
 /// Notes in the store how a replay ended. `why` is `None` if the target has the record.
 async fn mark(
-    stored: &LetterPlace<'_>,
+    stored: &OpenedDeadLetters<'_>,
     sender: &mut Sender,
-    id: LetterId,
+    id: DeadLetterId,
     now: SystemTime,
     why: Option<&str>,
 ) -> Result<(), DlqError> {
@@ -360,7 +370,7 @@ async fn mark(
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
     };
-    let (LetterPlace::Topic { name, .. }, LetterId::Record { partition, offset }) = (stored, id) else {
+    let (OpenedDeadLetters::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (stored, id) else {
         return stored.mark(id, now, &outcome);
     };
     let unmarked = |why: String| DlqError::Mark {
@@ -382,14 +392,14 @@ async fn mark(
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::model::dead_letter::letter_headers as names;
+    use crate::model::dead_letter::dead_letter_headers as names;
 
-    pub(in crate::cli::dlq) fn letter(headers: &[(&str, &str)]) -> Letter {
+    pub(in crate::cli::dlq) fn letter(headers: &[(&str, &str)]) -> StoredDeadLetter {
         let header = |(name, value): &(&str, &str)| Header {
             name: Arc::from(*name),
             value: Some(Bytes::from((*value).to_owned())),
         };
-        Letter::of_record(&Record {
+        StoredDeadLetter::of_record(&Record {
             topic: Arc::from("dead"),
             partition: None,
             key: None,

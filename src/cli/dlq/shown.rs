@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::stores::dead_letters::{Letter, ListedLetter};
+use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
 
@@ -18,7 +18,7 @@ const WIDEST: usize = 60;
 const DUMP: usize = 16;
 
 /// Formats dead letters as a table with aligned columns and a header line.
-pub(super) fn table(letters: &[ListedLetter]) -> String {
+pub(super) fn table(letters: &[ListedDeadLetter]) -> String {
     let head = [
         "ID",
         "STORED AT",
@@ -45,7 +45,7 @@ pub(super) fn table(letters: &[ListedLetter]) -> String {
     out
 }
 
-fn row(listed: &ListedLetter) -> Vec<String> {
+fn row(listed: &ListedDeadLetter) -> Vec<String> {
     let letter = &listed.letter;
     let replayed = match &listed.replay {
         None => "no".to_owned(),
@@ -68,7 +68,7 @@ fn row(listed: &ListedLetter) -> Vec<String> {
     short.into_iter().chain(whole).collect()
 }
 
-fn aggregate(letter: &Letter) -> String {
+fn aggregate(letter: &StoredDeadLetter) -> String {
     match (&letter.aggregate_type, &letter.aggregate_id) {
         (Some(kind), Some(id)) => format!("{kind}/{id}"),
         (Some(only), None) | (None, Some(only)) => only.clone(),
@@ -94,7 +94,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Formats all details of a dead letter as readable text.
-pub(super) fn whole(listed: &ListedLetter) -> String {
+pub(super) fn whole(listed: &ListedDeadLetter) -> String {
     let letter = &listed.letter;
     let mut lines = vec![
         ("id", listed.id.to_string()),
@@ -188,23 +188,23 @@ fn write_dump(out: &mut String, bytes: &[u8]) {
 }
 
 /// The output of `tailpost dlq list --json`: one JSON array.
-pub(super) fn list_json(letters: &[ListedLetter]) -> Result<Vec<u8>, DlqError> {
+pub(super) fn list_json(letters: &[ListedDeadLetter]) -> Result<Vec<u8>, DlqError> {
     let all: Vec<Value> = letters.iter().map(|listed| Value::Object(fields(listed))).collect();
     serde_json::to_vec_pretty(&all).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as one line of JSON.
-pub(super) fn json_line(listed: &ListedLetter) -> Result<Vec<u8>, DlqError> {
+pub(super) fn json_line(listed: &ListedDeadLetter) -> Result<Vec<u8>, DlqError> {
     serde_json::to_vec(&everything(listed)).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as indented JSON.
-pub(super) fn json_pretty(listed: &ListedLetter) -> Result<Vec<u8>, DlqError> {
+pub(super) fn json_pretty(listed: &ListedDeadLetter) -> Result<Vec<u8>, DlqError> {
     serde_json::to_vec_pretty(&everything(listed)).map_err(DlqError::Json)
 }
 
 /// The metadata of a dead letter as JSON fields, without its key, headers and value.
-fn fields(listed: &ListedLetter) -> Map<String, Value> {
+fn fields(listed: &ListedDeadLetter) -> Map<String, Value> {
     #[derive(Serialize)]
     struct ShownFields<'a> {
         id: String,
@@ -256,7 +256,7 @@ fn fields(listed: &ListedLetter) -> Map<String, Value> {
 
 /// A whole dead letter as JSON fields, including key, headers and value. Bytes that are not UTF-8 are encoded as
 /// base64.
-fn everything(listed: &ListedLetter) -> Map<String, Value> {
+fn everything(listed: &ListedDeadLetter) -> Map<String, Value> {
     let letter = &listed.letter;
     let mut all = fields(listed);
     let notes: Map<String, Value> = letter
@@ -293,15 +293,15 @@ mod tests {
 
     use super::*;
     use crate::model::record::Header;
-    use crate::stores::dead_letters::{LetterId, Replay};
+    use crate::stores::dead_letters::{DeadLetterId, Replay};
 
-    fn listed(value: &'static [u8]) -> ListedLetter {
-        ListedLetter {
-            id: LetterId::Record {
+    fn listed(value: &'static [u8]) -> ListedDeadLetter {
+        ListedDeadLetter {
+            id: DeadLetterId::Record {
                 partition: 0,
                 offset: 17,
             },
-            letter: Letter {
+            letter: StoredDeadLetter {
                 pipeline: "orders".to_owned(),
                 source: "pg1".to_owned(),
                 sink: "k1".to_owned(),

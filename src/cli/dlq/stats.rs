@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use crate::stores::dead_letters::ListedLetter;
+use crate::stores::dead_letters::ListedDeadLetter;
 
 use super::error::DlqError;
 
@@ -23,7 +23,7 @@ pub(super) struct Stats<'a> {
 }
 
 impl<'a> Stats<'a> {
-    pub(super) fn of(letters: &'a [ListedLetter]) -> Self {
+    pub(super) fn of(letters: &'a [ListedDeadLetter]) -> Self {
         let mut stats = Self {
             letters: letters.len(),
             ..Self::default()

@@ -4,15 +4,17 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use crate::config::{DeadLetterPlace, Kafka, Pipeline};
-use crate::stores::dead_letters::{FieldNames, Letter, LetterId, LetterStore, ListedLetter, TopicContents, read_topic};
+use crate::stores::dead_letters::{
+    DeadLetterId, DeadLetterStore, FieldNames, ListedDeadLetter, StoredDeadLetter, TopicContents, read_topic,
+};
 
 use super::error::DlqError;
 use super::filter::FilterArguments;
 
 /// The file or Kafka topic that holds a pipeline's dead letters.
-pub(super) enum LetterPlace<'p> {
+pub(super) enum OpenedDeadLetters<'p> {
     File {
-        store: LetterStore,
+        store: DeadLetterStore,
         path: String,
     },
     Topic {
@@ -22,14 +24,14 @@ pub(super) enum LetterPlace<'p> {
     },
 }
 
-impl<'p> LetterPlace<'p> {
+impl<'p> OpenedDeadLetters<'p> {
     pub(super) fn open(pipeline: &'p Pipeline, state_dir: &Path) -> Result<Self, DlqError> {
         let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
         match (place, pipeline.sink.kafka()) {
             (Some(DeadLetterPlace::File(file)), _) => {
                 let path = file.in_folder(state_dir).path;
                 Ok(Self::File {
-                    store: LetterStore::open_existing(&path)?,
+                    store: DeadLetterStore::open_existing(&path)?,
                     path: path.display().to_string(),
                 })
             }
@@ -53,14 +55,14 @@ impl<'p> LetterPlace<'p> {
     }
 
     /// The dead letters that match the filter, in the order in which they were stored.
-    pub(super) async fn matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedLetter>, DlqError> {
+    pub(super) async fn matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
         let filter_too = filter.clone();
         let mut letters = self.read(move |_, letter| filter_too.takes(letter)).await?.letters;
         filter.choose(&mut letters);
         Ok(letters)
     }
 
-    pub(super) async fn one(&mut self, id: LetterId) -> Result<ListedLetter, DlqError> {
+    pub(super) async fn one(&mut self, id: DeadLetterId) -> Result<ListedDeadLetter, DlqError> {
         let found = self.read(move |found, _| found == id).await?.letters.pop();
         found.ok_or_else(|| DlqError::Unknown {
             id,
@@ -70,13 +72,13 @@ impl<'p> LetterPlace<'p> {
 
     pub(super) async fn read(
         &mut self,
-        wanted: impl Fn(LetterId, &Letter) -> bool + Send + 'static,
+        wanted: impl Fn(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
     ) -> Result<TopicContents, DlqError> {
         match self {
             Self::File { store, .. } => {
                 let mut held = TopicContents::default();
                 store.each(|kept| {
-                    if wanted(LetterId::Row(kept.id), &kept.letter) {
+                    if wanted(DeadLetterId::Row(kept.id), &kept.letter) {
                         held.letters.push(kept.into());
                     }
                 })?;
@@ -101,9 +103,9 @@ impl<'p> LetterPlace<'p> {
     }
 
     /// Records the outcome of a replay for a dead letter that is kept in a file.
-    pub(super) fn mark(&self, id: LetterId, now: SystemTime, outcome: &str) -> Result<(), DlqError> {
+    pub(super) fn mark(&self, id: DeadLetterId, now: SystemTime, outcome: &str) -> Result<(), DlqError> {
         match (self, id) {
-            (Self::File { store, .. }, LetterId::Row(id)) => Ok(store.mark(id, now, outcome)?),
+            (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.mark(id, now, outcome)?),
             // Dead letters in a topic are marked by a record that is sent through the sink.
             _ => Ok(()),
         }

@@ -70,7 +70,7 @@ impl DispatchExporter {
         if let Err(error) = self.task.await {
             tracing::error!(error = %error, "the task that exports dispatch records failed; this is a bug in tailpost");
         }
-        self.origins.iter().for_each(|origin| origin.tell_rest());
+        self.origins.iter().for_each(|origin| origin.log_rest());
     }
 }
 

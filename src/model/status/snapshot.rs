@@ -13,7 +13,7 @@ use crate::model::status::source_view::RetainedLog;
 use crate::model::status::state;
 use crate::model::status::state::{NotReady, RestartWait, SinkRetry, State, Troubles};
 
-use super::{OldestEvent, OutboxSize, PipelineStatus, StatusFields, StoredLetters, Totals};
+use super::{DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
 
 /// A consistent copy of a pipeline's whole status.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ pub struct Snapshot {
     pub end_to_end: Histogram,
     /// Histogram of the retry delays of all sinks and the source.
     pub retry_delays: Histogram,
-    pub stored_letters: Option<StoredLetters>,
+    pub stored_dead_letters: Option<DeadLetterCounts>,
     pub outbox_sizes: Vec<OutboxSize>,
 }
 
@@ -207,7 +207,10 @@ impl PipelineStatus {
         let mut dead_letters_of_late = 0;
         for (_, inner) in all() {
             retry_delays.merge(&inner.retry_delays);
-            dead_letters_of_late += inner.parked.as_ref().map_or(0, |parked| parked.of_late(Instant::now()));
+            dead_letters_of_late += inner
+                .recent_dead_letters
+                .as_ref()
+                .map_or(0, |rate| rate.of_late(Instant::now()));
             for (reason, count) in &inner.totals.dead_lettered {
                 *dead_lettered.entry(*reason).or_default() += count;
             }
@@ -271,7 +274,7 @@ impl PipelineStatus {
             delivery: inner.delivery.clone(),
             end_to_end: inner.end_to_end.clone(),
             retry_delays,
-            stored_letters: inner.stored_letters,
+            stored_dead_letters: inner.stored_dead_letters,
             outbox_sizes: inner.outbox_sizes.clone(),
         }
     }

@@ -4,7 +4,7 @@ use super::PipelineStatus;
 
 /// Counts of the pipeline's dead letters in their file or topic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct StoredLetters {
+pub struct DeadLetterCounts {
     /// Number of dead letters that have not been replayed successfully.
     pub open: u64,
     pub replayed: u64,
@@ -31,8 +31,8 @@ impl PipelineStatus {
     }
 
     /// Sets the counts of stored dead letters; `None` if counting failed.
-    pub fn stored_letters(&self, letters: Option<StoredLetters>) {
-        self.inner().stored_letters = letters;
+    pub fn stored_dead_letters(&self, letters: Option<DeadLetterCounts>) {
+        self.inner().stored_dead_letters = letters;
     }
 
     pub fn outbox_sizes(&self, sizes: Vec<OutboxSize>) {

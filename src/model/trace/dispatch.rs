@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::model::trace::span::SpanContext;
 
 /// Minimum time between two log lines about dropped records.
-pub(crate) const TELL_EVERY: Duration = Duration::from_secs(60);
+pub(crate) const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// A dispatch record: the result of delivering one event to one sink.
 #[derive(Debug, Clone)]
@@ -44,14 +44,14 @@ pub enum Severity {
 pub struct DispatchOrigin {
     pub pipeline: String,
     dropped: AtomicU64,
-    untold: Mutex<UnloggedLoss>,
+    unlogged: Mutex<UnloggedLoss>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct UnloggedLoss {
     count: u64,
     why: String,
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl DispatchOrigin {
@@ -59,45 +59,45 @@ impl DispatchOrigin {
         Arc::new(Self {
             pipeline: pipeline.to_owned(),
             dropped: AtomicU64::new(0),
-            untold: Mutex::default(),
+            unlogged: Mutex::default(),
         })
     }
 
-    fn untold(&self) -> MutexGuard<'_, UnloggedLoss> {
-        self.untold.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unlogged(&self) -> MutexGuard<'_, UnloggedLoss> {
+        self.unlogged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts dropped records. Returns the number to log if a log line is due.
     fn add(&self, count: u64, why: &str, now: Instant) -> Option<u64> {
         self.dropped.fetch_add(count, Ordering::Relaxed);
-        let mut untold = self.untold();
-        untold.count += count;
-        why.clone_into(&mut untold.why);
-        let is_due = untold
-            .told
-            .is_none_or(|told| now.saturating_duration_since(told) >= TELL_EVERY);
+        let mut unlogged = self.unlogged();
+        unlogged.count += count;
+        why.clone_into(&mut unlogged.why);
+        let is_due = unlogged
+            .logged_at
+            .is_none_or(|logged_at| now.saturating_duration_since(logged_at) >= LOG_EVERY);
         is_due.then(|| {
-            untold.told = Some(now);
-            mem::take(&mut untold.count)
+            unlogged.logged_at = Some(now);
+            mem::take(&mut unlogged.count)
         })
     }
 
     /// Counts dropped records, and logs them at most once a minute.
     pub(crate) fn dropped(&self, count: u64, why: &str) {
         if let Some(records) = self.add(count, why, Instant::now()) {
-            self.tell(records, why);
+            self.log(records, why);
         }
     }
 
     /// Logs the dropped records that have not been logged yet. Called at shutdown.
-    pub(crate) fn tell_rest(&self) {
-        let UnloggedLoss { count, why, .. } = mem::take(&mut *self.untold());
+    pub(crate) fn log_rest(&self) {
+        let UnloggedLoss { count, why, .. } = mem::take(&mut *self.unlogged());
         if count > 0 {
-            self.tell(count, &why);
+            self.log(count, &why);
         }
     }
 
-    fn tell(&self, records: u64, why: &str) {
+    fn log(&self, records: u64, why: &str) {
         tracing::warn!(pipeline = %self.pipeline, records, why, "dispatch records are lost; the delivery of events is not affected");
     }
 }
@@ -150,6 +150,6 @@ mod tests {
         assert_eq!(add(5, 60), Some(12));
         assert_eq!(add(1, 61), None);
         assert_eq!(origin.dropped.load(Ordering::Relaxed), 15);
-        assert_eq!(origin.untold().count, 1, "which the end tells");
+        assert_eq!(origin.unlogged().count, 1, "which the end tells");
     }
 }

@@ -181,7 +181,9 @@ pub const METRICS: &[Metric] = &[
         help: "Dead letters of the pipeline that are now in its dead-letter file or topic: `open`, or successfully \
              `replayed`. Absent until they are counted",
         reading: MetricReading::Gauges(|s, add| {
-            let Some(letters) = s.stored_letters else { return Ok(()) };
+            let Some(letters) = s.stored_dead_letters else {
+                return Ok(());
+            };
             add(&[("state", "open")], letters.open as f64)?;
             add(&[("state", "replayed")], letters.replayed as f64)
         }),

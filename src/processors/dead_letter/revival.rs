@@ -8,7 +8,7 @@ use super::place::PlaceDetails;
 use super::rows::RowShape;
 use crate::config::{Pipeline, Processor, SourceConfig};
 use crate::model::dead_letter::StoredEvent;
-use crate::model::dead_letter::letter_headers::{CONTEXT, PREFIX, TABLE};
+use crate::model::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
 use crate::model::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, Selection};
 use crate::model::position::Lsn;
 

@@ -4,13 +4,13 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::pipeline;
-use crate::model::dead_letter::letter_headers::*;
+use crate::model::dead_letter::dead_letter_headers::*;
 use crate::model::event::{Operation, Oversized};
 use crate::model::record::Header;
 use crate::model::row::{ColumnKind, Value};
 use crate::processors::Chain;
 use crate::processors::sample::*;
-use crate::stores::dead_letters::Letter;
+use crate::stores::dead_letters::StoredDeadLetter;
 
 const POSITION_TEXT: &str = "00000016B374D848-00000016B374D800-2";
 const CONTEXT_TEXT: &str =
@@ -324,7 +324,7 @@ fn oversized(origin: Origin) -> ProcessError {
 fn of_discarded_bytes_only_a_stub_can_be_parked() {
     let error = oversized(Origin::Prefix("outbox".to_owned()));
     let halted = letters(OversizedDeadLetter::Halt).of_event(&error, now());
-    assert_eq!(halted, Err(Unparkable::Discarded));
+    assert_eq!(halted, Err(DeadLetterError::Discarded));
     let mut letters = letters(OversizedDeadLetter::Stub);
     let letter = letters.of_event(&error, now()).unwrap().to_record();
     assert_eq!((letter.value.as_deref(), &letter.key), (Some(&b""[..]), &None));
@@ -338,7 +338,10 @@ fn of_discarded_bytes_only_a_stub_can_be_parked() {
     let letter = letters.of_event(&error, now()).unwrap();
     assert_eq!(header(&letter.to_record(), "tailpost-dlq-table"), Some("shop.outbox"));
     let refused = letters.stub(letter);
-    assert!(matches!(refused, Err(Unparkable::StubTooLarge { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(DeadLetterError::StubTooLarge { .. })),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -379,7 +382,7 @@ fn a_stub_is_made_once_and_only_where_it_is_wanted() {
     }
     let letters = letters(OversizedDeadLetter::Stub);
     let stub = letters.stub(letter).unwrap();
-    assert!(matches!(letters.stub(stub), Err(Unparkable::StubTooLarge { .. })));
+    assert!(matches!(letters.stub(stub), Err(DeadLetterError::StubTooLarge { .. })));
     // The application's own header of that name makes no stub.
     let mut record = record();
     record.headers.push(Header {
@@ -414,7 +417,10 @@ fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
         .into_iter()
         .chain(stubs)
     {
-        assert_eq!(Letter::from(&letter), Letter::of_record(&letter.to_record()));
+        assert_eq!(
+            StoredDeadLetter::from(&letter),
+            StoredDeadLetter::of_record(&letter.to_record())
+        );
     }
 }
 

@@ -239,7 +239,7 @@ impl World {
             process, connections, ..
         } = *self.broker.get(producer);
         if !self.server.had_lock(process, connections) {
-            self.violate("a life claims that never had the source's lock".to_owned());
+            self.violate("a session claims that never had the source's lock".to_owned());
         }
         self.broker.epoch += 1;
         let epoch = self.broker.epoch;
@@ -424,7 +424,7 @@ impl World {
             self.violate(format!("change {change} is sent again, and {floor} were saved"));
         }
         if last.is_some_and(|last| change <= last) {
-            self.violate(format!("change {change} is sent behind {last:?} in one life"));
+            self.violate(format!("change {change} is sent behind {last:?} in one session"));
         }
         for between in last.map_or(floor, |last| last + 1)..change {
             let kind = self.log.changes()[between].kind;
@@ -432,7 +432,7 @@ impl World {
                 None => kind == Kind::Foreign,
                 Some(policy) => policy == ErrorPolicy::Skip,
             };
-            // A life can begin behind what was saved.
+            // A session can begin behind what was saved.
             let done = last.is_none() && self.rules.is_durable(between);
             if !needless && !done {
                 self.violate(format!("change {between} ({kind:?}) is left out before {change}"));

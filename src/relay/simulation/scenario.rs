@@ -184,7 +184,7 @@ impl Scenario {
         if received != settled {
             return Err(format!("an account that is open: {tally}"));
         }
-        // Alone, it has received everything that came, once. What is none of the pipeline's can be read again, where a life
+        // Alone, it has received everything that came, once. What is none of the pipeline's can be read again, where a session
         // begins inside a batch; a checkpoint that was saved in vain brings back what was counted.
         let foreign = self.log.changes().iter().any(|change| change.kind == Kind::Foreign);
         let exact = !foreign && self.mode != Mode::Shared;

@@ -120,7 +120,7 @@ async fn each_event_has_its_line_in_its_order_when_it_counts() {
 }
 
 #[tokio::test]
-async fn nothing_counts_while_the_ledger_cannot_be_written() {
+async fn nothing_counts_while_the_window_cannot_be_written() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let mut audited = Audited::start(Script::default(), full);
     audited.bench.give(batch(1..=2, None)).await;

@@ -1,4 +1,4 @@
-//! The search for a refused record, life after life, in a sink that has the position for itself, and in one of several, where the
+//! The search for a refused record, session after session, in a sink that has the position for itself, and in one of several, where the
 //! others hold it back.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ struct Run {
     refused: BTreeSet<u64>,
     /// Of how many records the requests are that it gets, one after the other and again from the start.
     requests: Vec<usize>,
-    /// In each life, how many batches the position stays behind what this sink has.
+    /// In each session, how many batches the position stays behind what this sink has.
     lags: Vec<usize>,
     /// Lives that end by something else when so many records were answered.
     cuts: Vec<usize>,
@@ -63,7 +63,7 @@ fn place(change: u64) -> Position {
     })
 }
 
-/// How one life went.
+/// How one session went.
 struct Session {
     end: RelayEnd,
     search_state: SearchState,
@@ -83,7 +83,7 @@ impl Run {
         sums.collect()
     }
 
-    /// A life that begins behind an event.
+    /// A session that begins behind an event.
     async fn live(&self, from: u64, search_state: SearchState, mut cut: Option<usize>) -> Session {
         let pipeline = parking(PARK, OversizedDeadLetter::Halt);
         let status = crate::relay::status_of(&pipeline);
@@ -156,12 +156,12 @@ impl Run {
         }
     }
 
-    /// Lives until nothing is left: the labels of what was acknowledged, and how many lives that took.
+    /// Lives until nothing is left: the labels of what was acknowledged, and how many sessions that took.
     async fn run(&self) -> (BTreeSet<String>, usize) {
         let (mut from, mut had, mut search_state) = (0, 0, SearchState::default());
         let (mut acked, mut cuts) = (BTreeSet::new(), self.cuts.iter().copied());
-        for lives in 1.. {
-            let lag = self.lags[lives % self.lags.len()];
+        for sessions in 1.. {
+            let lag = self.lags[sessions % self.lags.len()];
             let session = self.live(from, search_state, cuts.next()).await;
             let numbers: Vec<u64> = session.acked.iter().map(|label| number(label)).collect();
             assert!(
@@ -172,9 +172,9 @@ impl Run {
             acked.extend(session.acked);
             if !matches!(session.end, RelayEnd::SinkFailed(_)) {
                 assert!(matches!(session.end, RelayEnd::Drained), "{:?}", session.end);
-                return (acked, lives);
+                return (acked, sessions);
             }
-            assert!(lives < 40, "it comes to no end: {:?}", session.search_state);
+            assert!(sessions < 40, "it comes to no end: {:?}", session.search_state);
             had = had.max(session.had);
             let ends: Vec<u64> = self.ends().into_iter().filter(|end| *end <= had).collect();
             from = match self.leads {
@@ -197,8 +197,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn each_refused_record_is_found_in_a_few_lives_wherever_they_begin(run in runs()) {
-        let (acked, lives) = in_paused_time(run.run());
+    fn each_refused_record_is_found_in_a_few_sessions_wherever_they_begin(run in runs()) {
+        let (acked, sessions) = in_paused_time(run.run());
         let count: u64 = run.batches.iter().sum();
         let expected: BTreeSet<String> = (1..=count)
             .map(|number| match run.refused.contains(&number) {
@@ -208,7 +208,7 @@ proptest! {
             .collect();
         prop_assert_eq!(acked, expected);
         // In its batch, in its group, and alone.
-        prop_assert!(lives <= 1 + 3 * run.refused.len() + 2 * run.cuts.len(), "{} lives", lives);
+        prop_assert!(sessions <= 1 + 3 * run.refused.len() + 2 * run.cuts.len(), "{} sessions", sessions);
     }
 }
 
@@ -223,6 +223,6 @@ fn a_record_that_is_the_last_but_few_of_those_searched_is_found_as_fast() {
         cuts: Vec::new(),
         leads: false,
     };
-    let (_, lives) = in_paused_time(run.run());
-    assert_eq!(lives, 4, "in its batch, in its group, alone, and parked");
+    let (_, sessions) = in_paused_time(run.run());
+    assert_eq!(sessions, 4, "in its batch, in its group, alone, and parked");
 }

@@ -96,7 +96,7 @@ async fn what_is_acked_makes_room_for_more_of_its_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_ledger_is_committed_inside_a_batch_at_the_last_event_that_was_sent() {
+async fn a_full_window_is_committed_inside_a_batch_at_the_last_event_that_was_sent() {
     // Without a commit there may be 250.
     let mut bench = start("", 0, committing());
     let begun = Instant::now();
@@ -167,7 +167,7 @@ async fn a_record_that_takes_long_waits_for_the_batches_before_it_to_be_committe
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_is_shut_out_ends_the_life_as_that_whatever_is_in_flight() {
+async fn one_that_is_shut_out_ends_the_session_as_that_whatever_is_in_flight() {
     let fenced = || KafkaSinkError::Fenced {
         transactional_id: "t".to_owned(),
         reason: "newer".to_owned(),
@@ -242,7 +242,7 @@ async fn what_is_searched_begins_at_the_last_commit_also_beside_other_sinks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_that_failed_tells_the_next_life_what_it_would_have_settled() {
+async fn a_commit_that_failed_tells_the_next_session_what_it_would_have_settled() {
     let mut script = committing();
     script.ready.push_back(Err(SinkError::Kafka(KafkaSinkError::Fatal {
         reason: "unknown".to_owned(),

@@ -190,7 +190,7 @@ impl Transactions {
         let id = self.transactional_id.clone();
         let task = tokio::task::spawn_blocking(move || {
             let context = producer.context();
-            let mut is_told = false;
+            let mut is_reported = false;
             let known = transaction::until_known(
                 &is_over,
                 patience,
@@ -208,13 +208,13 @@ impl Transactions {
                     }
                     // If no broker answers at all, the status keeps showing that problem.
                     if !context.pulse.unreachable.load(Ordering::Relaxed) {
-                        is_told = true;
+                        is_reported = true;
                         context.report(Some(Obstacle::SlowCall(call.trouble(&id, error.code))));
                     }
                     context.pulse.doubted.store(true, Ordering::Relaxed);
                 },
             );
-            if known.is_ok() && is_told {
+            if known.is_ok() && is_reported {
                 context.report(None);
             }
             known.and_then(|()| transaction::begin(&*producer))

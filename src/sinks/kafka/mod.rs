@@ -149,7 +149,7 @@ impl KafkaSink {
             config: Arc::clone(&config),
         };
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
-        let lingers_as_told = transactions.is_some() || client::is_linger_given(&config);
+        let has_fixed_linger = transactions.is_some() || client::is_linger_given(&config);
         let (producer, reports) = settings.make(batch_size)?;
         let admin = AdminOnDemand::new(&config);
         let probe = settings.probe(&producer, &admin);
@@ -165,7 +165,7 @@ impl KafkaSink {
             preparing: None,
             queue_full: false,
             refused: None,
-            hurry: (!lingers_as_told).then(Hurry::default),
+            hurry: (!has_fixed_linger).then(Hurry::default),
             lingers: false,
             codec: Codec::of(&config),
             measurement: None,

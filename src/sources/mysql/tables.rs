@@ -133,8 +133,8 @@ impl Tables {
     }
 
     /// Returns the reason to skip this operation on an outbox row, or `None` if it must be emitted.
-    pub(super) fn passes_over(&self, operation: Operation) -> Option<SkipReason> {
-        self.selector.passes_over(operation)
+    pub(super) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
+        self.selector.skip_reason(operation)
     }
 
     /// Stores a table description from the binlog.

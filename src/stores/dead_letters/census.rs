@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::topic::{self, Meaning};
-use super::{FieldNames, LetterId, LetterStore, LetterStoreError, LetterTopicError};
+use super::{DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, FieldNames};
 use crate::config::{self, DeadLetterPlace, Pipeline};
-use crate::model::status::StoredLetters;
+use crate::model::status::DeadLetterCounts;
 
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
 const MOST_IN_TOPIC: usize = 1_000_000;
@@ -14,15 +14,15 @@ const MOST_IN_TOPIC: usize = 1_000_000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CensusError {
     #[error(transparent)]
-    File(#[from] LetterStoreError),
+    File(#[from] DeadLetterStoreError),
     #[error(transparent)]
-    Topic(#[from] LetterTopicError),
+    Topic(#[from] DeadLetterTopicError),
 }
 
 /// Counts a pipeline's stored dead letters. For a Kafka topic, it remembers earlier records, so that each count reads
 /// only the new ones.
 #[derive(Debug)]
-pub(crate) struct LetterCensus {
+pub(crate) struct DeadLetterCensus {
     pipeline: String,
     place: CountedPlace,
 }
@@ -40,10 +40,10 @@ struct CountedTopic {
     /// The next offset to read in each partition.
     next: BTreeMap<i32, i64>,
     /// For each dead letter, whether it was replayed with success.
-    letters: BTreeMap<LetterId, bool>,
+    letters: BTreeMap<DeadLetterId, bool>,
 }
 
-impl LetterCensus {
+impl DeadLetterCensus {
     /// Returns `None` if the pipeline has no file or topic for dead letters.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let place = match &pipeline.dead_letter.as_ref()?.place {
@@ -65,19 +65,19 @@ impl LetterCensus {
     }
 
     /// Counts the stored dead letters, with blocking I/O. A file or topic that does not exist yet counts as empty.
-    pub(crate) fn count(&mut self) -> Result<StoredLetters, CensusError> {
+    pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, CensusError> {
         match &mut self.place {
-            CountedPlace::File(path) => Ok(LetterStore::count(path, &self.pipeline)?),
+            CountedPlace::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
             CountedPlace::Topic(topic) => Ok(topic.count(&self.pipeline)?),
         }
     }
 }
 
 impl CountedTopic {
-    fn count(&mut self, pipeline: &str) -> Result<StoredLetters, LetterTopicError> {
+    fn count(&mut self, pipeline: &str) -> Result<DeadLetterCounts, DeadLetterTopicError> {
         let letters = &mut self.letters;
         let take = |id, meaning| match meaning {
-            Meaning::Letter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
+            Meaning::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
                 letters.insert(id, false);
             }
             Meaning::Marker { of, replay } => {
@@ -85,23 +85,23 @@ impl CountedTopic {
                     .entry(of)
                     .and_modify(|is_replayed| *is_replayed = replay.is_published());
             }
-            Meaning::Letter(_) | Meaning::Foreign => {}
+            Meaning::DeadLetter(_) | Meaning::Foreign => {}
         };
         let kept = match topic::scan(&self.kafka, &self.name, &FieldNames::default(), &self.next, take) {
-            Err(LetterTopicError::Missing { .. }) => BTreeMap::new(),
+            Err(DeadLetterTopicError::Missing { .. }) => BTreeMap::new(),
             kept => kept?,
         };
         // Forget the dead letters that a purge or the topic's retention has deleted from the start of a partition.
         self.letters.retain(|id, _| match id {
-            LetterId::Record { partition, offset } => kept.get(partition).is_some_and(|kept| kept.contains(offset)),
-            LetterId::Row(_) => false,
+            DeadLetterId::Record { partition, offset } => kept.get(partition).is_some_and(|kept| kept.contains(offset)),
+            DeadLetterId::Row(_) => false,
         });
         self.next = kept
             .into_iter()
             .map(|(partition, kept)| (partition, kept.end))
             .collect();
         let replayed = self.letters.values().filter(|is_replayed| **is_replayed).count() as u64;
-        Ok(StoredLetters {
+        Ok(DeadLetterCounts {
             open: self.letters.len() as u64 - replayed,
             replayed,
         })

@@ -14,14 +14,14 @@ use bytes::Bytes;
 
 use crate::config::{DeadLetterPlace, Pipeline};
 use crate::model::calendar::rfc3339;
-use crate::model::dead_letter::{DeadLetter, StoredEvent, letter_headers as names};
+use crate::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as names};
 use crate::model::finding::Finding;
 use crate::model::record::{About, Header, OrderingKey, Record};
 use crate::stores::disk::DiskPlace;
 
-pub(crate) use census::LetterCensus;
-pub use store::{LetterStore, LetterStoreError, StoredLetter};
-pub(crate) use topic::{FieldNames, LetterTopicError, TopicContents, marker, read as read_topic};
+pub(crate) use census::DeadLetterCensus;
+pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
+pub(crate) use topic::{DeadLetterTopicError, FieldNames, TopicContents, marker, read as read_topic};
 
 /// Checks that the pipeline's dead-letter file can be written, without creating it. Returns `None` if the pipeline has
 /// no such file.
@@ -38,14 +38,14 @@ pub const PUBLISHED: &str = "published";
 
 /// Identifies a dead letter within its SQLite file or Kafka topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum LetterId {
+pub enum DeadLetterId {
     /// The row id of a dead letter in an SQLite file.
     Row(i64),
     /// The partition and offset of a dead letter in a Kafka topic.
     Record { partition: i32, offset: i64 },
 }
 
-impl fmt::Display for LetterId {
+impl fmt::Display for DeadLetterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Row(id) => id.fmt(f),
@@ -57,10 +57,10 @@ impl fmt::Display for LetterId {
 /// The error for a string that is not a valid id of a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected the id of a dead letter: a number if it is in a file, or partition:offset if it is in a topic")]
-pub struct ParseLetterIdError;
+pub struct ParseDeadLetterIdError;
 
-impl FromStr for LetterId {
-    type Err = ParseLetterIdError;
+impl FromStr for DeadLetterId {
+    type Err = ParseDeadLetterIdError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let id = match text.split_once(':') {
@@ -71,7 +71,7 @@ impl FromStr for LetterId {
                 .zip(offset.parse().ok())
                 .map(|(partition, offset)| Self::Record { partition, offset }),
         };
-        id.ok_or(ParseLetterIdError)
+        id.ok_or(ParseDeadLetterIdError)
     }
 }
 
@@ -92,23 +92,23 @@ impl Replay {
 
 /// A stored dead letter, with its id and its most recent replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListedLetter {
-    pub id: LetterId,
-    pub letter: Letter,
+pub struct ListedDeadLetter {
+    pub id: DeadLetterId,
+    pub letter: StoredDeadLetter,
     pub replay: Option<Replay>,
 }
 
-impl ListedLetter {
+impl ListedDeadLetter {
     /// Whether the most recent replay delivered this dead letter to its target.
     pub fn is_replayed(&self) -> bool {
         self.replay.as_ref().is_some_and(Replay::is_published)
     }
 }
 
-impl From<StoredLetter> for ListedLetter {
-    fn from(kept: StoredLetter) -> Self {
+impl From<DeadLetterRow> for ListedDeadLetter {
+    fn from(kept: DeadLetterRow) -> Self {
         Self {
-            id: LetterId::Row(kept.id),
+            id: DeadLetterId::Row(kept.id),
             letter: kept.letter,
             replay: kept.replayed.map(|(at, outcome)| Replay { at, outcome }),
         }
@@ -117,7 +117,7 @@ impl From<StoredLetter> for ListedLetter {
 
 /// A dead letter: an event that was put aside, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Letter {
+pub struct StoredDeadLetter {
     pub pipeline: String,
     pub source: String,
     /// The id of the sink that the event was meant for; empty if unknown.
@@ -147,7 +147,7 @@ pub struct Letter {
     pub notes: Vec<(String, String)>,
 }
 
-impl From<&DeadLetter> for Letter {
+impl From<&DeadLetter> for StoredDeadLetter {
     fn from(new: &DeadLetter) -> Self {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let (record, about) = (&new.record, new.record.about.as_deref());
@@ -179,7 +179,7 @@ impl From<&DeadLetter> for Letter {
     }
 }
 
-impl Letter {
+impl StoredDeadLetter {
     /// Parses a dead letter from the record that a topic stores.
     pub fn of_record(record: &Record) -> Self {
         let own = record.headers.iter().rposition(|header| &*header.name == names::REASON);

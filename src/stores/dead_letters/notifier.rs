@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::{FieldNames, Letter};
+use super::{FieldNames, StoredDeadLetter};
 use crate::clients::http;
 use crate::config::url::parse_url;
 use crate::config::{Notify, Pipeline};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::error_text::error_chain;
-use crate::model::notices::{Notice, Notices, Untold};
+use crate::model::notices::{Notice, Notices, UnreportedDeadLetters};
 use crate::model::status::PipelineStatus;
 
 /// The timeout of a webhook request.
@@ -85,7 +85,7 @@ pub(crate) fn notices_of(pipeline: &Pipeline) -> Option<Notices> {
 }
 
 fn notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
-    let letter = Letter::from(dead_letter);
+    let letter = StoredDeadLetter::from(dead_letter);
     // A record for Kafka describes its event only in its headers.
     let about = match &dead_letter.record.about {
         Some(about) => about.as_ref().clone(),
@@ -154,8 +154,8 @@ impl Webhook {
     }
 
     async fn send_notification(&mut self) {
-        let Some(untold) = self.notices.take() else { return };
-        let result = self.post(&untold).await;
+        let Some(unreported) = self.notices.take() else { return };
+        let result = self.post(&unreported).await;
         self.status.count(|totals| match result {
             Ok(()) => totals.notices_taken += 1,
             Err(_) => totals.notices_failed += 1,
@@ -177,14 +177,14 @@ impl Webhook {
                     }
                 }
                 self.failing = true;
-                self.notices.put_back(untold);
+                self.notices.put_back(unreported);
             }
         }
     }
 
-    async fn post(&self, untold: &Untold) -> Result<(), WebhookError> {
+    async fn post(&self, unreported: &UnreportedDeadLetters) -> Result<(), WebhookError> {
         let total: u64 = self.status.snapshot().sinks.iter().map(|sink| sink.dead_lettered).sum();
-        let body = body(&self.status.name, untold, total);
+        let body = body(&self.status.name, unreported, total);
         let request = self.client.post(self.url.clone()).headers(self.headers.clone());
         let sent = request.json(&body).send().await;
         let answer = sent.map_err(|error| WebhookError::Send(error.without_url()))?;
@@ -196,10 +196,13 @@ impl Webhook {
 }
 
 /// Builds the JSON body of a webhook request. `total` is the number of dead letters since the process started.
-fn body(pipeline: &str, untold: &Untold, total: u64) -> serde_json::Value {
-    let count = untold.count();
+fn body(pipeline: &str, unreported: &UnreportedDeadLetters, total: u64) -> serde_json::Value {
+    let count = unreported.count();
     let letters = if count == 1 { "dead letter" } else { "dead letters" };
-    let reasons = untold.reasons.iter().map(|(reason, count)| format!("{count} {reason}"));
+    let reasons = unreported
+        .reasons
+        .iter()
+        .map(|(reason, count)| format!("{count} {reason}"));
     let reasons = reasons.collect::<Vec<_>>().join(", ");
     json!({
         "version": env!("CARGO_PKG_VERSION"),
@@ -207,9 +210,9 @@ fn body(pipeline: &str, untold: &Untold, total: u64) -> serde_json::Value {
         "pipeline": pipeline,
         "count": count,
         "total": total,
-        "reasons": untold.reasons,
-        "letters": untold.letters,
-        "more": count.saturating_sub(untold.letters.len() as u64),
+        "reasons": unreported.reasons,
+        "letters": unreported.letters,
+        "more": count.saturating_sub(unreported.letters.len() as u64),
     })
 }
 
@@ -219,11 +222,11 @@ mod tests {
 
     #[test]
     fn a_body_counts_what_it_does_not_list() {
-        let untold = Untold {
+        let unreported = UnreportedDeadLetters {
             letters: Vec::new(),
             reasons: [("permanent_failure", 1), ("poison_message", 2)].into(),
         };
-        let body = body("orders", &untold, 12);
+        let body = body("orders", &unreported, 12);
         assert_eq!(
             body["text"],
             "orders: 3 dead letters (1 permanent_failure, 2 poison_message), 12 since the process started"

@@ -2,7 +2,7 @@
 //!
 //! Several pipelines and operator commands may have the file open at once. SQLite's write-ahead log lets them read
 //! during a write, and a writer waits some seconds for another writer. A dead letter is on disk when
-//! [`LetterStore::park`] returns (`synchronous=FULL`).
+//! [`DeadLetterStore::park`] returns (`synchronous=FULL`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use bytes::Bytes;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Row, params};
 use serde::{Deserialize, Serialize};
 
-use super::{Letter, PUBLISHED};
+use super::{PUBLISHED, StoredDeadLetter};
 use crate::config::LetterFile;
 use crate::model::calendar::rfc3339;
 use crate::model::record::Header;
-use crate::model::status::StoredLetters;
+use crate::model::status::DeadLetterCounts;
 
 /// The schema version of the dead-letter file, stored as SQLite's `user_version`.
 const VERSION: i64 = 1;
@@ -63,7 +63,7 @@ const COLUMNS: &str = "id, pipeline, source, sink, position, event_id, event_typ
 
 /// Why the SQLite file of dead letters cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum LetterStoreError {
+pub enum DeadLetterStoreError {
     #[error("cannot create the folder `{}` for dead letters", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
     #[error("there is no file `{}` with dead letters: check that `--state-dir` is the pipeline's state folder", path.display())]
@@ -85,7 +85,7 @@ pub enum LetterStoreError {
     Foreign { path: PathBuf },
 }
 
-impl LetterStoreError {
+impl DeadLetterStoreError {
     /// Whether a later retry may succeed without an operator's action.
     pub fn can_heal(&self) -> bool {
         let Self::Sqlite { source, .. } = self else {
@@ -102,31 +102,31 @@ impl LetterStoreError {
 
 /// A dead letter read from the SQLite file, with its row id and its most recent replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredLetter {
+pub struct DeadLetterRow {
     /// The dead letter's row id in the SQLite file.
     pub id: i64,
-    pub letter: Letter,
+    pub letter: StoredDeadLetter,
     /// The time and outcome of the dead letter's most recent replay.
     pub replayed: Option<(String, String)>,
 }
 
 /// A connection to the SQLite file that stores dead letters.
 #[derive(Debug)]
-pub struct LetterStore {
+pub struct DeadLetterStore {
     connection: Connection,
     path: PathBuf,
     retention: Option<Duration>,
     purged: Option<Instant>,
 }
 
-impl LetterStore {
+impl DeadLetterStore {
     /// Opens the dead-letter file, and creates the file and its folder if they are missing.
     ///
     /// # Errors
     /// The file cannot be opened, or it is not a dead-letter file.
-    pub fn open(file: &LetterFile) -> Result<Self, LetterStoreError> {
+    pub fn open(file: &LetterFile) -> Result<Self, DeadLetterStoreError> {
         if let Some(folder) = file.path.parent() {
-            std::fs::create_dir_all(folder).map_err(|source| LetterStoreError::Folder {
+            std::fs::create_dir_all(folder).map_err(|source| DeadLetterStoreError::Folder {
                 path: folder.to_owned(),
                 source,
             })?;
@@ -142,9 +142,9 @@ impl LetterStore {
     ///
     /// # Errors
     /// The file is missing, cannot be opened, or is not a dead-letter file.
-    pub fn open_existing(path: &Path) -> Result<Self, LetterStoreError> {
+    pub fn open_existing(path: &Path) -> Result<Self, DeadLetterStoreError> {
         if !path.exists() {
-            return Err(LetterStoreError::Missing { path: path.to_owned() });
+            return Err(DeadLetterStoreError::Missing { path: path.to_owned() });
         }
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut store = Self::connect(path, flags)?;
@@ -153,9 +153,9 @@ impl LetterStore {
     }
 
     /// Counts the dead letters of one pipeline, without taking a write lock or creating the file.
-    pub(super) fn count(path: &Path, pipeline: &str) -> Result<StoredLetters, LetterStoreError> {
+    pub(super) fn count(path: &Path, pipeline: &str) -> Result<DeadLetterCounts, DeadLetterStoreError> {
         if !path.exists() {
-            return Ok(StoredLetters::default());
+            return Ok(DeadLetterCounts::default());
         }
         let store = Self::connect(
             path,
@@ -165,7 +165,7 @@ impl LetterStore {
                    FROM letters WHERE pipeline = ?1";
         let counted = store.connection.query_row(sql, [pipeline, PUBLISHED], |row| {
             let count = |index| row.get(index).map(i64::unsigned_abs);
-            Ok(StoredLetters {
+            Ok(DeadLetterCounts {
                 open: count(0)?,
                 replayed: count(1)?,
             })
@@ -173,7 +173,7 @@ impl LetterStore {
         counted.map_err(failure("read the file", path))
     }
 
-    fn connect(path: &Path, flags: OpenFlags) -> Result<Self, LetterStoreError> {
+    fn connect(path: &Path, flags: OpenFlags) -> Result<Self, DeadLetterStoreError> {
         let failed = failure("open the file", path);
         let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
         connection.busy_timeout(BUSY).map_err(failed)?;
@@ -186,7 +186,7 @@ impl LetterStore {
     }
 
     /// Sets the durability options, creates the table if the SQLite file is empty, and checks the schema version.
-    fn prepare(&mut self) -> Result<(), LetterStoreError> {
+    fn prepare(&mut self) -> Result<(), DeadLetterStoreError> {
         let path = self.path.clone();
         let failed = failure("prepare the file", &path);
         self.connection
@@ -211,8 +211,8 @@ impl LetterStore {
         match (version, tables) {
             (VERSION, _) => {}
             (0, 0) => transaction.execute_batch(SCHEMA).map_err(failed)?,
-            (0, _) => return Err(LetterStoreError::Foreign { path }),
-            (found, _) => return Err(LetterStoreError::Version { path, found }),
+            (0, _) => return Err(DeadLetterStoreError::Foreign { path }),
+            (found, _) => return Err(DeadLetterStoreError::Version { path, found }),
         }
         transaction.commit().map_err(failed)
     }
@@ -222,7 +222,7 @@ impl LetterStore {
     ///
     /// # Errors
     /// The write failed. Either all of the dead letters are stored, or none.
-    pub fn park(&mut self, letters: &[Letter]) -> Result<(), LetterStoreError> {
+    pub fn insert(&mut self, letters: &[StoredDeadLetter]) -> Result<(), DeadLetterStoreError> {
         self.purge_now_and_then()?;
         let failed = failure("write to the file", &self.path);
         let transaction = self.connection.transaction().map_err(failed)?;
@@ -267,7 +267,7 @@ impl LetterStore {
     }
 
     /// Deletes the dead letters that are past their retention, at most once in each `PURGE_EVERY`.
-    fn purge_now_and_then(&mut self) -> Result<(), LetterStoreError> {
+    fn purge_now_and_then(&mut self) -> Result<(), DeadLetterStoreError> {
         let Some(retention) = self.retention else {
             return Ok(());
         };
@@ -281,7 +281,7 @@ impl LetterStore {
         let purged = self
             .connection
             .execute("DELETE FROM letters WHERE parked_at < ?1", [rfc3339(limit)]);
-        let count = purged.map_err(|source| LetterStoreError::Sqlite {
+        let count = purged.map_err(|source| DeadLetterStoreError::Sqlite {
             what: "purge the file",
             path: self.path.clone(),
             source,
@@ -296,7 +296,7 @@ impl LetterStore {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn each(&self, mut take: impl FnMut(StoredLetter)) -> Result<(), LetterStoreError> {
+    pub fn each(&self, mut take: impl FnMut(DeadLetterRow)) -> Result<(), DeadLetterStoreError> {
         let failed = failure("read the file", &self.path);
         let sql = format!("SELECT {COLUMNS} FROM letters ORDER BY id");
         let mut statement = self.connection.prepare_cached(&sql).map_err(failed)?;
@@ -310,7 +310,7 @@ impl LetterStore {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn mark(&self, id: i64, now: SystemTime, outcome: &str) -> Result<(), LetterStoreError> {
+    pub fn mark(&self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeadLetterStoreError> {
         self.change(
             "UPDATE letters SET replayed_at = ?2, replay_outcome = ?3 WHERE id = ?1",
             params![id, rfc3339(now), outcome],
@@ -321,7 +321,7 @@ impl LetterStore {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn remove(&mut self, ids: &[i64]) -> Result<(), LetterStoreError> {
+    pub fn remove(&mut self, ids: &[i64]) -> Result<(), DeadLetterStoreError> {
         let failed = failure("write to the file", &self.path);
         // Use one transaction for all deletions, because each commit syncs to disk.
         let transaction = self.connection.transaction().map_err(failed)?;
@@ -336,9 +336,9 @@ impl LetterStore {
         transaction.commit().map_err(failed)
     }
 
-    fn change(&self, sql: &str, parameters: impl rusqlite::Params) -> Result<(), LetterStoreError> {
+    fn change(&self, sql: &str, parameters: impl rusqlite::Params) -> Result<(), DeadLetterStoreError> {
         let changed = self.connection.execute(sql, parameters);
-        changed.map(|_| ()).map_err(|source| LetterStoreError::Sqlite {
+        changed.map(|_| ()).map_err(|source| DeadLetterStoreError::Sqlite {
             what: "write to the file",
             path: self.path.clone(),
             source,
@@ -347,20 +347,20 @@ impl LetterStore {
 }
 
 /// Returns a function that wraps an SQLite error with the attempted action and the file's path.
-fn failure(what: &'static str, path: &Path) -> impl Fn(rusqlite::Error) -> LetterStoreError + Copy {
-    move |source| LetterStoreError::Sqlite {
+fn failure(what: &'static str, path: &Path) -> impl Fn(rusqlite::Error) -> DeadLetterStoreError + Copy {
+    move |source| DeadLetterStoreError::Sqlite {
         what,
         path: path.to_owned(),
         source,
     }
 }
 
-fn kept(row: &Row<'_>) -> rusqlite::Result<StoredLetter> {
+fn kept(row: &Row<'_>) -> rusqlite::Result<DeadLetterRow> {
     let bytes = |index| Ok::<_, rusqlite::Error>(row.get::<_, Option<Vec<u8>>>(index)?.map(Bytes::from));
     let (replayed_at, outcome): (Option<String>, Option<String>) = (row.get(20)?, row.get(21)?);
-    Ok(StoredLetter {
+    Ok(DeadLetterRow {
         id: row.get(0)?,
-        letter: Letter {
+        letter: StoredDeadLetter {
             pipeline: row.get(1)?,
             source: row.get(2)?,
             sink: row.get(3)?,
@@ -441,8 +441,8 @@ mod tests {
         }
     }
 
-    fn letter(position: &str) -> Letter {
-        Letter {
+    fn letter(position: &str) -> StoredDeadLetter {
+        StoredDeadLetter {
             pipeline: "orders".to_owned(),
             source: "pg1".to_owned(),
             sink: "k".to_owned(),
@@ -478,7 +478,7 @@ mod tests {
         }
     }
 
-    fn all(store: &LetterStore) -> Vec<StoredLetter> {
+    fn all(store: &DeadLetterStore) -> Vec<DeadLetterRow> {
         let mut all = Vec::new();
         store.each(|kept| all.push(kept)).unwrap();
         all
@@ -487,15 +487,15 @@ mod tests {
     #[test]
     fn letters_come_back_as_they_were_and_an_event_has_one() {
         let folder = tempfile::tempdir().unwrap();
-        let mut store = LetterStore::open(&file(folder.path())).unwrap();
+        let mut store = DeadLetterStore::open(&file(folder.path())).unwrap();
         let (one, mut two) = (letter("0/1"), letter("0/2"));
-        store.park(&[one.clone(), two.clone()]).unwrap();
+        store.insert(&[one.clone(), two.clone()]).unwrap();
         two.error = "still no".to_owned();
         store.mark(1, SystemTime::UNIX_EPOCH, "published").unwrap();
-        store.park(std::slice::from_ref(&two)).unwrap();
+        store.insert(std::slice::from_ref(&two)).unwrap();
         drop(store);
 
-        let mut store = LetterStore::open_existing(&file(folder.path()).path).unwrap();
+        let mut store = DeadLetterStore::open_existing(&file(folder.path()).path).unwrap();
         let kept = all(&store);
         assert_eq!(kept.iter().map(|kept| &kept.letter).collect::<Vec<_>>(), [&one, &two]);
         let replayed = Some(("1970-01-01T00:00:00.000Z".to_owned(), "published".to_owned()));
@@ -511,18 +511,18 @@ mod tests {
             retention: Some(Duration::from_secs(24 * 60 * 60)),
             ..file(folder.path())
         };
-        let mut store = LetterStore::open(&file).unwrap();
-        let fresh = Letter {
+        let mut store = DeadLetterStore::open(&file).unwrap();
+        let fresh = StoredDeadLetter {
             parked_at: rfc3339(SystemTime::now()),
             ..letter("0/2")
         };
-        store.park(&[letter("0/1"), fresh.clone()]).unwrap();
+        store.insert(&[letter("0/1"), fresh.clone()]).unwrap();
         drop(store);
-        let mut store = LetterStore::open(&file).unwrap();
-        store.park(&[]).unwrap();
+        let mut store = DeadLetterStore::open(&file).unwrap();
+        store.insert(&[]).unwrap();
         assert_eq!(
             all(&store).iter().map(|kept| &kept.letter).collect::<Vec<_>>(),
-            [&Letter {
+            [&StoredDeadLetter {
                 parked_at: fresh.parked_at.clone(),
                 ..fresh
             }]
@@ -534,19 +534,19 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sqlite");
         assert!(matches!(
-            LetterStore::open_existing(&path),
-            Err(LetterStoreError::Missing { .. })
+            DeadLetterStore::open_existing(&path),
+            Err(DeadLetterStoreError::Missing { .. })
         ));
         let other = Connection::open(&path).unwrap();
         other.execute_batch("CREATE TABLE accounts (id INTEGER)").unwrap();
         assert!(matches!(
-            LetterStore::open_existing(&path),
-            Err(LetterStoreError::Foreign { .. })
+            DeadLetterStore::open_existing(&path),
+            Err(DeadLetterStoreError::Foreign { .. })
         ));
         other.execute_batch("PRAGMA user_version = 9").unwrap();
         assert!(matches!(
-            LetterStore::open_existing(&path),
-            Err(LetterStoreError::Version { found: 9, .. })
+            DeadLetterStore::open_existing(&path),
+            Err(DeadLetterStoreError::Version { found: 9, .. })
         ));
         let path = folder.path().join("b.sqlite");
         std::fs::write(
@@ -554,9 +554,9 @@ mod tests {
             "no database at all, and longer than a header of one hundred bytes, which SQLite looks at first",
         )
         .unwrap();
-        let error = LetterStore::open_existing(&path).unwrap_err();
+        let error = DeadLetterStore::open_existing(&path).unwrap_err();
         assert!(
-            matches!(error, LetterStoreError::Sqlite { .. }) && !error.can_heal(),
+            matches!(error, DeadLetterStoreError::Sqlite { .. }) && !error.can_heal(),
             "{error:?}"
         );
     }

@@ -16,13 +16,13 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Headers, Message};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use super::{Letter, LetterId, ListedLetter, Replay};
+use super::{DeadLetterId, ListedDeadLetter, Replay, StoredDeadLetter};
 use crate::clients::kafka::connection::{client_config, no_answer};
 use crate::clients::kafka::remedies::client_reason;
 use crate::config::pipeline::{HeaderNames, HeadersAs, Processor};
 use crate::config::{self, Pipeline};
 use crate::model::calendar::rfc3339;
-use crate::model::dead_letter::letter_headers as names;
+use crate::model::dead_letter::dead_letter_headers as names;
 use crate::model::record::{About, Header, OrderingKey, Record};
 
 const REQUEST: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ const MARKER: &str = "tailpost-dlq-replayed/";
 
 /// Why the dead-letter topic cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LetterTopicError {
+pub(crate) enum DeadLetterTopicError {
     #[error("cannot create the Kafka client for the dead-letter topic: {reason}")]
     Client { reason: String },
     #[error(
@@ -96,7 +96,7 @@ impl FieldNames {
 #[derive(Debug, Default)]
 pub(crate) struct TopicContents {
     /// The dead letters, oldest first.
-    pub(crate) letters: Vec<ListedLetter>,
+    pub(crate) letters: Vec<ListedDeadLetter>,
     /// The offset after the last record, for each partition that has records.
     pub(crate) ends: BTreeMap<i32, i64>,
 }
@@ -104,9 +104,9 @@ pub(crate) struct TopicContents {
 /// The kind of a record in the dead-letter topic: a dead letter, a replay marker, or neither.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    Letter(Box<Letter>),
+    DeadLetter(Box<StoredDeadLetter>),
     Marker {
-        of: LetterId,
+        of: DeadLetterId,
         replay: Replay,
     },
     /// A record that is neither a dead letter nor a replay marker, so another producer wrote it.
@@ -122,20 +122,20 @@ pub(crate) fn read(
     kafka: &config::Kafka,
     topic: &str,
     fields: &FieldNames,
-    wanted: impl Fn(LetterId, &Letter) -> bool,
-) -> Result<TopicContents, LetterTopicError> {
+    wanted: impl Fn(DeadLetterId, &StoredDeadLetter) -> bool,
+) -> Result<TopicContents, DeadLetterTopicError> {
     let mut held = TopicContents::default();
     let mut replays = HashMap::new();
     scan(kafka, topic, fields, &BTreeMap::new(), |id, meaning| {
-        if let LetterId::Record { partition, offset } = id {
+        if let DeadLetterId::Record { partition, offset } = id {
             held.ends.insert(partition, offset + 1);
         }
         match meaning {
-            Meaning::Letter(letter) if wanted(id, &letter) => {
+            Meaning::DeadLetter(letter) if wanted(id, &letter) => {
                 let (letter, replay) = (*letter, None);
-                held.letters.push(ListedLetter { id, letter, replay });
+                held.letters.push(ListedDeadLetter { id, letter, replay });
             }
-            Meaning::Letter(_) => {}
+            Meaning::DeadLetter(_) => {}
             Meaning::Marker { of, replay } => {
                 replays.insert(of, replay);
             }
@@ -158,14 +158,14 @@ pub(super) fn scan(
     topic: &str,
     fields: &FieldNames,
     from: &BTreeMap<i32, i64>,
-    mut take: impl FnMut(LetterId, Meaning),
-) -> Result<BTreeMap<i32, Range<i64>>, LetterTopicError> {
+    mut take: impl FnMut(DeadLetterId, Meaning),
+) -> Result<BTreeMap<i32, Range<i64>>, DeadLetterTopicError> {
     let consumer = consumer(kafka)?;
     let failed = |error: &KafkaError| failed(kafka, topic, error);
     // Fetch the metadata of all topics: asking for one topic by name may create it.
     let metadata = consumer.fetch_metadata(None, REQUEST).map_err(|error| failed(&error))?;
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else {
-        return Err(LetterTopicError::Missing {
+        return Err(DeadLetterTopicError::Missing {
             topic: topic.to_owned(),
         });
     };
@@ -196,7 +196,7 @@ pub(super) fn scan(
         let message = match consumer.poll(POLL) {
             None if last.elapsed() < PATIENCE => continue,
             None => {
-                return Err(LetterTopicError::Stuck {
+                return Err(DeadLetterTopicError::Stuck {
                     topic: topic.to_owned(),
                 });
             }
@@ -215,7 +215,7 @@ pub(super) fn scan(
             open.remove(&partition);
         }
         take(
-            LetterId::Record { partition, offset },
+            DeadLetterId::Record { partition, offset },
             meaning(record(&message), fields),
         );
     }
@@ -225,7 +225,7 @@ pub(super) fn scan(
     Ok(kept)
 }
 
-fn by_dead_letter_time(one: &ListedLetter, other: &ListedLetter) -> Ordering {
+fn by_dead_letter_time(one: &ListedDeadLetter, other: &ListedDeadLetter) -> Ordering {
     let at = one.letter.parked_at.cmp(&other.letter.parked_at);
     at.then_with(|| one.id.cmp(&other.id))
 }
@@ -262,7 +262,7 @@ fn meaning(mut record: Record, fields: &FieldNames) -> Meaning {
     };
     if text(names::REASON).is_some() {
         record.about = Some(Box::new(fields.about(&record.headers)));
-        return Meaning::Letter(Box::new(Letter::of_record(&record)));
+        return Meaning::DeadLetter(Box::new(StoredDeadLetter::of_record(&record)));
     }
     let key = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
     let of = key.and_then(|key| key.strip_prefix(MARKER)?.parse().ok());
@@ -305,7 +305,7 @@ impl ClientContext for QuietTopicContext {
 
 impl ConsumerContext for QuietTopicContext {}
 
-fn consumer(kafka: &config::Kafka) -> Result<BaseConsumer<QuietTopicContext>, LetterTopicError> {
+fn consumer(kafka: &config::Kafka) -> Result<BaseConsumer<QuietTopicContext>, DeadLetterTopicError> {
     let mut settings = client_config(kafka);
     settings
         // librdkafka needs a group id to assign partitions. Nothing joins this group or commits offsets to it.
@@ -315,7 +315,7 @@ fn consumer(kafka: &config::Kafka) -> Result<BaseConsumer<QuietTopicContext>, Le
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "earliest");
     let made = settings.create_with_context(QuietTopicContext);
-    made.map_err(|error| LetterTopicError::Client {
+    made.map_err(|error| DeadLetterTopicError::Client {
         reason: client_reason(&error, kafka),
     })
 }
@@ -336,15 +336,15 @@ fn may_pass(error: &KafkaError) -> bool {
     )
 }
 
-fn failed(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> LetterTopicError {
+fn failed(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> DeadLetterTopicError {
     use RDKafkaErrorCode as Code;
     match error.rdkafka_error_code().unwrap_or(Code::Unknown) {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => {
-            LetterTopicError::Unavailable {
+            DeadLetterTopicError::Unavailable {
                 reason: no_answer(&kafka.brokers),
             }
         }
-        code => LetterTopicError::Refused {
+        code => DeadLetterTopicError::Refused {
             topic: topic.to_owned(),
             code,
         },
@@ -375,7 +375,7 @@ mod tests {
     fn a_marker_tells_of_its_letter_and_is_none() {
         let made = marker("dead", 2, 17, UNIX_EPOCH, "published");
         let expected = Meaning::Marker {
-            of: LetterId::Record {
+            of: DeadLetterId::Record {
                 partition: 2,
                 offset: 17,
             },
@@ -415,7 +415,7 @@ mod tests {
             },
             form: HeadersAs::Json,
         };
-        let Meaning::Letter(letter) = meaning(record(Some("7"), &headers), &fields) else {
+        let Meaning::DeadLetter(letter) = meaning(record(Some("7"), &headers), &fields) else {
             panic!("no letter");
         };
         assert_eq!(

@@ -13,7 +13,7 @@ use crate::model::row::{ColumnKind, Value};
 use crate::processors::envelope::ChangeWriter;
 use crate::processors::sample::{message, outbox_row, published, row, table, text};
 use crate::processors::{Chain, DeadLetters};
-use crate::stores::dead_letters::Letter;
+use crate::stores::dead_letters::StoredDeadLetter;
 
 const HASH: &str = "{path: payload.email, action: hash, key: 0123456789abcdef0123}";
 const STRICT: &str = "{type: outbox, topic: t, strict: true}";
@@ -38,19 +38,19 @@ fn mask(rules: &[&str]) -> String {
     format!("{{type: mask, rules: [{}]}}", rules.join(", "))
 }
 
-fn park(processors: &[&str], event: ChangeEvent) -> Letter {
+fn insert(processors: &[&str], event: ChangeEvent) -> StoredDeadLetter {
     let pipeline = pipeline(processors);
     let error = Chain::new(&pipeline).process(event).unwrap_err();
     let mut letters = DeadLetters::new(&pipeline).unwrap();
-    Letter::from(&letters.of_event(&error, SystemTime::now()).unwrap())
+    StoredDeadLetter::from(&letters.of_event(&error, SystemTime::now()).unwrap())
 }
 
-fn without_context(mut letter: Letter) -> Letter {
+fn without_context(mut letter: StoredDeadLetter) -> StoredDeadLetter {
     letter.notes.retain(|(name, _)| name != CONTEXT);
     letter
 }
 
-fn replay(letter: &Letter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RevivalError> {
+fn replay(letter: &StoredDeadLetter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RevivalError> {
     let pipeline = pipeline(processors);
     let Revived { event, processors } = letter.stored_event().unwrap().revive(&pipeline, is_masked)?;
     Ok(published(

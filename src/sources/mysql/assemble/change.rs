@@ -179,7 +179,7 @@ impl BinlogAssembler {
         group.has_outbox_update |= operation == Operation::Update;
         let count = count_rows(plan, rows.head.kind, &rows.body);
         let count = count.map_err(|source| self.unreadable(group, name, source))?;
-        match self.tables.passes_over(operation) {
+        match self.tables.skip_reason(operation) {
             Some(reason) => {
                 self.skip_rows(group, name, count, reason);
                 Ok(())
@@ -326,7 +326,7 @@ impl BinlogAssembler {
     /// Counts and skips a row that produces no event or was already processed. Returns `false` if the row must be
     /// emitted.
     fn passes_one(&mut self, group: &mut Group, table: &Arc<str>, selection: Selection, operation: Operation) -> bool {
-        if let (Selection::Outbox, Some(reason)) = (selection, self.tables.passes_over(operation)) {
+        if let (Selection::Outbox, Some(reason)) = (selection, self.tables.skip_reason(operation)) {
             self.skip_rows(group, table, 1, reason);
             return true;
         }
@@ -354,7 +354,7 @@ impl BinlogAssembler {
         let selected = target.and_then(|table| Some((table, self.tables.selection_of_name(table)?)));
         match (selected, verb) {
             // Only INSERTs into an outbox produce events, so an UPDATE or DELETE without rows loses nothing.
-            (Some((table, Selection::Outbox)), Verb::Update) => match self.tables.passes_over(Operation::Update) {
+            (Some((table, Selection::Outbox)), Verb::Update) => match self.tables.skip_reason(Operation::Update) {
                 Some(reason) => self.held.skip(reason, 1),
                 None => return self.bare_change(group, Selection::Outbox, table, Operation::Update),
             },

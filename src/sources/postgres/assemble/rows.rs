@@ -124,7 +124,7 @@ impl PgoutputAssembler {
             }
         };
         if selection == Selection::Outbox {
-            if let Some(reason) = self.selector.passes_over(operation) {
+            if let Some(reason) = self.selector.skip_reason(operation) {
                 return Ok(RowOutcome::Skip(reason));
             }
             if operation == Operation::Update {
