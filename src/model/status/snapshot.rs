@@ -172,6 +172,8 @@ impl PipelineStatus {
 
     /// Takes a snapshot in which up to `max_attempts` failed attempts against a reachable target do not affect
     /// readiness.
+    ///
+    /// This is one long function because the order of its reads and locks is what keeps the counts consistent.
     pub(crate) fn snapshot_with(&self, max_attempts: Option<u32>) -> Snapshot {
         // Read the pause flags before the in-flight counts, so that the counts include every record sent before the
         // pause.
@@ -202,25 +204,7 @@ impl PipelineStatus {
         let registry_trouble = all()
             .filter(|(status, _)| status.required || self.quorum.is_some())
             .find_map(|(_, inner)| inner.registry_trouble.clone());
-        let (mut dead_lettered, mut sequence_faults) = (BTreeMap::new(), BTreeMap::new());
-        let mut retry_delays = Histogram::default();
-        let mut dead_letters_of_late = 0;
-        for (_, inner) in all() {
-            retry_delays.merge(&inner.retry_delays);
-            dead_letters_of_late += inner
-                .recent_dead_letters
-                .as_ref()
-                .map_or(0, |rate| rate.of_late(Instant::now()));
-            for (reason, count) in &inner.totals.dead_lettered {
-                *dead_lettered.entry(*reason).or_default() += count;
-            }
-            for (fault, count) in &inner.totals.sequence_faults {
-                *sequence_faults.entry(*fault).or_default() += count;
-            }
-        }
-        let key_conflicts = all().map(|(_, inner)| inner.totals.key_conflicts).sum();
-        let last_error = all().filter_map(|(_, inner)| inner.last_error.clone());
-        let last_error = last_error.max_by_key(|(_, at)| *at);
+        let all_sinks = SumOfSinks::of(all().map(|(_, inner)| inner));
         drop(further);
         let trouble_of_sinks = self.trouble_of_sinks(&sinks, max_attempts);
         let (state, since) = inner.shown();
@@ -246,12 +230,12 @@ impl PipelineStatus {
             not_ready,
             paused: inner.paused_since.is_some(),
             rests,
-            last_error_at: last_error.as_ref().map(|(_, at)| *at),
-            last_error: last_error.map(|(text, _)| text),
-            dead_lettered,
-            dead_letters_of_late,
-            sequence_faults,
-            key_conflicts,
+            last_error_at: all_sinks.last_error.as_ref().map(|(_, at)| *at),
+            last_error: all_sinks.last_error.map(|(text, _)| text),
+            dead_lettered: all_sinks.dead_lettered,
+            dead_letters_of_late: all_sinks.dead_letters_of_late,
+            sequence_faults: all_sinks.sequence_faults,
+            key_conflicts: all_sinks.key_conflicts,
             retry: inner.retry.filter(|_| is_waiting),
             totals: inner.totals.clone(),
             published_per_second: inner.published.per_second(Instant::now()),
@@ -273,10 +257,42 @@ impl PipelineStatus {
             stalled,
             delivery: inner.delivery.clone(),
             end_to_end: inner.end_to_end.clone(),
-            retry_delays,
+            retry_delays: all_sinks.retry_delays,
             stored_dead_letters: inner.stored_dead_letters,
             outbox_sizes: inner.outbox_sizes.clone(),
         }
+    }
+}
+
+/// The figures that a snapshot shows for all sinks together.
+#[derive(Default)]
+struct SumOfSinks {
+    dead_lettered: BTreeMap<&'static str, u64>,
+    dead_letters_of_late: u64,
+    sequence_faults: BTreeMap<SequenceFault, u64>,
+    key_conflicts: u64,
+    retry_delays: Histogram,
+    last_error: Option<(String, SystemTime)>,
+}
+
+impl SumOfSinks {
+    fn of<'a>(sinks: impl Iterator<Item = &'a StatusFields>) -> Self {
+        let mut sum = Self::default();
+        for sink in sinks {
+            sum.retry_delays.merge(&sink.retry_delays);
+            let recent = sink.recent_dead_letters.as_ref();
+            sum.dead_letters_of_late += recent.map_or(0, |rate| rate.of_late(Instant::now()));
+            for (reason, count) in &sink.totals.dead_lettered {
+                *sum.dead_lettered.entry(*reason).or_default() += count;
+            }
+            for (fault, count) in &sink.totals.sequence_faults {
+                *sum.sequence_faults.entry(*fault).or_default() += count;
+            }
+            sum.key_conflicts += sink.totals.key_conflicts;
+            let errors = sum.last_error.take().into_iter().chain(sink.last_error.clone());
+            sum.last_error = errors.max_by_key(|(_, at)| *at);
+        }
+        sum
     }
 }
 

@@ -220,9 +220,7 @@ impl BinlogStream {
                 }
                 continue;
             }
-            let place = self.assembler.place().log_place();
-            let reached = options.until.as_ref().is_some_and(|until| place >= until.log_place());
-            if reached && self.begun && self.assembler.is_between() {
+            if self.has_reached_end(options) {
                 break BinlogStreamEnd::Reached;
             }
             tokio::select! {
@@ -233,16 +231,12 @@ impl BinlogStream {
                     self.assembler.plan_gtid_switch(watched.gtid_switch());
                 }
                 _ = self.timer.tick() => {
-                    let silence = self.heard.elapsed();
-                    if silence >= if self.begun { SILENCE } else { SEARCH } {
-                        return Err(MysqlError::Silent { silence });
-                    }
+                    self.check_silence()?;
                     self.watch_progress(&watched, log)?;
                 }
                 read = read(&mut self.transport, &mut self.buffer, &self.pace) => {
                     self.heard = Instant::now();
-                    let filled = self.buffer.len() == self.buffer.capacity();
-                    self.pace.read(read?, filled, self.heard);
+                    self.pace.read(read?, self.buffer.len() == self.buffer.capacity(), self.heard);
                 }
             }
         };
@@ -251,6 +245,21 @@ impl BinlogStream {
         // Keep the lock until the last checkpoint is saved, so that no other instance starts from an older checkpoint.
         while log.confirmed.changed().await.is_ok() {}
         Ok(end)
+    }
+
+    /// Whether the stream is between two transactions, at or after the end position in `options`.
+    fn has_reached_end(&self, options: &BinlogStreamOptions) -> bool {
+        let place = self.assembler.place().log_place();
+        let reached = options.until.as_ref().is_some_and(|until| place >= until.log_place());
+        reached && self.begun && self.assembler.is_between()
+    }
+
+    fn check_silence(&self) -> Result<(), MysqlError> {
+        let silence = self.heard.elapsed();
+        match silence >= if self.begun { SILENCE } else { SEARCH } {
+            true => Err(MysqlError::Silent { silence }),
+            false => Ok(()),
+        }
     }
 
     fn report_news(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
