@@ -7,18 +7,20 @@ use super::html::message;
 use crate::model::dead_letter::DeadLetterReason;
 
 /// Words with which a remedy begins, and no cause does.
-const OPENINGS: [&str; 13] = [
+const OPENINGS: &[&str] = &[
     "ALTER ",
     "CREATE ",
     "GRANT ",
     "SELECT ",
     "SET GLOBAL ",
     "Create it",
+    "add the ",
+    "add this ",
     "check the ",
     "fix ",
     "give this ",
     "grant ",
-    "mend ",
+    "run ALTER ",
     "restore it",
     "stop the ",
 ];
