@@ -1,0 +1,183 @@
+//! Records that the sink refuses: the search for them, and their error policies.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
+    let bench = start("", 0, Script::default());
+    bench.give(batch(1..=4, None)).await;
+    bench.sent(4).await;
+    bench.acks.acked(Seq(0));
+    // The others of the batch are told only that another one was refused.
+    bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
+    bench
+        .acks
+        .failed(Seq(2), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+    bench.acks.failed(Seq(3), refused(DeliveryErrorKind::Unavailable));
+    assert_eq!(search_state_of(bench.relay).await, among(4));
+    assert!(
+        bench.acked.borrow().is_none(),
+        "the batch's end is no place to go on from"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn among_many_events_the_culprit_is_searched_in_groups() {
+    // The root of 81 at once.
+    let bench = start("", 81, Script::default());
+    bench.give(batch(1..=90, None)).await;
+    assert_eq!(bench.sent(9).await.len(), 9);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(bench.sent(9).await.len(), 9, "no more than a group is in flight");
+    (0..5).for_each(|seq| bench.acks.acked(Seq(seq)));
+    assert_eq!(bench.sent(14).await.len(), 14);
+    for seq in 5..14 {
+        let fault = DeliveryErrorKind::Record(RecordFault::Refused);
+        bench.acks.failed(Seq(seq), refused(fault));
+    }
+    let Bench { relay, acked, .. } = bench;
+    assert_eq!(
+        search_state_of(relay).await,
+        among(9),
+        "one of a group, and nobody knows which"
+    );
+    let acked = acked.borrow().clone();
+    assert_eq!(
+        acked.as_ref().and_then(change),
+        Some(5),
+        "what came before is not sent again"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_refused_is_waited_for_when_the_sink_breaks_first() {
+    let script = Script {
+        not_ready: vec!["3".to_owned()],
+        ready: [Err(SinkError::Kafka(KafkaSinkError::Fatal {
+            reason: "fatal".to_owned(),
+        }))]
+        .into(),
+        ..Script::default()
+    };
+    let bench = start("", 0, script);
+    bench.give(batch(1..=3, None)).await;
+    bench.sent(2).await;
+    // The sink has told that it is broken; the report of why comes behind.
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+    bench
+        .acks
+        .failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+    bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
+    assert_eq!(search_state_of(bench.relay).await, among(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_culprit_that_travels_alone_is_left_to_the_next_session() {
+    let bench = start("rejected: skip", 3, Script::default());
+    bench.give(batch(1..=3, None)).await;
+    assert_eq!(bench.sent(1).await, ["1"]);
+    bench.acks.acked(Seq(0));
+    assert_eq!(bench.sent(2).await, ["1", "2"]);
+    bench
+        .acks
+        .failed(Seq(1), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+    let Bench { relay, acked, sink, .. } = bench;
+    let SearchState { suspects, culprits, .. } = search_state_of(relay).await;
+    assert_eq!(suspects, 2, "it and what follows it");
+    assert_eq!(sink.0.lock().unwrap().sent.len(), 2, "nothing travelled beside it");
+    let culprits: Vec<_> = culprits.into_iter().map(|culprit| culprit.at).collect();
+    assert_eq!(culprits, [event(2, true).position]);
+    let Some(Position::Postgres(position)) = acked.borrow().clone() else {
+        panic!("a position")
+    };
+    assert_eq!(
+        position.partial.map(|partial| partial.change),
+        Some(Lsn(1)),
+        "the next session begins with it"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_former_session_found_to_be_the_culprit_follows_the_policy_in_its_place() {
+    let culprit = culprit(2, RecordFault::Refused);
+    let search_state = SearchState {
+        culprits: vec![culprit],
+        ..SearchState::default()
+    };
+    let mut bench = start_behind("rejected: skip", search_state, Script::default());
+    bench.give(batch(1..=3, None)).await;
+    assert_eq!(bench.sent(2).await, ["1", "3"]);
+    bench.acks.acked(Seq(0));
+    bench.acks.acked(Seq(1));
+    assert_eq!(bench.acked_change().await, None);
+    assert_eq!(
+        bench.status.snapshot().totals.skipped,
+        SkipCounts::from([(SkipReason::Rejected, 1)])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_culprit_that_travels_alone_halts_by_default() {
+    let bench = start("", 1, Script::default());
+    bench.give(batch(1..=1, None)).await;
+    bench.sent(1).await;
+    bench
+        .acks
+        .failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+    assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Halted(_)));
+    assert!(bench.acked.borrow().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_the_sink_will_never_take_is_rejected_in_its_place() {
+    let script = Script {
+        not_ready: vec!["2".to_owned()],
+        ready: [Err(SinkError::Delivery(refused(DeliveryErrorKind::Record(
+            RecordFault::Refused,
+        ))))]
+        .into(),
+        ..Script::default()
+    };
+    let mut bench = start("rejected: skip", 0, script);
+    bench.give(batch(1..=3, None)).await;
+    assert_eq!(bench.sent(2).await, ["1", "3"]);
+    bench.acks.acked(Seq(0));
+    bench.acks.acked(Seq(1));
+    assert_eq!(bench.acked_change().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_culprit_that_was_not_come_to_is_left_to_the_next_session_again() {
+    let known = culprit(3, RecordFault::TooLarge);
+    let bench = start_parking(
+        PARK,
+        OversizedDeadLetter::Halt,
+        SearchState {
+            culprits: vec![known.clone()],
+            ..among(1)
+        },
+        Script::default(),
+    );
+    bench.give(batch(1..=3, None)).await;
+    bench.sent(1).await;
+    bench.acks.failed(Seq(0), refused(DeliveryErrorKind::Unavailable));
+    assert_eq!(search_state_of(bench.relay).await.culprits, [known]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_culprit_of_another_history_of_the_log_is_none() {
+    let culprit = culprit(2, RecordFault::Refused);
+    let search_state = SearchState {
+        culprits: vec![culprit],
+        history: Some(LogHistory::Postgres {
+            system_identifier: 7,
+            timeline: 2,
+        }),
+        ..SearchState::default()
+    };
+    let bench = start_behind("rejected: skip", search_state, Script::default());
+    bench.give(batch(1..=3, None)).await;
+    assert_eq!(bench.sent(3).await, ["1", "2", "3"], "another event stands there");
+}

@@ -1,0 +1,230 @@
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::position::{Lsn, PostgresPosition};
+use crate::model::skip::SkipReason;
+
+fn position(base: u64) -> Position {
+    Position::Postgres(PostgresPosition {
+        system_identifier: 1,
+        timeline: 1,
+        base: Lsn(base),
+        partial: None,
+        last_event_end: Lsn::ZERO,
+    })
+}
+
+fn window(events: usize, bytes: u64) -> InFlightWindow {
+    InFlightWindow::new(WindowLimits {
+        events,
+        bytes,
+        uncommitted: None,
+    })
+}
+
+fn committing(events: usize, bytes: u64, uncommitted: usize) -> InFlightWindow {
+    InFlightWindow::new(WindowLimits {
+        events,
+        bytes,
+        uncommitted: Some(uncommitted),
+    })
+}
+
+fn advanced(window: &mut InFlightWindow) -> Progress {
+    let mut progress = Progress::default();
+    window.advance(&mut progress);
+    progress
+}
+
+#[test]
+fn a_boundary_is_reached_when_the_last_event_before_it_is_acked() {
+    let mut window = window(10, 100);
+    for _ in 0..3 {
+        window.sent(1, 0, Instant::now(), Fate::Published);
+    }
+    window.boundary(position(30), SkipCounts::default());
+    let acks = window.acks();
+    acks.acked(Seq(2));
+    acks.acked(Seq(0));
+    assert_eq!(advanced(&mut window).position, None);
+    acks.acked(Seq(1));
+    let progress = advanced(&mut window);
+    assert_eq!(progress.position, Some(position(30)));
+    assert_eq!(progress.settled.published, 3);
+    assert!(window.is_empty());
+}
+
+#[test]
+fn a_boundary_without_events_is_reached_at_once_and_counts_its_skips() {
+    let mut window = window(10, 100);
+    window.boundary(position(1), SkipCounts::from([(SkipReason::ForeignPrefix, 2)]));
+    window.boundary(position(2), SkipCounts::from([(SkipReason::ForeignPrefix, 3)]));
+    let progress = advanced(&mut window);
+    assert_eq!(progress.position, Some(position(2)));
+    assert_eq!(
+        progress.settled.skipped,
+        SkipCounts::from([(SkipReason::ForeignPrefix, 5)])
+    );
+}
+
+#[test]
+fn the_watermark_stops_at_a_failure() {
+    let mut window = window(10, 100);
+    for base in 0..2 {
+        window.sent(1, 0, Instant::now(), Fate::Published);
+        window.boundary(position(base), SkipCounts::default());
+    }
+    let error = DeliveryError {
+        kind: DeliveryErrorKind::Unavailable,
+        text: "gone".to_owned(),
+    };
+    window.acks().failed(Seq(0), error.clone());
+    window.acks().acked(Seq(1));
+    assert_eq!(advanced(&mut window).position, None);
+    assert_eq!(
+        window.take_failures(),
+        [Failure {
+            seq: Some(Seq(0)),
+            error
+        }]
+    );
+    assert_eq!(window.event_count(), 2);
+}
+
+#[test]
+fn a_full_window_has_a_place_for_the_position_that_is_committed_with_it() {
+    let mut window = committing(64, u64::MAX, 64);
+    while window.has_room(1) {
+        window.sent(1, 0, Instant::now(), Fate::Published);
+    }
+    let mark = window.next_seq();
+    window.sent(0, i64::MAX, Instant::now(), Fate::Position);
+    window.boundary(position(1), SkipCounts::default());
+    let acks = window.acks();
+    acks.acked(mark);
+    acks.committed_through(mark);
+    assert_eq!(advanced(&mut window).settled.published, 0, "only the position is acked");
+    (0..64).for_each(|seq| acks.acked(Seq(seq)));
+    let progress = advanced(&mut window);
+    assert_eq!(progress.settled.published, 64);
+    assert_eq!(progress.position, Some(position(1)));
+    assert_eq!(advanced(&mut window).settled.published, 0, "no bit is left behind");
+}
+
+#[test]
+fn what_is_acked_makes_room_and_is_settled_by_its_commit_alone() {
+    let mut window = committing(2, 20, 3);
+    let acks = window.acks();
+    let send = |window: &mut InFlightWindow| window.sent(10, 0, Instant::now(), Fate::Published);
+    (0..2).for_each(|_| send(&mut window));
+    assert!(!window.has_room(10) && !window.needs_commit(), "an ack will make room");
+    acks.acked(Seq(0));
+    assert_eq!(advanced(&mut window).settled, Settled::default());
+    assert_eq!(
+        (window.byte_count(), window.unacked_count(), window.event_count()),
+        (10, 1, 2)
+    );
+    assert!(window.has_room(10) && !window.has_room(11));
+    send(&mut window);
+    acks.acked(Seq(1));
+    advanced(&mut window);
+    assert!(!window.has_room(1) && window.needs_commit(), "three are uncommitted");
+    window.boundary(position(1), SkipCounts::default());
+    acks.committed_through(Seq(2));
+    assert_eq!(
+        advanced(&mut window).settled,
+        Settled::default(),
+        "the third is not acked yet"
+    );
+    acks.acked(Seq(2));
+    let progress = advanced(&mut window);
+    assert_eq!((progress.settled.published, progress.position), (3, Some(position(1))));
+    assert!(window.is_empty() && window.has_room(1000));
+}
+
+#[tokio::test]
+async fn a_report_is_heard_at_once_unless_much_is_in_flight() {
+    async fn is_heard(window: &InFlightWindow) -> bool {
+        tokio::select! {
+            biased; // what is there already counts as heard at once
+            () = window.changed() => true,
+            () = std::future::ready(()) => false,
+        }
+    }
+    let mut window = window(2 * GATHERING, u64::MAX);
+    let acks = window.acks();
+    window.sent(1, 0, Instant::now(), Fate::Published);
+    acks.acked(Seq(0));
+    assert!(is_heard(&window).await);
+    advanced(&mut window);
+    for _ in 0..GATHERING {
+        window.sent(1, 0, Instant::now(), Fate::Published);
+    }
+    acks.acked(Seq(1));
+    assert!(!is_heard(&window).await);
+    window.changed().await;
+    advanced(&mut window);
+    assert_eq!(window.event_count(), GATHERING - 1);
+}
+
+#[test]
+fn one_oversized_event_is_let_in_alone() {
+    let mut window = window(10, 100);
+    assert!(window.has_room(1000));
+    window.sent(1000, 0, Instant::now(), Fate::Published);
+    assert!(!window.has_room(0));
+    window.acks().acked(Seq(0));
+    advanced(&mut window);
+    assert!(window.has_room(1000));
+}
+
+proptest! {
+    /// Against a plain model: whatever the order of sends, boundaries, acks and commits, the position is the last boundary
+    /// before the first gap, never one beyond it, and of a sink that commits never one that is not committed.
+    #[test]
+    fn the_watermark_never_passes_a_gap(
+        commits in any::<bool>(),
+        steps in prop::collection::vec((0_u8..4, any::<prop::sample::Index>()), 0..400),
+    ) {
+        let mut window = if commits { committing(48, u64::MAX, 64) } else { window(64, u64::MAX) };
+        let acks = window.acks();
+        let (mut acked, mut waiting, mut committed) = (BTreeSet::new(), Vec::new(), 0);
+        let mut boundaries: Vec<(u64, u64)> = Vec::new();
+        let mut reached = None;
+        for (number, (step, pick)) in steps.into_iter().enumerate() {
+            match step {
+                0 if window.has_room(1) => {
+                    waiting.push(window.next_seq());
+                    window.sent(1, 0, Instant::now(), Fate::Published);
+                }
+                1 => {
+                    boundaries.push((window.next, number as u64));
+                    window.boundary(position(number as u64), SkipCounts::default());
+                }
+                2 if !waiting.is_empty() => {
+                    let seq = waiting.swap_remove(pick.index(waiting.len()));
+                    acked.insert(seq.0);
+                    acks.acked(seq);
+                }
+                3 if commits && window.next > 0 => {
+                    let last = Seq(pick.index(window.next as usize) as u64);
+                    committed = committed.max(last.0 + 1);
+                    acks.committed_through(last);
+                }
+                _ => {}
+            }
+            if let Some(position) = advanced(&mut window).position {
+                reached = Some(position);
+            }
+            let first_gap = (0..).find(|seq| !acked.contains(seq)).unwrap_or(0);
+            let settled = if commits { first_gap.min(committed) } else { first_gap };
+            let expected = boundaries.iter().rev().find(|(upto, _)| *upto <= settled).map(|(_, base)| position(*base));
+            prop_assert_eq!(&reached, &expected);
+            prop_assert_eq!(window.byte_count(), window.next - first_gap);
+            prop_assert_eq!(window.event_count() as u64, window.next - settled);
+        }
+    }
+}
