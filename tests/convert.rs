@@ -8,8 +8,6 @@ use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mysql::prelude::Queryable;
-
 use crate::support::TestBed;
 use crate::support::cli::{Ended, tailpost, tailpost_reading};
 use crate::support::mysql::Flavor;

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use mysql::prelude::Queryable;
 use postgres::config::Host;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -238,11 +237,11 @@ fn same_on_mysql(name: &str, change: impl FnOnce(&mut Case)) {
         }
     };
     run(&case.ddl);
-    let url = mysql::Opts::from_url(&bed.database.mysql.url).unwrap();
+    let url = mysql_async::Opts::from_url(&bed.database.mysql.url).unwrap();
     let place = [
-        ("database.hostname", url.get_ip_or_hostname().into_owned()),
-        ("database.port", url.get_tcp_port().to_string()),
-        ("database.user", url.get_user().unwrap().to_owned()),
+        ("database.hostname", url.ip_or_hostname().to_owned()),
+        ("database.port", url.tcp_port().to_string()),
+        ("database.user", url.user().unwrap().to_owned()),
         ("database.password", "${env:TAILPOST_TEST_PASSWORD}".to_owned()),
         ("database.include.list", bed.name.clone()),
         ("table.include.list", format!("{}.{name}", bed.name)),

@@ -1,6 +1,5 @@
 //! The members of `source` in the Debezium envelope that say where a change came from.
 
-use mysql::prelude::Queryable;
 use serde_json::{Value, json};
 
 use crate::support::mysql_bed::MysqlBed;
@@ -31,7 +30,7 @@ fn pos_is_the_start_of_the_rows_event(db: Db) {
     relay.run_once();
     for (row, source) in sources(&bed, 2).iter().enumerate() {
         let (file, pos) = (source["file"].as_str().unwrap(), &source["pos"]);
-        let event: Option<mysql::Row> = bed
+        let event: Option<mysql_async::Row> = bed
             .admin()
             .query_first(format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1"))
             .unwrap();

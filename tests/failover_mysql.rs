@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use mysql::Conn;
-use mysql::prelude::Queryable;
-
 use crate::support::app::{App, Door};
 use crate::support::load::{Load, Plan};
 use crate::support::mysql::{Flavor, Mysql, Script, connect, replicate};
 use crate::support::mysql_bed::{Gtids, MysqlBed, gtids};
+use crate::support::mysql_conn::Conn;
 use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
@@ -145,7 +143,7 @@ impl Pair {
 }
 
 fn port(url: &str) -> u16 {
-    mysql::Opts::from_url(url).expect("a MySQL URL").get_tcp_port()
+    mysql_async::Opts::from_url(url).expect("a MySQL URL").tcp_port()
 }
 
 fn emit(bed: &MysqlBed, payload: &str) {
@@ -271,14 +269,14 @@ fn a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it(db: Db) {
     admin.run("FLUSH BINARY LOGS").unwrap();
     emit(&pair.bed, "3");
     pair.wait_replicated();
-    let files: Vec<mysql::Row> = admin.query("SHOW BINARY LOGS").unwrap();
+    let files: Vec<mysql_async::Row> = admin.query("SHOW BINARY LOGS").unwrap();
     let newest: String = files.last().expect("a file").get(0).unwrap();
     pair.primary_server.kill();
     pair.promote();
     // A server leaves what it still uses itself, and says no word of it.
     eventually(DEADLINE, "the older files are purged", || {
         admin.run(&format!("PURGE BINARY LOGS TO '{newest}'")).unwrap();
-        let files: Vec<mysql::Row> = admin.query("SHOW BINARY LOGS").unwrap();
+        let files: Vec<mysql_async::Row> = admin.query("SHOW BINARY LOGS").unwrap();
         files.first().and_then(|file| file.get::<String, _>(0)).as_deref() == Some(newest.as_str())
     });
     relay.start();

@@ -2,8 +2,6 @@
 
 use std::os::unix::fs::symlink;
 
-use mysql::prelude::Queryable;
-
 use crate::support::mysql::Flavor;
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
-use mysql::prelude::Queryable;
 use serde_json::{Value, json};
 
 use crate::support::cli::{tailpost, tailpost_reading};
@@ -186,14 +185,14 @@ fn an_offset_is_taken_over_under_load() {
     app.query_drop(format!("CREATE TABLE outbox ({DDL}) ENGINE = BLACKHOLE"))
         .unwrap();
     bed.kafka.create_topic(&bed.topic("order"), 3, &[]);
-    let admin = mysql::Opts::from_url(&bed.database.mysql.admin_url).unwrap();
-    let user = mysql::Opts::from_url(&bed.database.mysql.url).unwrap();
+    let admin = mysql_async::Opts::from_url(&bed.database.mysql.admin_url).unwrap();
+    let user = mysql_async::Opts::from_url(&bed.database.mysql.url).unwrap();
     let own = json!({
         "connector.class": "io.debezium.connector.mysql.MySqlConnector",
-        "database.hostname": admin.get_ip_or_hostname(),
-        "database.port": admin.get_tcp_port().to_string(),
-        "database.user": admin.get_user(),
-        "database.password": admin.get_pass(),
+        "database.hostname": admin.ip_or_hostname(),
+        "database.port": admin.tcp_port().to_string(),
+        "database.user": admin.user(),
+        "database.password": admin.pass(),
         "database.server.id": "700700",
         "database.include.list": bed.name,
         "table.include.list": format!("{}.outbox", bed.name),
@@ -207,7 +206,7 @@ fn an_offset_is_taken_over_under_load() {
     // No other reader is the administrator's.
     let readers = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{}' AND command LIKE 'Binlog Dump%'",
-        admin.get_user().unwrap()
+        admin.user().unwrap()
     );
     eventually(DEADLINE, "the binlog read", || {
         observer.query_first::<u64, _>(&readers).unwrap() > Some(0)
@@ -216,7 +215,7 @@ fn an_offset_is_taken_over_under_load() {
     wait_sent(&bed, SOME);
     let offsets = connect.stop();
     let dsn = format!("dsn: '{}'", bed.database.mysql.url);
-    let pipeline = converted(&connect, user.get_pass().unwrap());
+    let pipeline = converted(&connect, user.pass().unwrap());
     let lines: Vec<&str> = pipeline
         .lines()
         .map(|line| match line.trim_start().starts_with("dsn:") {

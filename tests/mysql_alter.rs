@@ -2,7 +2,6 @@
 
 mod random;
 
-use mysql::prelude::Queryable;
 use serde_json::{Value, json};
 
 use crate::support::binlog::{purge_all, wait_for_the_next_second};

@@ -221,7 +221,7 @@ fn a_binlog_that_never_expires_and_a_role_that_is_not_active_are_named() {
 /// A pipeline that logs in with another `user:password`.
 fn relay_as(bed: &MysqlBed, login: &str) -> Relay {
     let url = &bed.database.mysql.url;
-    let port = mysql::Opts::from_url(url).unwrap().get_tcp_port();
+    let port = mysql_async::Opts::from_url(url).unwrap().tcp_port();
     bed.relay(
         &bed.fill(ANY_OUTBOX)
             .replace(url, &format!("mysql://{login}@127.0.0.1:{port}")),

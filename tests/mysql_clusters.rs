@@ -94,7 +94,7 @@ fn a_server_with_innodb_read_only_is_not_taken_for_the_writer() {
     let [writer_at, reader_at] = [&writer, &reader].map(|server| {
         format!(
             "127.0.0.1:{}",
-            mysql::Opts::from_url(&bed.dsn_of(server)).unwrap().get_tcp_port()
+            mysql_async::Opts::from_url(&bed.dsn_of(server)).unwrap().tcp_port()
         )
     });
     // The DSN names no database: the reader lacks the bed's, and would be passed over for that.

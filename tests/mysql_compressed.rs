@@ -1,7 +1,5 @@
 //! Binlogs that are compressed: the same events, and nothing larger in memory than without.
 
-use mysql::prelude::Queryable;
-
 use crate::support::DEADLINE;
 use crate::support::binlog::Binlog;
 use crate::support::kafka::Record;
@@ -99,9 +97,9 @@ fn relayed(bed: &MysqlBed, relay: &mut Relay, script: &str, seen: usize) -> Vec<
 /// How many events of this kind the newest binlog file has.
 fn count_events(bed: &MysqlBed, kind: &str) -> usize {
     let mut admin = bed.admin();
-    let files: Vec<mysql::Row> = admin.query("SHOW BINARY LOGS").unwrap();
+    let files: Vec<mysql_async::Row> = admin.query("SHOW BINARY LOGS").unwrap();
     let file: String = files.last().expect("a file").get(0).unwrap();
-    let events: Vec<mysql::Row> = admin.query(format!("SHOW BINLOG EVENTS IN '{file}'")).unwrap();
+    let events: Vec<mysql_async::Row> = admin.query(format!("SHOW BINLOG EVENTS IN '{file}'")).unwrap();
     events
         .iter()
         .filter(|event| event.get::<String, _>(2).unwrap() == kind)

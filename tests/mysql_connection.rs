@@ -1,10 +1,8 @@
 //! Ways into MySQL and MariaDB: each transport, ssl-mode and authentication method, and what is said of those refused.
 
-use mysql::Conn;
-use mysql::prelude::Queryable;
-
 use crate::support::mysql::{Flavor, Script};
 use crate::support::mysql_bed::MysqlBed;
+use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
@@ -30,9 +28,9 @@ impl Door {
         let flavor = db.flavor().expect("a binlog");
         let server = OwnServer::mysql(flavor, options);
         let bed = MysqlBed::on(flavor, &server);
-        let url = mysql::Opts::from_url(&bed.database.mysql.url).expect("a MySQL URL");
+        let url = mysql_async::Opts::from_url(&bed.database.mysql.url).expect("a MySQL URL");
         Self {
-            port: url.get_tcp_port(),
+            port: url.tcp_port(),
             socket: server.variable(&format!("TAILPOST_TEST_{}_SOCKET", flavor.name().to_uppercase())),
             tls: server.variable("TAILPOST_TEST_TLS"),
             bed,

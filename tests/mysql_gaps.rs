@@ -3,8 +3,6 @@
 
 use std::fs;
 
-use mysql::prelude::Queryable;
-
 use crate::support::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::Script;
 use crate::support::mysql_bed::MysqlBed;

@@ -1,7 +1,5 @@
 //! Tables that the pipeline does not select cost `check` nothing.
 
-use mysql::prelude::Queryable;
-
 use crate::support::ANY_OUTBOX;
 use crate::support::binlog::Binlog;
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use mysql::prelude::Queryable;
 use tailpost::model::position::MysqlBase;
 
 use crate::support::binlog::{Binlog, insert, over_each_binlog, wait_for_the_next_second, wait_saved_to_the_end};

@@ -1,6 +1,5 @@
 //! Where reading begins and goes on in a binlog, by each way in which a place in it is named.
 
-use mysql::prelude::Queryable;
 use tailpost::model::position::MysqlBase;
 
 use crate::support::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};

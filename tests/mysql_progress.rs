@@ -134,8 +134,8 @@ fn a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_read
     // Nobody else writes to it: heartbeats come when nothing else does.
     let server = OwnServer::mysql(flavor, "");
     let bed = MysqlBed::on(flavor, &server);
-    let url = mysql::Opts::from_url(&bed.database.mysql.url).expect("a MySQL URL");
-    let mute = Mute::start(SocketAddr::from(([127, 0, 0, 1], url.get_tcp_port())));
+    let url = mysql_async::Opts::from_url(&bed.database.mysql.url).expect("a MySQL URL");
+    let mute = Mute::start(SocketAddr::from(([127, 0, 0, 1], url.tcp_port())));
     let dsn = format!("mysql://tailpost:tailpost-pw@{}/?ssl-mode=disabled", mute.address);
     let source = format!("id: src1, dsn: '{dsn}', start: <start>");
     let pipeline = format!("{ANY_OUTBOX}  delivery: {{progress_timeout: 5s}}\n").replace("<source>", &source);

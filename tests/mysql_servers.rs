@@ -1,7 +1,5 @@
 //! The MySQL and MariaDB servers that `tools/servers.sh` starts: what every test about a binlog takes for granted.
 
-use mysql::prelude::Queryable;
-
 use crate::support::mysql::{Database, Engine, Flavor, Mysql, Script, connect};
 use crate::support::server::OwnServer;
 
@@ -13,7 +11,7 @@ fn the_connector_sees_a_full_row_binlog() {
         let settings = "SELECT CONCAT_WS(' ', @@binlog_format, @@binlog_row_image, @@binlog_row_metadata, @@time_zone)";
         let settings: Option<String> = connector.query_first(settings).unwrap();
         assert_eq!(settings.as_deref(), Some("ROW FULL FULL +00:00"), "{flavor:?}");
-        let files: Vec<mysql::Row> = connector.query("SHOW BINARY LOGS").unwrap();
+        let files: Vec<mysql_async::Row> = connector.query("SHOW BINARY LOGS").unwrap();
         assert!(!files.is_empty(), "{flavor:?}");
 
         let mut app = database.app();

@@ -1,12 +1,12 @@
 //! What a binlog holds beside rows that were committed: statements in place of rows, what was rolled back, definitions in
 //! between.
 
-use mysql::prelude::Queryable;
-use mysql::{Conn, LocalInfileHandler};
+use mysql_async::{Opts, OptsBuilder, WhiteListFsHandler};
 
 use crate::support::binlog::{Binlog, values};
 use crate::support::mysql::{Flavor, Script};
 use crate::support::mysql_bed::MysqlBed;
+use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
@@ -30,9 +30,9 @@ fn insert(app: &mut Conn, payload: u32) {
 /// Where the binlog's last statement with this text ends.
 fn end_of_statement(bed: &MysqlBed, text: &str) -> String {
     let mut admin = bed.admin();
-    let files: Vec<mysql::Row> = admin.query("SHOW BINARY LOGS").unwrap();
+    let files: Vec<mysql_async::Row> = admin.query("SHOW BINARY LOGS").unwrap();
     let file: String = files.last().expect("a file").get(0).unwrap();
-    let events: Vec<mysql::Row> = admin.query(format!("SHOW BINLOG EVENTS IN '{file}'")).unwrap();
+    let events: Vec<mysql_async::Row> = admin.query(format!("SHOW BINLOG EVENTS IN '{file}'")).unwrap();
     let event = events.iter().rev().find(|event| {
         let (kind, info): (String, String) = (event.get(2).unwrap(), event.get(5).unwrap());
         kind == "Query" && info.contains(text)
@@ -312,7 +312,9 @@ fn all_that_may_stand_between_events_is_passed_over(db: Db) {
     let (bed, mut relay, _server) = own(db, "--local-infile=1");
     relay.start();
     relay.wait_ready();
-    let mut app = bed.admin();
+    let rows = tempfile::NamedTempFile::new().unwrap();
+    let options = OptsBuilder::from_opts(Opts::from_url(&bed.database.mysql.admin_url).unwrap());
+    let mut app = Conn::new(options.local_infile_handler(Some(WhiteListFsHandler::new([rows.path()])))).unwrap();
     insert(&mut app, 1);
     let user = format!("{}_between", bed.name);
     for statement in [
@@ -344,11 +346,9 @@ fn all_that_may_stand_between_events_is_passed_over(db: Db) {
         app.run(&statement)
             .unwrap_or_else(|error| panic!("{statement}: {error}"));
     }
-    app.set_local_infile_handler(Some(LocalInfileHandler::new(|_, file| {
-        use std::io::Write;
-        write!(file, "5\n6\n7\n")
-    })));
-    app.run("LOAD DATA LOCAL INFILE 'rows' INTO TABLE outbox (payload)")
+    std::fs::write(&rows, "5\n6\n7\n").unwrap();
+    let path = rows.path().display();
+    app.run(&format!("LOAD DATA LOCAL INFILE '{path}' INTO TABLE outbox (payload)"))
         .unwrap();
     relay.wait_published(7);
     assert_eq!(values(&bed, 7), ["1", "2", "3", "4", "5", "6", "7"]);

@@ -1,11 +1,9 @@
 //! XA transactions: their rows are in the binlog before it is known what becomes of them.
 
-use mysql::Conn;
-use mysql::prelude::Queryable;
-
 use crate::support::binlog::{Binlog, insert, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::Script;
 use crate::support::mysql_bed::MysqlBed;
+use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, found};
 
@@ -149,7 +147,7 @@ fn a_servers_restart_between_prepare_and_outcome_loses_and_doubles_nothing(binlo
     server.down();
     server.up();
     let mut admin = bed.admin();
-    let recovered: Vec<mysql::Row> = admin.query("XA RECOVER").unwrap();
+    let recovered: Vec<mysql_async::Row> = admin.query("XA RECOVER").unwrap();
     assert_eq!(recovered.len(), 2);
     decide(&mut admin, "ROLLBACK", "'undone'");
     decide(&mut admin, "COMMIT", "'kept'");

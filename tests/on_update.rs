@@ -1,7 +1,5 @@
 //! An application that updates its outbox, and what the processor's `on_update` says of that.
 
-use mysql::prelude::Queryable;
-
 use crate::support::cli::tailpost;
 use crate::support::mysql::{Engine, Flavor};
 use crate::support::mysql_bed::MysqlBed;

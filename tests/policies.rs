@@ -1,7 +1,5 @@
 //! An event that cannot go its way, among many that can: what the policy says happens to it, and nothing to the others.
 
-use mysql::prelude::Queryable;
-
 use crate::support::mysql::{Engine, Script};
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;

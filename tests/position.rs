@@ -4,8 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mysql::Row;
-use mysql::prelude::Queryable;
+use mysql_async::Row;
 use serde_json::{Value, json};
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
 use tailpost::stores::checkpoints::CheckpointStore;

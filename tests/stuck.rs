@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use mysql::prelude::Queryable;
-
 use crate::support::load::{Load, Plan};
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;

@@ -1,6 +1,5 @@
 //! Seeded random ALTER statements. The server says which columns each one leaves.
 
-use mysql::prelude::Queryable;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
@@ -42,7 +41,7 @@ fn write_and_alter(bed: &MysqlBed, random: &mut StdRng, table: &str, count: usiz
     let mut admin = bed.admin();
     let rounds = (0..count).map(|_| {
         let columns: Vec<String> = admin
-            .query_map(format!("SHOW COLUMNS FROM {table}"), |row: mysql::Row| {
+            .query_map(format!("SHOW COLUMNS FROM {table}"), |row: mysql_async::Row| {
                 row.get(0).unwrap()
             })
             .unwrap();

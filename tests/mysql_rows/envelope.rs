@@ -1,6 +1,5 @@
 //! Rows of ordinary tables in the native envelope: what it says of the change and of its place, and the record's key.
 
-use mysql::prelude::Queryable;
 use serde_json::{Value, json};
 
 use super::{TABLES, after, bed, envelopes, keys, relayed, run, version};

@@ -9,7 +9,6 @@ mod types;
 
 use std::collections::BTreeMap;
 
-use mysql::prelude::Queryable;
 use serde_json::Value;
 use serde_json::value::RawValue;
 

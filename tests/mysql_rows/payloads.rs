@@ -1,7 +1,6 @@
 //! Outbox events: the payload is what the application wrote, and ids, keys and headers are its cells' exact text.
 
-use mysql::Value as Param;
-use mysql::prelude::Queryable;
+use mysql_async::Value as Param;
 
 use super::{OUTBOXES, bed, keys, relayed, run, version};
 use crate::support::kafka::Record;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use mysql::prelude::Queryable;
-
 use super::cases::{CASES, Case, Shown};
 use super::{TABLES, bed, cells, relayed, version};
 use crate::support::mysql::Flavor;
@@ -74,7 +72,7 @@ fn every_type_arrives_as_the_server_prints_it(db: Db) {
         .zip(&columns)
         .map(|((kind, shown, ..), column)| oracle(kind, *shown, column));
     let oracles: Vec<String> = oracles.collect();
-    let printed: Vec<mysql::Row> = app
+    let printed: Vec<mysql_async::Row> = app
         .query(format!("SELECT {} FROM t ORDER BY id", oracles.join(", ")))
         .unwrap();
     app.query_drop("UPDATE t SET id = id + 100").unwrap();

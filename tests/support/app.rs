@@ -4,11 +4,11 @@
 
 use std::error::Error;
 
-use mysql::prelude::Queryable;
-use mysql::{Conn, Opts};
+use mysql_async::Opts;
 use postgres::{Client, NoTls};
 
 use super::mysql::Script;
+use super::mysql_conn::Conn;
 use super::{Db, Emit};
 
 /// An outbox event by its fields. What is None is absent: no member of the message, NULL in the row.
@@ -80,7 +80,7 @@ impl Event {
 }
 
 fn mysql_literal(text: Option<&str>) -> String {
-    mysql::Value::from(text).as_sql(false)
+    mysql_async::Value::from(text).as_sql(false)
 }
 
 fn postgres_literal(text: Option<&str>) -> String {

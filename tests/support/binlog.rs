@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use mysql::prelude::Queryable;
 use tailpost::model::position::BinlogPlace;
 
 use super::mysql::{Flavor, Script};
@@ -94,13 +93,14 @@ pub fn purge_all(bed: &MysqlBed) {
     // The server keeps a file while a reader or the storage engine needs it.
     eventually(DEADLINE, "one binlog file is left", || {
         bed.run(&format!("PURGE BINARY LOGS TO '{}'", log_end(bed).file));
-        bed.admin().query::<mysql::Row, _>("SHOW BINARY LOGS").unwrap().len() == 1
+        let files: Vec<mysql_async::Row> = bed.admin().query("SHOW BINARY LOGS").unwrap();
+        files.len() == 1
     });
 }
 
 /// Where the server's binlog ends.
 pub fn log_end(bed: &MysqlBed) -> BinlogPlace {
-    let files: Vec<mysql::Row> = bed.admin().query("SHOW BINARY LOGS").unwrap();
+    let files: Vec<mysql_async::Row> = bed.admin().query("SHOW BINARY LOGS").unwrap();
     let last = files.last().expect("a file");
     BinlogPlace {
         file: last.get::<String, _>(0).unwrap().into(),

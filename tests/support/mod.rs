@@ -18,6 +18,7 @@ pub mod lives;
 pub mod load;
 pub mod mysql;
 pub mod mysql_bed;
+pub mod mysql_conn;
 pub mod place;
 pub mod plot;
 pub mod positions;

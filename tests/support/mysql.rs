@@ -1,8 +1,8 @@
 //! MySQL's and MariaDB's side: addresses, a database of one's own, outbox tables, scripts.
 
-use mysql::prelude::Queryable;
-use mysql::{Conn, Opts};
+use mysql_async::Opts;
 
+use super::mysql_conn::Conn;
 use super::server::with_database;
 use super::{unique_name, variable};
 
@@ -69,7 +69,7 @@ pub fn connect(url: &str) -> Conn {
 
 /// Makes the server of a connection replicate all that the primary has.
 pub fn replicate(primary: &Mysql, replica: &mut Conn) {
-    let port = Opts::from_url(&primary.url).expect("a MySQL URL").get_tcp_port();
+    let port = Opts::from_url(&primary.url).expect("a MySQL URL").tcp_port();
     let statements = match primary.flavor {
         Flavor::Mysql => format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'admin', \
@@ -94,7 +94,7 @@ impl Database {
     pub fn new(server: &Mysql) -> Self {
         let name = unique_name();
         let app = Opts::from_url(&server.app_url).expect("a MySQL URL");
-        let app = app.get_user().expect("a URL with a user");
+        let app = app.user().expect("a URL with a user");
         connect(&server.admin_url)
             .run(&format!("CREATE DATABASE {name}; GRANT ALL ON {name}.* TO {app}@'%'"))
             .unwrap();
@@ -124,7 +124,7 @@ impl Drop for Database {
     fn drop(&mut self) {
         // A server of the test's own may be gone by now, and is wiped anyway.
         let dropped = Opts::from_url(&self.mysql.admin_url)
-            .map_err(mysql::Error::from)
+            .map_err(mysql_async::Error::from)
             .and_then(Conn::new)
             .and_then(|mut admin| admin.query_drop(format!("DROP DATABASE {}", self.name)));
         if let Err(error) = dropped {
@@ -146,22 +146,15 @@ pub trait Script {
     ///
     /// # Errors
     /// The first that fails; those behind it are not run.
-    fn run(&mut self, statements: &str) -> mysql::Result<()>;
+    fn run(&mut self, statements: &str) -> mysql_async::Result<()>;
 
     /// Makes an outbox table with the columns that a pipeline file expects by default.
     fn create_outbox(&mut self, table: &str, engine: Engine);
 }
 
-impl<Q: Queryable> Script for Q {
-    fn run(&mut self, statements: &str) -> mysql::Result<()> {
-        let mut results = self.query_iter(statements)?;
-        // Only a result that is read tells whether its statement failed.
-        while let Some(rows) = results.iter() {
-            for row in rows {
-                row?;
-            }
-        }
-        Ok(())
+impl Script for Conn {
+    fn run(&mut self, statements: &str) -> mysql_async::Result<()> {
+        self.query_drop(statements)
     }
 
     fn create_outbox(&mut self, table: &str, engine: Engine) {

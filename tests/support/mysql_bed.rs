@@ -4,13 +4,12 @@ use std::collections::HashSet;
 use std::fs;
 use std::ops::Deref;
 
-use mysql::Conn;
-use mysql::prelude::Queryable;
 use tailpost::model::gtid::{GtidSet, MariadbGtids};
 use tailpost::model::position::MysqlBase;
 
 use super::app::Door;
 use super::mysql::{Database, Engine, Flavor, Mysql, Script};
+use super::mysql_conn::Conn;
 use super::plot::Plot;
 use super::relay::Relay;
 use super::server::OwnServer;
@@ -98,8 +97,8 @@ impl MysqlBed {
 
     /// The password in the connector's DSN.
     pub fn password(&self) -> String {
-        let options = mysql::Opts::from_url(&self.database.mysql.url).expect("a MySQL URL");
-        options.get_pass().expect("a URL with a password").to_owned()
+        let options = mysql_async::Opts::from_url(&self.database.mysql.url).expect("a MySQL URL");
+        options.pass().expect("a URL with a password").to_owned()
     }
 
     /// Runs statements (`fill`ed) as the administrator, in a session of their own.

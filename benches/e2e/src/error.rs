@@ -20,7 +20,7 @@ pub enum BenchError {
     #[error("PostgreSQL: {what}")]
     Postgres { what: String, source: postgres::Error },
     #[error("MySQL or MariaDB: {what}")]
-    Mysql { what: String, source: mysql::Error },
+    Mysql { what: String, source: mysql_async::Error },
     #[error("Kafka: {what}")]
     Kafka {
         what: String,
@@ -69,7 +69,7 @@ impl<T> Tried<T> for Result<T, postgres::Error> {
     }
 }
 
-impl<T> Tried<T> for Result<T, mysql::Error> {
+impl<T> Tried<T> for Result<T, mysql_async::Error> {
     fn tried(self, what: impl Into<String>) -> Result<T, BenchError> {
         self.map_err(|source| BenchError::Mysql {
             what: what.into(),

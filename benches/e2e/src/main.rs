@@ -18,6 +18,9 @@ mod kafka;
 mod latency;
 mod machine;
 mod mysql;
+#[path = "../../../tests/support/mysql_conn.rs"]
+#[expect(dead_code, reason = "only the tests use some of the methods")]
+mod mysql_conn;
 mod pipeline;
 mod plot;
 mod postgres;

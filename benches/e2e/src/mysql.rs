@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
 
-use mysql::prelude::Queryable;
-use mysql::{Conn, Opts};
+use mysql_async::Opts;
 
 use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
 use crate::event::Spacing;
+use crate::mysql_conn::Conn;
 use crate::process::{Usage, run};
 use crate::servers::{Address, programs, variable};
 
@@ -100,7 +100,7 @@ impl Mysql {
             backlog.execute(statement)?;
         }
         backlog.gtids = backlog.gtids()?;
-        let files: Vec<mysql::Row> = backlog.conn.query("SHOW BINARY LOGS").tried("list binlog files")?;
+        let files: Vec<mysql_async::Row> = backlog.conn.query("SHOW BINARY LOGS").tried("list binlog files")?;
         backlog.file = files.last().and_then(|file| file.get(0)).unwrap_or_default();
         Ok(backlog)
     }
