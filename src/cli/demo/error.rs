@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use rdkafka::error::KafkaError;
 
-use crate::sources::MysqlError;
 use crate::stores::checkpoints::file::FileStoreError;
 
 use super::database::WantedPrograms;
@@ -69,8 +68,11 @@ pub(super) enum DemoError {
         action: &'static str,
         source: tokio_postgres::Error,
     },
-    #[error("work with the private server")]
-    Mysql(#[source] Box<MysqlError>),
+    #[error("cannot {action} (the demo's MySQL or MariaDB server)")]
+    Mysql {
+        action: &'static str,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("the private server's answer is `{found}`: expected {expected}")]
     Answer { expected: &'static str, found: String },
     #[error("{action} on the in-process Kafka broker")]
@@ -91,10 +93,4 @@ pub(super) enum DemoError {
     },
     #[error("write to stdout")]
     Output(#[from] io::Error),
-}
-
-impl From<MysqlError> for DemoError {
-    fn from(error: MysqlError) -> Self {
-        Self::Mysql(Box::new(error))
-    }
 }

@@ -17,7 +17,6 @@ use clap::ValueEnum;
 use tokio_postgres::Client as PostgresClient;
 
 use crate::model::position::LogPlace;
-use crate::sources::mysql::MysqlClient;
 
 use super::error::DemoError;
 use super::folder::Folder;
@@ -107,7 +106,7 @@ impl DemoServer {
     pub(super) fn dsn(&self) -> String {
         match self.database {
             DemoDatabase::Postgres => postgres::dsn(&self.socket),
-            DemoDatabase::Mysql | DemoDatabase::Mariadb => mysql::dsn(&self.socket, USER).to_string(),
+            DemoDatabase::Mysql | DemoDatabase::Mariadb => mysql::dsn(&self.socket).to_string(),
         }
     }
 
@@ -129,9 +128,7 @@ impl DemoServer {
     async fn administrator(&self) -> Result<DemoConnection, DemoError> {
         Ok(match self.database {
             DemoDatabase::Postgres => DemoConnection::Postgres(postgres::connect(&self.socket, "postgres").await?),
-            DemoDatabase::Mysql | DemoDatabase::Mariadb => {
-                DemoConnection::Mysql(Box::new(mysql::connect(&self.socket).await?))
-            }
+            DemoDatabase::Mysql | DemoDatabase::Mariadb => DemoConnection::Mysql(mysql::connect(&self.socket).await?),
         })
     }
 }
@@ -140,11 +137,11 @@ impl DemoServer {
 #[derive(Debug)]
 pub(super) enum DemoConnection {
     Postgres(PostgresClient),
-    Mysql(Box<MysqlClient>),
+    Mysql(mysql_async::Conn),
 }
 
 impl DemoConnection {
-    /// Runs SQL statements. Each statement must end with a `;` at the end of a line.
+    /// Runs SQL statements that are separated by `;`, and stops at the first error.
     pub(super) async fn execute(&mut self, action: &'static str, sql: &str) -> Result<(), DemoError> {
         match self {
             Self::Postgres(client) => postgres::execute(client, action, sql).await,

@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder, Row};
+
 use crate::cli::demo::error::DemoError;
 use crate::cli::demo::folder::Folder;
 use crate::cli::demo::process::{Farewell, Process};
 use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode};
 use crate::model::position::{BinlogPlace, LogPlace};
-use crate::sources::mysql;
-use crate::sources::mysql::MysqlClient;
 
 use super::programs::{Programs, WantedPrograms, installed, path_folders, said_by};
 use super::{DemoDatabase, START, USER, command};
@@ -182,10 +183,10 @@ pub(super) async fn start(
     Ok((process, socket))
 }
 
-/// Builds the connection settings for a user of the demo's server, where accounts have no password.
-pub(super) fn dsn(socket: &Path, user: &str) -> MysqlDsn {
+/// Builds the connection settings for the demo's pipeline file. The relay's user has no password.
+pub(super) fn dsn(socket: &Path) -> MysqlDsn {
     MysqlDsn {
-        user: user.to_owned(),
+        user: USER.to_owned(),
         password: None,
         hosts: vec![MysqlHost::Socket(socket.to_owned())],
         database: None,
@@ -200,43 +201,53 @@ pub(super) fn dsn(socket: &Path, user: &str) -> MysqlDsn {
 }
 
 /// Connects to the demo's server as `root`.
-pub(super) async fn connect(socket: &Path) -> Result<MysqlClient, DemoError> {
-    Ok(mysql::connect(&dsn(socket, "root")).await?)
+pub(super) async fn connect(socket: &Path) -> Result<Conn, DemoError> {
+    let options = OptsBuilder::default()
+        .socket(Some(socket.to_string_lossy()))
+        .user(Some("root"));
+    Conn::new(options).await.map_err(failed("connect"))
 }
 
-/// Runs SQL statements one by one, because the connection accepts only one statement in each query.
-pub(super) async fn execute(client: &mut MysqlClient, action: &'static str, sql: &str) -> Result<(), DemoError> {
-    for statement in sql.split_inclusive(";\n") {
-        client.query(action, statement.trim_end_matches([';', '\n'])).await?;
-    }
-    Ok(())
+pub(super) async fn execute(client: &mut Conn, action: &'static str, sql: &str) -> Result<(), DemoError> {
+    client.query_drop(sql).await.map_err(failed(action))
 }
 
 /// Whether the relay has a connection that reads the binlog. A killed relay stays in the process list until the next
 /// commit, which the server then fails to send to it.
-pub(super) async fn is_streaming(client: &mut MysqlClient) -> Result<bool, DemoError> {
+pub(super) async fn is_streaming(client: &mut Conn) -> Result<bool, DemoError> {
     let statement =
         format!("SELECT 1 FROM information_schema.PROCESSLIST WHERE USER = '{USER}' AND COMMAND LIKE 'Binlog Dump%'");
-    let rows = client.query("look for the relay's connection", &statement).await?;
-    Ok(!rows.is_empty())
+    let row = client.query_first::<Row, _>(statement).await;
+    Ok(row.map_err(failed("look for the relay's connection"))?.is_some())
 }
 
 /// Returns the current end of the binlog: the name and size of its last file.
-pub(super) async fn log_end(client: &mut MysqlClient) -> Result<LogPlace, DemoError> {
-    let mut rows = client.query("list the binlog's files", "SHOW BINARY LOGS").await?;
-    let last = rows.pop().unwrap_or_default();
-    let place = match last.as_slice() {
-        [Some(file), Some(size), ..] => size.parse().ok().map(|pos| BinlogPlace {
-            file: Arc::from(file.as_str()),
-            pos,
-        }),
-        _ => None,
-    };
+pub(super) async fn log_end(client: &mut Conn) -> Result<LogPlace, DemoError> {
+    let files = client.query::<Row, _>("SHOW BINARY LOGS").await;
+    let last = files.map_err(failed("list the binlog files"))?.pop();
+    let place = last.as_ref().and_then(|row| {
+        let file: String = row.get_opt(0)?.ok()?;
+        Some(BinlogPlace {
+            file: Arc::from(file),
+            pos: row.get_opt(1)?.ok()?,
+        })
+    });
     let place = place.ok_or_else(|| DemoError::Answer {
         expected: "a binlog file and its size",
-        found: format!("{last:?}"),
+        found: last.map_or_else(String::new, |row| format!("{row:?}")),
     })?;
     Ok(place.log_place())
+}
+
+fn failed(action: &'static str) -> impl Fn(mysql_async::Error) -> DemoError {
+    move |error| DemoError::Mysql {
+        action,
+        source: match error {
+            // The outer error only quotes the server's error, which would then be printed twice.
+            mysql_async::Error::Server(error) => error.into(),
+            other => other.into(),
+        },
+    }
 }
 
 #[cfg(test)]
@@ -267,7 +278,7 @@ mod tests {
     #[test]
     fn the_dsn_of_any_socket_is_read_as_the_same() {
         let socket = Path::new("/run/a b%/käse/mysql.sock");
-        let read = MysqlDsn::parse(&dsn(socket, USER).to_string()).expect("a DSN");
+        let read = MysqlDsn::parse(&dsn(socket).to_string()).expect("a DSN");
         let socket = MysqlHost::Socket(socket.to_owned());
         assert_eq!((read.hosts, read.user.as_str()), (vec![socket], USER));
     }
