@@ -72,15 +72,15 @@ impl Broker {
     /// Starts the broker on a free loopback port, and creates the given topics.
     pub(super) fn start(topics: &'static [&'static str]) -> Result<Self, DemoError> {
         let failed = |action| move |source| DemoError::Kafka { action, source };
-        let cluster = MockCluster::new(1).map_err(failed("start"))?;
+        let cluster = MockCluster::new(1).map_err(failed("start the broker"))?;
         let mut all = TopicPartitionList::new();
         for topic in topics {
             cluster
                 .create_topic(topic, PARTITIONS, 1)
-                .map_err(failed("make a topic"))?;
+                .map_err(failed("create a topic"))?;
             for partition in 0..PARTITIONS {
                 all.add_partition_offset(topic, partition, Offset::Beginning)
-                    .map_err(failed("choose partitions"))?;
+                    .map_err(failed("select the partitions to read"))?;
             }
         }
         let consumer: BaseConsumer = ClientConfig::new()
@@ -90,8 +90,10 @@ impl Broker {
             // Keep the fetch wait short: the mock broker answers an empty fetch only when this time is up.
             .set("fetch.wait.max.ms", "5")
             .create()
-            .map_err(failed("make a consumer"))?;
-        consumer.assign(&all).map_err(failed("assign partitions"))?;
+            .map_err(failed("create a consumer"))?;
+        consumer
+            .assign(&all)
+            .map_err(failed("assign partitions to the consumer"))?;
         let consumer = Arc::new(consumer);
         let (sender, arrivals) = mpsc::channel(CHANNEL);
         let stop = Arc::new(AtomicBool::new(false));
@@ -123,9 +125,12 @@ impl Broker {
                     .insert((arrival.topic.clone(), arrival.partition), arrival.offset + 1);
                 Ok(arrival)
             }
-            Ok(Some(Err(source))) => Err(DemoError::Kafka { action: "read", source }),
+            Ok(Some(Err(source))) => Err(DemoError::Kafka {
+                action: "read a record",
+                source,
+            }),
             Ok(None) => Err(DemoError::Consumer {
-                reason: "its thread is gone".to_owned(),
+                reason: "its thread has exited".to_owned(),
             }),
         }
     }
@@ -139,7 +144,7 @@ impl Broker {
             reason: error.to_string(),
         })?;
         let ends = ends.map_err(|source| DemoError::Kafka {
-            action: "ask for the ends of the partitions",
+            action: "fetch the end offsets of the partitions",
             source,
         })?;
         Ok(ends

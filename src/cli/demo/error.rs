@@ -14,20 +14,22 @@ use super::database::WantedPrograms;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DemoError {
     #[error(
-        "the {} server's programs ({}) are not found: {}, or set {} to their folder",
+        "cannot find the {} server programs ({}): {}; or set {} to the folder that contains them",
         wanted.name, wanted.programs, wanted.install, wanted.variable
     )]
     NoPrograms { wanted: &'static WantedPrograms },
     #[error(
-        "{} is `{}`, which lacks {} of {}: set it to the folder of that server's programs",
-        wanted.variable, path.display(), wanted.programs, wanted.name
+        "{} is `{}`, but the {} server programs ({}) are not in that folder: set the variable to the folder that \
+         contains them",
+        wanted.variable, path.display(), wanted.name, wanted.programs
     )]
     NotItsPrograms {
         wanted: &'static WantedPrograms,
         path: PathBuf,
     },
     #[error(
-        "{} in `{}` is {found}, and {}.{} or later is needed: install a newer one, or set {} to its folder",
+        "{} in `{}` has version {found}, but the demo needs {}.{} or later: install a newer version, or set {} to the \
+         folder of a newer version",
         wanted.name, path.display(), wanted.oldest.0, wanted.oldest.1, wanted.variable
     )]
     OldPrograms {
@@ -36,34 +38,36 @@ pub(super) enum DemoError {
         found: String,
     },
     #[error(
-        "database servers refuse to run as root, and there is no user postgres, mysql or nobody here: run the demo as an ordinary user"
+        "the database server cannot run as root, and this machine has no user `postgres`, `mysql` or `nobody` to run \
+         it: run the demo as an ordinary user"
     )]
     NoServerUser,
-    #[error("make a temporary folder in `{}`: set TMPDIR to a folder that can be written", parent.display())]
+    #[error("cannot create a temporary folder in `{}` (set TMPDIR to a writable folder)", parent.display())]
     Folder { parent: PathBuf, source: io::Error },
     #[error(
-        "no temporary folder will do: the server's user must be able to enter it, and its path must be shorter than {limit} bytes; set TMPDIR to such a folder"
+        "cannot find a suitable temporary folder: the database server's user must have access to the folder, and its \
+         path must be shorter than {limit} bytes; set TMPDIR to such a folder"
     )]
     NoFolder { limit: usize },
-    #[error("remove the temporary folder `{}`", path.display())]
+    #[error("cannot remove the temporary folder `{}`", path.display())]
     FolderStays { path: PathBuf, source: io::Error },
-    #[error("{action}")]
+    #[error("cannot {action}")]
     Io { action: &'static str, source: io::Error },
-    #[error("run `{}`", program.display())]
+    #[error("cannot run `{}`", program.display())]
     Spawn { program: PathBuf, source: io::Error },
-    #[error("{what} ended by itself ({status}){log}")]
+    #[error("{what} exited unexpectedly ({status}){log}")]
     Ended {
         what: &'static str,
         status: String,
         log: String,
     },
-    #[error("waited {} s for {what}, in vain{log}", limit.as_secs())]
+    #[error("timed out after {} s while waiting for {what}{log}", limit.as_secs())]
     Deadline {
         what: &'static str,
         limit: Duration,
         log: String,
     },
-    #[error("{action} on the private PostgreSQL")]
+    #[error("cannot {action} (the demo's PostgreSQL server)")]
     Postgres {
         action: &'static str,
         source: tokio_postgres::Error,
@@ -73,24 +77,27 @@ pub(super) enum DemoError {
         action: &'static str,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("the private server's answer is `{found}`: expected {expected}")]
+    #[error("the demo's database server returned `{found}`, expected {expected}")]
     Answer { expected: &'static str, found: String },
-    #[error("{action} on the in-process Kafka broker")]
+    #[error("cannot {action} (the demo's in-process Kafka broker)")]
     Kafka { action: &'static str, source: KafkaError },
-    #[error("the consumer ended: {reason}")]
+    #[error("the demo's Kafka consumer stopped: {reason}")]
     Consumer { reason: String },
-    #[error("read the relay's checkpoint")]
+    #[error("cannot read the relay's checkpoint")]
     Checkpoint(#[from] FileStoreError),
-    #[error("a record arrived that the demo did not write: topic `{topic}`, {what}")]
+    #[error("the demo read an unexpected record from Kafka: topic `{topic}`, {what}")]
     Stranger { topic: String, what: String },
-    #[error("a record of the order that was rolled back arrived")]
+    #[error("Kafka received a record for the order that was rolled back, expected no record")]
     RolledBackArrived,
-    #[error("{lost} messages are lost, {out_of_order} are out of order, {changed_ids} came again under another id")]
+    #[error(
+        "{lost} messages were lost, {out_of_order} arrived out of order, and {changed_ids} duplicates had a different \
+         event id; expected 0 of each"
+    )]
     Bad {
         lost: u64,
         out_of_order: u64,
         changed_ids: u64,
     },
-    #[error("write to stdout")]
+    #[error("cannot write to stdout")]
     Output(#[from] io::Error),
 }

@@ -29,7 +29,7 @@ use story::DemoStage;
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArguments {
-    /// The database server to run. Its programs must be installed on this machine.
+    /// The database to use for the demo. Its server programs must be installed.
     #[arg(long, value_enum, value_name = "DATABASE", default_value = "postgres")]
     db: DemoDatabase,
 }
@@ -42,7 +42,7 @@ pub(super) fn run(arguments: &DemoArguments) -> ExitCode {
     match runtime.block_on(play_or_stop(arguments.db)) {
         Ok(true) => super::SUCCESS,
         Ok(false) => {
-            complain!("demo stopped; nothing is left behind");
+            complain!("demo interrupted; its processes were stopped and its temporary folder was removed");
             ExitCode::from(super::FAILURE)
         }
         Err(error) => {

@@ -121,7 +121,7 @@ impl Process {
 
     fn exited(&mut self) -> Result<Option<ExitStatus>, DemoError> {
         self.child.try_wait().map_err(|source| DemoError::Io {
-            action: "ask after a process of the demo",
+            action: "check whether a process of the demo still runs",
             source,
         })
     }
@@ -138,7 +138,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if !matches!(self.child.try_wait(), Ok(None)) {
-            return; // its number may be another's by now
+            return; // Another process may have the same pid by now.
         }
         let started = Instant::now();
         let patience = match self.farewell {
@@ -166,5 +166,5 @@ fn last_lines(what: &str, log: &Path) -> String {
         return String::new();
     }
     let shown = lines.get(lines.len().saturating_sub(SHOWN_LINES)..).unwrap_or_default();
-    format!(". The last lines of {what}:\n  {}", shown.join("\n  "))
+    format!(". The last log lines of {what}:\n  {}", shown.join("\n  "))
 }

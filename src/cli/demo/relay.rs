@@ -68,7 +68,7 @@ impl DemoRelay {
     /// Starts the relay, and waits until it reads the database's log.
     pub(super) async fn start(&self, session: &mut DemoConnection) -> Result<Running, DemoError> {
         let program = env::current_exe().map_err(|source| DemoError::Io {
-            action: "find this program's own file",
+            action: "find the path of the tailpost executable",
             source,
         })?;
         let mut command = Command::new(program);
@@ -78,7 +78,7 @@ impl DemoRelay {
             .env(self.script.dsn_variable, &self.dsn)
             .env("KAFKA_BROKERS", &self.brokers);
         let mut process = Process::start("the relay", &mut command, self.folder.join("relay.log"), Farewell::Kill)?;
-        let streaming = wait::until("the relay to stream", STREAMING, async || {
+        let streaming = wait::until("the relay to start streaming", STREAMING, async || {
             process.expect_alive()?;
             Ok(session.is_streaming().await?.then_some(()))
         })
@@ -101,7 +101,9 @@ impl Running {
     /// Sends SIGTERM, and waits while the relay drains, saves its checkpoint and exits.
     pub(super) async fn stop(mut self) -> Result<(), DemoError> {
         self.process.signal("TERM")?;
-        self.process.finish("the relay to drain and end", DRAIN).await
+        self.process
+            .finish("the relay to deliver its in-flight records and exit", DRAIN)
+            .await
     }
 
     /// If the relay has exited, returns an error that says so. Otherwise returns `error`, with the relay's last log

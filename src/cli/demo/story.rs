@@ -69,11 +69,11 @@ impl DemoStage {
         )?;
         page.entry(
             "Kafka",
-            "librdkafka's test broker inside this process: no Kafka is needed, nothing is kept",
+            "librdkafka's mock broker in this process: it needs no Kafka installation and stores nothing on disk",
         )?;
         page.entry(
             "tailpost",
-            &format!("{}, in a process of its own", env!("CARGO_PKG_VERSION")),
+            &format!("{}, in a separate process", env!("CARGO_PKG_VERSION")),
         )?;
         Ok(Self {
             running: None,
@@ -110,20 +110,20 @@ impl DemoStage {
         folder.remove()?;
         page.blank()?;
         page.say(&format!(
-            "All processes are stopped, and {} is removed.",
+            "The demo stopped all of its processes and removed {}.",
             path.display()
         ))?;
         Ok(())
     }
 
     async fn prepare(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.heading("1. A pipeline")?;
+        page.heading("1. Set up a pipeline")?;
         for (why, sql) in self.script.preparations {
             page.say(why)?;
             page.code(sql)?;
             application.execute("prepare the database", sql).await?;
         }
-        page.say("A pipeline file, pipeline.yaml:")?;
+        page.say("The pipeline file, pipeline.yaml:")?;
         page.code(self.script.pipeline)?;
         let running = self.relay.start(application).await?;
         page.say(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
@@ -133,22 +133,23 @@ impl DemoStage {
     }
 
     async fn orders(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.heading("2. Orders are committed, one is rolled back")?;
+        page.heading("2. Commit one order, roll back another")?;
         page.code(self.script.committed)?;
         application.execute("commit an order", self.script.committed).await?;
         show(page, &self.arrival(PLACED).await?)?;
         page.code(self.script.rolled_back)?;
         application
-            .execute("roll an order back", self.script.rolled_back)
+            .execute("roll back an order", self.script.rolled_back)
             .await?;
-        page.say("Nothing arrives. The next record is that of the next commit:")?;
+        page.say("No record arrives for the rolled-back order. The next record comes from the next commit:")?;
         page.blank()?;
         page.code(self.script.payment)?;
         application.execute("commit a payment", self.script.payment).await?;
         show(page, &self.arrival(PAID).await?)?;
-        page.say("The payload is byte for byte what the application wrote.")?;
+        page.say("The payload has exactly the bytes that the application wrote.")?;
         let confirmed = self.confirmed(application).await?;
-        page.say(&format!("Kafka has both, the checkpoint is saved, {confirmed}"))?;
+        page.say("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
+        page.say(&confirmed)?;
         Ok(())
     }
 
@@ -160,9 +161,11 @@ impl DemoStage {
         })
         .await;
         saved.map_err(|error| self.explained(error))?;
-        let confirmed = wait::until("the server to be told", CONFIRMED, async || {
-            application.confirmed(end).await
-        })
+        let confirmed = wait::until(
+            "the relay to confirm its position to the database",
+            CONFIRMED,
+            async || application.confirmed(end).await,
+        )
         .await;
         confirmed.map_err(|error| self.explained(error))
     }
@@ -176,7 +179,7 @@ impl DemoStage {
     }
 
     async fn arrival(&mut self, topic: &str) -> Result<Arrival, DemoError> {
-        let arrival = self.next("the record to arrive").await?;
+        let arrival = self.next("a record to arrive in Kafka").await?;
         if arrival.topic == topic {
             Ok(arrival)
         } else {
@@ -193,7 +196,7 @@ impl DemoStage {
     }
 
     async fn crash(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.heading("3. kill -9 in the middle of 20,000 messages")?;
+        page.heading("3. Kill the relay in the middle of 20,000 messages")?;
         page.say(&format!(
             "{} messages for {KEYS} keys, in {} transactions like this one, one every {} ms:",
             grouped(MESSAGES),
@@ -224,7 +227,7 @@ impl DemoStage {
             killed.set(true);
             page.say(&format!("$ kill -9 {pid}"))?;
             page.say(&format!(
-                "The relay is dead: {} of {} messages were committed, {} had been read from Kafka.",
+                "The relay was killed. So far, {} of {} messages were committed, and {} were read from Kafka.",
                 grouped(committed.get()),
                 grouped(MESSAGES),
                 grouped(count.distinct())
@@ -235,13 +238,13 @@ impl DemoStage {
         while committed.get() < MESSAGES {
             commit(application, script, &committed).await?;
         }
-        page.say("The application does not notice, and commits the rest.")?;
+        page.say("The application is not affected, and commits the remaining messages.")?;
         page.blank()?;
         let saved = self.relay.saved()?;
         let saved = saved.map_or_else(|| script.beginning.to_owned(), |position| position.to_string());
         let running = self.relay.start(application).await?;
         page.say(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
-        page.say(&format!("It goes on from its checkpoint, {saved}."))?;
+        page.say(&format!("The relay continues from its checkpoint: {saved}."))?;
         self.running = Some(running);
         while !count.is_complete() {
             let arrival = self.next("the rest of the 20,000 messages to arrive").await?;
@@ -252,7 +255,7 @@ impl DemoStage {
             running.stop().await?;
         }
         while !self.broker.is_drained().await? {
-            let arrival = self.next("the last records to be read").await?;
+            let arrival = self.next("the last records to be read from Kafka").await?;
             take(&mut count, &arrival)?;
         }
         tell(page, &count)
@@ -261,7 +264,7 @@ impl DemoStage {
 
 fn tell(page: &Page, count: &Count) -> Result<(), DemoError> {
     let verdict = count.verdict();
-    page.heading("The count")?;
+    page.heading("Message counts")?;
     page.number("committed", MESSAGES, None, "")?;
     page.number("arrived", verdict.arrived, None, "")?;
     page.number("lost", verdict.lost, Some(verdict.lost == 0), "")?;
@@ -273,8 +276,9 @@ fn tell(page: &Page, count: &Count) -> Result<(), DemoError> {
     )?;
     page.number("doubled", verdict.doubled, None, "")?;
     page.blank()?;
-    page.say("Doubled: what Kafka had got since the last save of the checkpoint, one a second, is sent again (at least once).")?;
-    page.say("It has the same df-event-id as before, by which a consumer can tell.")?;
+    page.say("\"doubled\" counts duplicates. Delivery is at least once: the checkpoint is saved once a second,")?;
+    page.say("and after a crash the relay sends all records since the last checkpoint again.")?;
+    page.say("A duplicate has the same df-event-id header as the original, so a consumer can detect it.")?;
     if verdict.is_good() {
         return Ok(());
     }
@@ -319,7 +323,7 @@ fn stranger(arrival: &Arrival) -> DemoError {
 }
 
 fn show(page: &Page, arrival: &Arrival) -> Result<(), DemoError> {
-    page.say("A record arrives:")?;
+    page.say("A record arrives in Kafka:")?;
     page.entry("topic", &arrival.topic)?;
     page.entry("key", &arrival.key)?;
     for (index, (name, value)) in arrival.headers.iter().enumerate() {

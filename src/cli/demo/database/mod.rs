@@ -86,7 +86,7 @@ impl DemoServer {
             process,
             socket,
         };
-        let ready = wait::until("the server to take connections", START, async || {
+        let ready = wait::until("the database server to accept connections", START, async || {
             server.process.expect_alive()?;
             Ok(server.administrator().await.ok())
         })
@@ -113,13 +113,17 @@ impl DemoServer {
     /// Creates the demo application's database, and returns a connection to it with all privileges.
     pub(super) async fn application(&self) -> Result<DemoConnection, DemoError> {
         let mut administrator = self.administrator().await?;
-        administrator.execute("make a database", "CREATE DATABASE shop").await?;
+        administrator
+            .execute("create the database `shop`", "CREATE DATABASE shop")
+            .await?;
         match self.database {
             DemoDatabase::Postgres => Ok(DemoConnection::Postgres(
                 postgres::connect(&self.socket, DATABASE).await?,
             )),
             DemoDatabase::Mysql | DemoDatabase::Mariadb => {
-                administrator.execute("go into the database", "USE shop").await?;
+                administrator
+                    .execute("switch to the database `shop`", "USE shop")
+                    .await?;
                 Ok(administrator)
             }
         }

@@ -22,7 +22,7 @@ pub(super) static WANTED: WantedPrograms = WantedPrograms {
     programs: "mysqld",
     variable: "TAILPOST_MYSQL_BIN",
     install: "install the package (Ubuntu: apt-get install mysql-server-core-8.0; Fedora: dnf install mysql-server; \
-              macOS: brew install mysql), on Debian run tools/servers.sh bin mysql",
+              macOS: brew install mysql); on Debian, run `tools/servers.sh bin mysql` instead",
     oldest: (8, 0),
     candidates,
     at: |folder| at(folder, "mysqld", |said| !said.contains("MariaDB")),
@@ -45,7 +45,7 @@ pub(super) static WANTED_MARIADB: WantedPrograms = WantedPrograms {
 
 /// The text that the demo prints in place of a confirmed position, because MySQL and MariaDB need no confirmation.
 pub(super) const CONFIRMED: &str =
-    "and the server need not be told: how long it keeps its binlog is a setting of its own.";
+    "The server needs no confirmation: its own settings decide how long it keeps the binlog.";
 
 fn candidates() -> Vec<PathBuf> {
     // Also search the usual server folders, because most of them are not in an ordinary user's `PATH`.
@@ -156,12 +156,12 @@ pub(super) async fn start(
         }
     };
     let mut install = Process::start(
-        "the making of the system tables",
+        "the program that creates the system tables",
         &mut install,
         log.clone(),
         Farewell::Wait,
     )?;
-    install.finish("the system tables to be made", START).await?;
+    install.finish("the system tables to be created", START).await?;
 
     let socket = folder.path().join("mysql.sock");
     server.arg(format!("--socket={}", socket.display()));

@@ -75,7 +75,7 @@ pub(super) async fn start(programs: &Programs, folder: &Folder) -> Result<(Proce
     ]);
     initdb.arg(&data);
     let mut initdb = Process::start("initdb", &mut initdb, log.clone(), Farewell::Wait)?;
-    initdb.finish("initdb to make a database cluster", START).await?;
+    initdb.finish("initdb to create a database cluster", START).await?;
 
     let mut postgres = command(&programs.folder.join("postgres"), folder, &["PG"]);
     postgres.arg("-D").arg(&data);
@@ -131,7 +131,7 @@ pub(super) async fn is_streaming(client: &Client) -> Result<bool, DemoError> {
 
 pub(super) async fn log_end(client: &Client) -> Result<LogPlace, DemoError> {
     let row = client.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await;
-    let Lsn(offset) = lsn(&row.map_err(failed("ask for the log's end"))?)?;
+    let Lsn(offset) = lsn(&row.map_err(failed("read the current WAL position"))?)?;
     Ok(LogPlace { file: 0, offset })
 }
 
@@ -140,10 +140,10 @@ pub(super) async fn confirmed(client: &Client, place: LogPlace) -> Result<Option
     let confirmed = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1";
     let row = client.query_one(confirmed, &[&SLOT]).await;
     let lsn = lsn(&row.map_err(failed(LOOK))?)?;
-    Ok((lsn.0 >= place.offset).then(|| format!("and then PostgreSQL was told: slot confirmed up to {lsn}.")))
+    Ok((lsn.0 >= place.offset).then(|| format!("Then tailpost confirmed position {lsn} to the replication slot.")))
 }
 
-const LOOK: &str = "look at the slot";
+const LOOK: &str = "read the state of the replication slot";
 
 fn lsn(row: &Row) -> Result<Lsn, DemoError> {
     let text: String = row.try_get(0).map_err(failed(LOOK))?;

@@ -26,18 +26,18 @@ pub(super) const POSTGRES: Script = Script {
     dsn_variable: "POSTGRES_DSN",
     preparations: &[
         (
-            "The application has a table, and needs none for its events:",
+            "The application has a table for its orders. Its events need no table:",
             "CREATE TABLE orders (id bigint PRIMARY KEY, customer text NOT NULL, paid boolean NOT NULL DEFAULT false);",
         ),
         (
-            "tailpost gets a role:",
+            "Create a role for tailpost:",
             "\
 CREATE ROLE tailpost LOGIN REPLICATION;
-GRANT CREATE ON DATABASE shop TO tailpost;  -- it makes the publication itself",
+GRANT CREATE ON DATABASE shop TO tailpost;  -- tailpost creates the publication itself",
         ),
     ],
-    started: "It made the publication and the slot, and streams.",
-    beginning: "the slot's own place",
+    started: "tailpost created the publication and the replication slot, and is now streaming.",
+    beginning: "the position of the replication slot",
     committed: r#"BEGIN;
 INSERT INTO orders (id, customer) VALUES (1001, 'ada');
 SELECT pg_logical_emit_message(true, 'outbox',
@@ -69,7 +69,7 @@ COMMIT;"#
 };
 
 const MYSQL_TABLES: (&str, &str) = (
-    "The application has a table, and another for its events. That one keeps nothing: its rows are in the binlog alone.",
+    "The application has an orders table and an outbox table. The outbox stores no rows: they go only to the binlog.",
     "\
 CREATE TABLE orders (id BIGINT PRIMARY KEY, customer TEXT NOT NULL, paid BOOLEAN NOT NULL DEFAULT FALSE);
 CREATE TABLE outbox (
@@ -78,7 +78,7 @@ CREATE TABLE outbox (
 );
 
 const MYSQL_USER: (&str, &str) = (
-    "tailpost gets a user, which may read the binlog and the description of this table:",
+    "Create a user for tailpost that can read the binlog and the definition of the outbox table:",
     "\
 CREATE USER tailpost@localhost;
 GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO tailpost@localhost;
@@ -89,8 +89,8 @@ pub(super) const MYSQL: Script = Script {
     pipeline: include_str!("../pipelines/mysql.yaml"),
     dsn_variable: "MYSQL_DSN",
     preparations: &[MYSQL_TABLES, MYSQL_USER],
-    started: "It reads the binlog from its beginning, and needs nothing of its own in the server.",
-    beginning: "the binlog's beginning",
+    started: "tailpost reads the binlog from the beginning. It creates nothing on the server.",
+    beginning: "the beginning of the binlog",
     committed: r#"BEGIN;
 INSERT INTO orders (id, customer) VALUES (1001, 'ada');
 INSERT INTO outbox VALUES ('a1', 'Order', 1001, 'OrderPlaced',
@@ -120,7 +120,7 @@ COMMIT;"#
 pub(super) const MARIADB: Script = Script {
     preparations: &[
         (
-            "MariaDB has the engine BLACKHOLE in a plugin, which is loaded once:",
+            "In MariaDB, the BLACKHOLE engine is a plugin that must be installed once:",
             "INSTALL SONAME 'ha_blackhole';",
         ),
         MYSQL_TABLES,
