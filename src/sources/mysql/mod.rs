@@ -59,13 +59,12 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::config::{self, MysqlDsn};
+use crate::config::{self};
 use crate::model::position::{BinlogPlace, Position};
 use crate::sources::select::Selector;
 use crate::sources::{CaptureReport, LogChannel, OperatorWord, Source, SourceError, SourceOptions, own_position};
 
 use assemble::{AssemblerOptions, BinlogAssembler};
-use endpoint::MysqlEndpoint;
 use monitor::MysqlMonitor;
 use semi_sync::WaitPoint;
 use server::Flavor;
@@ -83,7 +82,6 @@ pub use rows::{
 };
 pub use xid::XidError;
 
-pub(crate) use client::MysqlClient;
 pub(crate) use outbox_size::outbox_sizes;
 pub(crate) use place::position_at;
 
@@ -251,15 +249,6 @@ impl MysqlSource {
         ))
         .await?)
     }
-}
-
-/// Opens a connection for SQL statements, separate from any binlog stream.
-///
-/// # Errors
-/// Returns the connection and login errors that a starting source can also get.
-pub(crate) async fn connect(dsn: &MysqlDsn) -> Result<MysqlClient, MysqlError> {
-    let (_, client) = MysqlEndpoint::find(dsn, None).await?;
-    Ok(client)
 }
 
 impl Source for MysqlSource {
