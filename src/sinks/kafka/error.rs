@@ -129,7 +129,7 @@ pub(super) fn transaction_error(
     let TransactionError { kind, code, reason } = error;
     if let Some(remedy) = refusal_remedy(code, transactional_id, service) {
         return KafkaSinkError::Refused {
-            text: format!("{action}: {reason}; {remedy}"),
+            text: format!("cannot {action}: {reason}; {remedy}"),
         };
     }
     match kind {
@@ -138,7 +138,7 @@ pub(super) fn transaction_error(
             reason,
         },
         TransactionErrorKind::Fatal => KafkaSinkError::Fatal {
-            reason: format!("{action}: {reason}"),
+            reason: format!("cannot {action}: {reason}"),
         },
         // Use our own text: librdkafka's text for this error is advice for programmers.
         TransactionErrorKind::Unfinished => KafkaSinkError::Transaction {
