@@ -59,7 +59,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::config::{self};
+use crate::config;
 use crate::model::position::{BinlogPlace, Position};
 use crate::sources::select::Selector;
 use crate::sources::{CaptureReport, LogChannel, OperatorWord, Source, SourceError, SourceOptions, own_position};

@@ -38,7 +38,7 @@ fn mask(rules: &[&str]) -> String {
     format!("{{type: mask, rules: [{}]}}", rules.join(", "))
 }
 
-fn insert(processors: &[&str], event: ChangeEvent) -> StoredDeadLetter {
+fn dead_letter(processors: &[&str], event: ChangeEvent) -> StoredDeadLetter {
     let pipeline = pipeline(processors);
     let error = Chain::new(&pipeline).process(event).unwrap_err();
     let mut letters = DeadLetters::new(&pipeline).unwrap();
@@ -80,7 +80,7 @@ fn each_mask_rule_is_applied_once_wherever_the_event_failed() {
         (&[&dead_end, LENIENT], &[&mended_path, LENIENT]),
     ];
     for (broken, mended) in cases {
-        let letter = park(broken, message(CONTENT));
+        let letter = dead_letter(broken, message(CONTENT));
         assert_eq!(
             replay(&letter, mended, None),
             Ok(first_delivery(mended, message(CONTENT))),
@@ -92,7 +92,7 @@ fn each_mask_rule_is_applied_once_wherever_the_event_failed() {
 #[test]
 fn an_event_that_a_mask_could_not_reach_into_fails_again() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
-    let (letter, pipeline) = (park(&processors, message(CONTENT)), pipeline(&processors));
+    let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
     let Revived { event, processors } = letter.stored_event().unwrap().revive(&pipeline, None).unwrap();
     let error = Chain::new(&Pipeline { processors, ..pipeline })
         .process(event)
@@ -107,7 +107,7 @@ fn an_event_that_a_failing_mask_has_damaged_is_not_replayed() {
         ("{path: payload.email, action: round, digits: 1}", CONTENT),
         (&HASH.replace("payload.email", "'payload.items[*].email'"), half),
     ] {
-        let letter = park(&[&mask(&[rule]), LENIENT], message(content));
+        let letter = dead_letter(&[&mask(&[rule]), LENIENT], message(content));
         assert_eq!(
             replay(&letter, &[LENIENT], None),
             Err(RevivalError::Damaged(Damage::HalfMasked))
@@ -125,7 +125,7 @@ fn an_old_dead_letter_is_hashed_or_not_only_by_the_operators_word() {
     let mended = [&hash, "{type: outbox, topic: t, raw_payload: true}"];
     let expected = Ok(first_delivery(&mended, message(CONTENT)));
     for (broken, is_masked) in [(&[&hash, STRICT][..], true), (&[STRICT], false)] {
-        let letter = without_context(park(broken, message(CONTENT)));
+        let letter = without_context(dead_letter(broken, message(CONTENT)));
         let unknown = replay(&letter, &mended, None);
         assert!(
             matches!(unknown, Err(RevivalError::UnknownMasking { .. })),
@@ -146,7 +146,7 @@ fn an_old_row_gets_its_kinds_from_its_json() {
         ("payload", ColumnKind::Json, text(" {\"a\": 1.50}\n")),
     ]);
     let mended = ["{type: outbox, topic: t, raw_payload: true, additional_headers: {urgent: urgent}}"];
-    let letter = without_context(park(&[STRICT], event.clone()));
+    let letter = without_context(dead_letter(&[STRICT], event.clone()));
     assert_eq!(replay(&letter, &mended, None), Ok(first_delivery(&mended, event)));
 }
 
@@ -154,7 +154,7 @@ fn an_old_row_gets_its_kinds_from_its_json() {
 fn a_context_that_is_damaged_is_refused() {
     let event = outbox_row(&[("payload", ColumnKind::Json, text("null"))]);
     for (old, new) in [("{", "["), ("[[0,", "[[9,"), ("bnVsbA==", "?")] {
-        let mut letter = park(&[STRICT], event.clone());
+        let mut letter = dead_letter(&[STRICT], event.clone());
         let (_, context) = letter.notes.iter_mut().find(|(name, _)| name == CONTEXT).unwrap();
         *context = context.replacen(old, new, 1);
         assert_eq!(replay(&letter, &[LENIENT], None), Err(RevivalError::Malformed), "{old}");
