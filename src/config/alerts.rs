@@ -12,7 +12,7 @@ use crate::config::alert_limits::{Limit, Overrides};
 use super::document::{Node, NodeValue};
 use super::environment::Environment;
 use super::error::ConfigError;
-use super::reader::{FileField, FileReader, Read, optional};
+use super::reader::{FileField, FileReader, Read};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -52,12 +52,7 @@ pub fn load_alerts(path: &Path, environment: &impl Environment) -> Result<AlertF
 }
 
 fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
-    let root = FileField {
-        path: String::new(),
-        key: root.number,
-        node: root,
-    };
-    let mut mapping = reader.mapping(&root)?;
+    let mut mapping = reader.mapping(&FileField::root(root))?;
     let mut count = |name| {
         let read = |reader: &mut FileReader<'_>, field: &FileField<'_>| reader.integer(field, 1..=i64::MAX);
         let limit = limit(reader, mapping.take(name), read)?;
@@ -76,7 +71,9 @@ fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
     let lag = limit(reader, mapping.take("lag"), |reader, field| {
         reader.size(field, 1..=u64::MAX)
     });
-    let webhook = optional(mapping.take("webhook"), |field| reader.secret(field, "a URL as text"));
+    let webhook = mapping
+        .take("webhook")
+        .map(|field| reader.secret(&field, "a URL as text"));
     reader.finish(mapping);
     Ok(AlertFile {
         overrides: Overrides {
@@ -87,7 +84,7 @@ fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
             stalled: stalled?,
             lag: lag?,
         },
-        webhook: webhook?.map(SecretString::from),
+        webhook: webhook.transpose()?.map(SecretString::from),
     })
 }
 
@@ -97,10 +94,11 @@ fn limit<T>(
     field: Option<FileField<'_>>,
     read: impl FnOnce(&mut FileReader<'_>, &FileField<'_>) -> Read<T>,
 ) -> Read<Option<Limit<T>>> {
-    optional(field, |field| match &field.node.value {
+    let limit = field.map(|field| match &field.node.value {
         NodeValue::Text(text) if text == "off" => Ok(Limit::Off),
-        _ => read(reader, field).map(Limit::At),
-    })
+        _ => read(reader, &field).map(Limit::At),
+    });
+    limit.transpose()
 }
 
 #[cfg(test)]

@@ -1,24 +1,24 @@
 //! Loads pipeline files. The result is a typed [`Pipeline`], or a list of all violations (mistakes) in the file.
 //!
 //! Loading has three steps. `document` parses the YAML text into a tree that keeps order and duplicate keys. The
-//! readers in `file` walk the tree with `reader`, which expands placeholders (`placeholder`) and records each violation
-//! under its dotted path. Then the line and column of each violation are looked up. A file with any violation gives no
-//! pipeline.
+//! sections in `file` read the tree with `reader`, which expands placeholders (`placeholder`) and records each
+//! violation under its dotted path. Then the line and column of each violation are looked up. A file with any violation
+//! gives no pipeline.
 //!
-//! `schema` describes every key and its meaning a second time, for editors and the documentation. Tests check that the
-//! readers and `schema` agree.
+//! Each key is described once, in `file`, with the types in `key`. That description reads the key, and `schema` turns
+//! it into the JSON Schema and the tables of docs/pipeline-file.md.
 //!
 //! Placeholders are expanded after parsing, so a variable's value can never become YAML or a template field. Violations
 //! and Debug output never show values from the environment, a secret file, a DSN or `client_conf`.
 
 pub mod alert_limits;
 mod alerts;
-mod asked;
 mod document;
 pub mod dsn;
 pub mod environment;
 pub mod error;
 mod file;
+mod key;
 mod outbox_fields;
 pub mod path;
 pub mod pattern;
@@ -152,7 +152,7 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
     errors.extend(same_names(&loaded));
     errors.extend(same_server_ids(&loaded));
     errors.extend(same_transactional_ids(&loaded));
-    errors.extend(same_ledgers(&loaded));
+    errors.extend(same_audit_logs(&loaded));
     if errors.is_empty() {
         Ok(loaded)
     } else {
@@ -228,7 +228,7 @@ fn same_transactional_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
 }
 
 /// Finds pipelines that share an audit log. Only one pipeline can use the file, so the second would wait forever.
-fn same_ledgers(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn same_audit_logs(loaded: &[Loaded]) -> Vec<ConfigError> {
     let mut first: HashMap<&Path, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -287,10 +287,16 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
     let root = parse(path, text)?;
     let mut reader = FileReader::new(environment);
     reader.folder = path.parent().unwrap_or(Path::new(""));
-    let named = file::read(&mut reader, &root);
-    let FileReader { violations, notes, .. } = reader;
-    match named {
-        Ok(file::Named { pipeline, name_number }) if violations.is_empty() => {
+    let pipeline = file::read(&mut reader, &root);
+    let FileReader {
+        violations,
+        notes,
+        facts,
+        ..
+    } = reader;
+    match pipeline {
+        Ok(pipeline) if violations.is_empty() => {
+            let name_number = facts.name_number;
             let numbers = [name_number].into_iter().chain(notes.iter().map(|note| note.number));
             let places = document::locate(text, &numbers.take(most_places(text)).collect());
             let mut notes: Vec<Note> = notes

@@ -4,17 +4,16 @@
 //! read has a recorded violation, and a pipeline is built exactly when there are no violations.
 
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::path::Path;
 use std::time::Duration;
 
-use super::asked::AskedKeys;
 use super::document::{Node, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
+use super::file::FileFacts;
 use super::placeholder::{self, Segment};
 use super::quantity::{self, show_duration, show_size};
-use super::schema::{Form, Takes};
 use super::shown::{describe, in_words, join, kind, names_secret, quoted};
 use super::suggest::nearest;
 
@@ -39,13 +38,59 @@ pub(super) struct UnplacedFinding<T> {
     pub(super) what: T,
 }
 
-/// A YAML value together with its dotted path in the file.
+/// The location of a key, or of a list item, in the file.
+#[derive(Debug, Clone)]
+pub(super) struct KeyLocation {
+    /// The dotted path, such as `spec.sinks[0].type`.
+    pub(super) path: String,
+    /// The node number of the key. For a list item, the node number of the item itself.
+    pub(super) key: usize,
+    /// The node number of the value.
+    pub(super) value: usize,
+}
+
+/// A YAML value together with its location in the file.
 #[derive(Debug, Clone)]
 pub(super) struct FileField<'n> {
-    pub(super) path: String,
-    /// The node number of the field's key. For a list item, the node number of the item itself.
-    pub(super) key: usize,
+    pub(super) at: KeyLocation,
     pub(super) node: &'n Node,
+}
+
+impl<'n> FileField<'n> {
+    pub(super) fn new(path: String, key: usize, node: &'n Node) -> Self {
+        let value = node.number;
+        let at = KeyLocation { path, key, value };
+        Self { at, node }
+    }
+
+    pub(super) fn root(node: &'n Node) -> Self {
+        Self::new(String::new(), node.number, node)
+    }
+
+    /// Returns the entries of a mapping without checking them. Any other value has no entries.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&'n str, FileField<'n>)> {
+        let pairs = match &self.node.value {
+            NodeValue::Mapping(pairs) => &pairs[..],
+            _ => &[],
+        };
+        pairs.iter().filter_map(|(key, value)| match &key.value {
+            NodeValue::Text(name) => Some((name.as_str(), Self::new(join(&self.path, name), key.number, value))),
+            _ => None,
+        })
+    }
+
+    /// Returns the entry with this key, if the value is a mapping that has the key.
+    pub(super) fn child(&self, name: &str) -> Option<FileField<'n>> {
+        self.entries().find(|(key, _)| *key == name).map(|(_, field)| field)
+    }
+}
+
+impl Deref for FileField<'_> {
+    type Target = KeyLocation;
+
+    fn deref(&self) -> &KeyLocation {
+        &self.at
+    }
 }
 
 /// A string after its placeholders are filled in.
@@ -84,11 +129,9 @@ impl fmt::Debug for FilledText {
 /// A YAML mapping whose keys are taken one by one. [`FileReader::finish`] reports the remaining keys as unknown.
 #[derive(Debug)]
 pub(super) struct Mapping<'n> {
-    path: String,
-    number: usize,
+    pub(super) whole: FileField<'n>,
     entries: Vec<MappingEntry<'n>>,
     known: Vec<&'static str>,
-    asked: AskedKeys,
 }
 
 #[derive(Debug)]
@@ -100,20 +143,9 @@ struct MappingEntry<'n> {
 impl<'n> Mapping<'n> {
     /// Marks a key as known, and removes and returns its entry if the mapping has the key.
     pub(super) fn take(&mut self, name: &'static str) -> Option<FileField<'n>> {
-        self.asked.key(&self.path, name, false);
-        self.take_asked(name)
-    }
-
-    fn take_asked(&mut self, name: &'static str) -> Option<FileField<'n>> {
         self.known.push(name);
         let index = self.entries.iter().position(|entry| entry.name == name)?;
         Some(self.entries.remove(index).field)
-    }
-
-    /// Returns a key's entry without removing it from the mapping.
-    pub(super) fn peek(&self, name: &str) -> Option<FileField<'n>> {
-        let entry = self.entries.iter().find(|entry| entry.name == name);
-        entry.map(|entry| entry.field.clone())
     }
 
     /// Takes all remaining entries. Use this for mappings whose keys the user chooses.
@@ -121,11 +153,6 @@ impl<'n> Mapping<'n> {
         std::mem::take(&mut self.entries)
             .into_iter()
             .map(|entry| (entry.name, entry.field))
-    }
-
-    /// Returns the mapping's node number and path, for reporting a violation of the whole mapping.
-    pub(super) fn whole(&self) -> (usize, String) {
-        (self.number, self.path.clone())
     }
 }
 
@@ -136,7 +163,7 @@ pub(super) struct FileReader<'e> {
     pub(super) version: ApiVersion,
     pub(super) violations: Vec<UnplacedFinding<FileProblem>>,
     pub(super) notes: Vec<UnplacedFinding<String>>,
-    pub(super) asked: AskedKeys,
+    pub(super) facts: FileFacts,
 }
 
 impl<'e> FileReader<'e> {
@@ -147,7 +174,7 @@ impl<'e> FileReader<'e> {
             version: ApiVersion::Tailpost,
             violations: Vec::new(),
             notes: Vec::new(),
-            asked: AskedKeys::default(),
+            facts: FileFacts::default(),
         }
     }
 
@@ -166,16 +193,16 @@ impl<'e> FileReader<'e> {
     }
 
     /// Records a violation that points at a field's value.
-    pub(super) fn report(&mut self, field: &FileField<'_>, problem: FileProblem) -> Reported {
-        self.report_at(field.node.number, &field.path, problem)
+    pub(super) fn report(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
+        self.report_at(field.value, &field.path, problem)
     }
 
     /// Records a violation that points at a field's key instead of its value.
-    pub(super) fn report_key(&mut self, field: &FileField<'_>, problem: FileProblem) -> Reported {
+    pub(super) fn report_key(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
         self.report_at(field.key, &field.path, problem)
     }
 
-    pub(super) fn unexpected(&mut self, field: &FileField<'_>, expected: impl Into<String>, found: String) -> Reported {
+    pub(super) fn unexpected(&mut self, field: &KeyLocation, expected: impl Into<String>, found: String) -> Reported {
         self.report(
             field,
             FileProblem::Unexpected {
@@ -186,7 +213,7 @@ impl<'e> FileReader<'e> {
         )
     }
 
-    pub(super) fn refuse(&mut self, field: &FileField<'_>, message: impl Into<String>) -> Reported {
+    pub(super) fn refuse(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
         self.report(
             field,
             FileProblem::Refused {
@@ -195,7 +222,13 @@ impl<'e> FileReader<'e> {
         )
     }
 
-    pub(super) fn note(&mut self, field: &FileField<'_>, message: impl Into<String>) {
+    /// Like [`Self::refuse`], but points at the key instead of its value.
+    pub(super) fn refuse_key(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
+        let message = message.into();
+        self.report_key(field, FileProblem::Refused { message })
+    }
+
+    pub(super) fn note(&mut self, field: &KeyLocation, message: impl Into<String>) {
         self.notes.push(UnplacedFinding {
             number: field.key,
             path: field.path.clone(),
@@ -205,7 +238,6 @@ impl<'e> FileReader<'e> {
 
     /// Starts reading a YAML mapping. Duplicate keys, merge keys and non-string keys are reported here, once.
     pub(super) fn mapping<'n>(&mut self, field: &FileField<'n>) -> Read<Mapping<'n>> {
-        self.asked.value(&field.path, || Takes::Mapping(Vec::new()));
         let NodeValue::Mapping(pairs) = &field.node.value else {
             return Err(self.wrong_kind(field, "a mapping"));
         };
@@ -231,39 +263,27 @@ impl<'e> FileReader<'e> {
             } else if seen.insert(name) {
                 entries.push(MappingEntry {
                     name,
-                    field: FileField {
-                        path,
-                        key: key.number,
-                        node: value,
-                    },
+                    field: FileField::new(path, key.number, value),
                 });
             } else {
                 self.report_at(key.number, &path, FileProblem::DuplicateKey);
             }
         }
         Ok(Mapping {
-            path: field.path.clone(),
-            number: field.node.number,
+            whole: field.clone(),
             entries,
             known: Vec::new(),
-            asked: self.asked.clone(),
         })
     }
 
-    /// Takes a required key, or reports it as missing. `expected` describes the value for the error message.
-    pub(super) fn require<'n>(
-        &mut self,
-        mapping: &mut Mapping<'n>,
-        name: &'static str,
-        expected: &str,
-    ) -> Read<FileField<'n>> {
-        mapping.asked.key(&mapping.path, name, true);
-        mapping.take_asked(name).ok_or_else(|| {
-            let problem = FileProblem::MissingKey {
-                expected: expected.to_owned(),
-            };
-            self.report_at(mapping.number, &join(&mapping.path, name), problem)
-        })
+    /// Reports that a mapping lacks a required key. `expected` describes the key's value.
+    pub(super) fn missing(&mut self, mapping: &KeyLocation, name: &str, expected: &str) -> Reported {
+        let expected = expected.to_owned();
+        self.report_at(
+            mapping.value,
+            &join(&mapping.path, name),
+            FileProblem::MissingKey { expected },
+        )
     }
 
     /// Reports every key that is still in the mapping as unknown.
@@ -276,26 +296,16 @@ impl<'e> FileReader<'e> {
     }
 
     pub(super) fn list<'n>(&mut self, field: &FileField<'n>) -> Read<Vec<FileField<'n>>> {
-        self.asked.value(&field.path, Takes::any_list);
         let NodeValue::List(items) = &field.node.value else {
             return Err(self.wrong_kind(field, "a list"));
         };
-        let at = |(index, node): (usize, &'n Node)| FileField {
-            path: format!("{}[{index}]", field.path),
-            key: node.number,
-            node,
-        };
+        let at =
+            |(index, node): (usize, &'n Node)| FileField::new(format!("{}[{index}]", field.path), node.number, node);
         Ok(items.iter().enumerate().map(at).collect())
     }
 
     /// Reads a string and expands its placeholders.
     pub(super) fn text(&mut self, field: &FileField<'_>) -> Read<FilledText> {
-        self.asked.value(&field.path, || Takes::Text(Form::Any));
-        self.some_text(field)
-    }
-
-    /// Reads a string and expands its placeholders, for callers that check the string further.
-    fn some_text(&mut self, field: &FileField<'_>) -> Read<FilledText> {
         match &field.node.value {
             NodeValue::Text(source) => self.expand(field, source),
             _ => Err(self.wrong_kind(field, "text")),
@@ -304,8 +314,7 @@ impl<'e> FileReader<'e> {
 
     /// Reads a string that must not be empty.
     pub(super) fn filled(&mut self, field: &FileField<'_>) -> Read<String> {
-        self.asked.value(&field.path, || Takes::Text(Form::Filled));
-        let text = self.some_text(field)?;
+        let text = self.text(field)?;
         if text.value.is_empty() {
             return Err(self.unexpected(field, "text that is not empty", text.found()));
         }
@@ -313,8 +322,7 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a string without expanding placeholders, for values such as templates that handle their own placeholders.
-    pub(super) fn as_written<'n>(&mut self, field: &FileField<'n>, takes: Takes) -> Read<&'n str> {
-        self.asked.value(&field.path, || takes);
+    pub(super) fn as_written<'n>(&mut self, field: &FileField<'n>) -> Read<&'n str> {
         match &field.node.value {
             NodeValue::Text(source) => Ok(source),
             _ => Err(self.wrong_kind(field, "text")),
@@ -323,7 +331,6 @@ impl<'e> FileReader<'e> {
 
     pub(super) fn boolean(&mut self, field: &FileField<'_>) -> Read<bool> {
         const EXPECTED: &str = "true or false";
-        self.asked.value(&field.path, || Takes::Boolean);
         let source = match &field.node.value {
             NodeValue::Bool(flag) => return Ok(*flag),
             NodeValue::Text(source) => source,
@@ -352,7 +359,6 @@ impl<'e> FileReader<'e> {
     }
 
     pub(super) fn integer(&mut self, field: &FileField<'_>, range: RangeInclusive<i64>) -> Read<i64> {
-        self.asked.value(&field.path, || Takes::Integer(range.clone()));
         let expected = match (*range.start(), *range.end()) {
             (from, i64::MAX) => format!("a whole number, {from} or more"),
             (from, to) => format!("a whole number from {from} to {to}"),
@@ -387,7 +393,6 @@ impl<'e> FileReader<'e> {
 
     /// Reads a number that may have a fraction. `expected` describes the allowed range for the error message.
     pub(super) fn number(&mut self, field: &FileField<'_>, range: RangeInclusive<f64>, expected: &str) -> Read<f64> {
-        self.asked.value(&field.path, || Takes::Number(range.clone()));
         let (number, found, remedy) = match &field.node.value {
             // The cast is harmless: an integer too large for an exact float is out of range for every key.
             NodeValue::Integer(number) => (Some(*number as f64), number.to_string(), None),
@@ -416,7 +421,6 @@ impl<'e> FileReader<'e> {
     }
 
     pub(super) fn duration(&mut self, field: &FileField<'_>, range: RangeInclusive<Duration>) -> Read<Duration> {
-        self.asked.value(&field.path, || Takes::Duration(range.clone()));
         let source = match &field.node.value {
             NodeValue::Text(source) => source,
             NodeValue::Integer(number) => {
@@ -445,7 +449,6 @@ impl<'e> FileReader<'e> {
     }
 
     pub(super) fn size(&mut self, field: &FileField<'_>, range: RangeInclusive<u64>) -> Read<u64> {
-        self.asked.value(&field.path, || Takes::Size(range.clone()));
         let (size, found) = match &field.node.value {
             NodeValue::Integer(number) => (u64::try_from(*number).ok(), number.to_string()),
             NodeValue::Text(source) => {
@@ -466,22 +469,12 @@ impl<'e> FileReader<'e> {
 
     /// Reads a value that must be one of `words`. The caller must give its own error for words that are removed or not
     /// yet supported.
-    pub(super) fn word<T: Copy>(&mut self, field: &FileField<'_>, words: &[(&'static str, T)]) -> Read<T> {
-        let text = self.one_of(field, words.iter().map(|(word, _)| *word))?;
+    pub(super) fn word<T: Clone>(&mut self, field: &FileField<'_>, words: &[(&'static str, T)]) -> Read<T> {
+        let text = self.text(field)?;
         match words.iter().find(|(word, _)| *word == text.value) {
-            Some((_, meaning)) => Ok(*meaning),
+            Some((_, meaning)) => Ok(meaning.clone()),
             None => Err(self.unknown_word(field, &text, words.iter().map(|(word, _)| *word))),
         }
-    }
-
-    /// Reads a string that should be one of `words`. The caller must check that it is.
-    pub(super) fn one_of(
-        &mut self,
-        field: &FileField<'_>,
-        words: impl Iterator<Item = &'static str>,
-    ) -> Read<FilledText> {
-        self.asked.value(&field.path, || Takes::Word(words.collect()));
-        self.some_text(field)
     }
 
     /// Reports an unknown word, and suggests the most similar known word.
@@ -534,7 +527,6 @@ impl<'e> FileReader<'e> {
 
     /// Reads a secret string, which must never appear in a message.
     pub(super) fn secret(&mut self, field: &FileField<'_>, expected: &str) -> Read<String> {
-        self.asked.value(&field.path, || Takes::Text(Form::Any));
         match &field.node.value {
             NodeValue::Text(source) => Ok(self.expand(field, source)?.value),
             value => Err(self.unexpected(field, expected, kind(value).to_owned())),
@@ -566,12 +558,4 @@ impl<'e> FileReader<'e> {
         }
         failed.map_or(Ok(text), Err)
     }
-}
-
-/// Reads the value of an optional key. Returns `None` if the key is absent.
-pub(super) fn optional<'n, T>(
-    field: Option<FileField<'n>>,
-    read: impl FnOnce(&FileField<'n>) -> Read<T>,
-) -> Read<Option<T>> {
-    field.as_ref().map(read).transpose()
 }

@@ -1,49 +1,98 @@
-//! Reads `spec.audit` and `spec.dispatches` from a pipeline file.
+//! The keys of `spec.audit` and `spec.dispatches`.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use reqwest::Url;
 
-use super::kind::{Kinds, require_kind};
-use super::template::read_change_template;
-use crate::config::pipeline::{Audit, AuditNames, Dispatches, LINK_NAMES};
-use crate::config::reader::{FileField, FileReader, Read, optional};
+use super::config;
+use super::http_client::base_url;
+use super::template::change_template;
+use crate::config::error::FileProblem;
+use crate::config::key::{
+    Choice, Section, TypeKey, ValueType, file_path, filled, fixed, integer, keys, mapping, pairs, size,
+};
+use crate::config::pipeline::{Audit, AuditNames, Dispatches, LINK_NAMES, WITHOUT_OTLP};
+use crate::config::reader::{FileField, FileReader};
 use crate::config::shown::quoted;
 use crate::config::template::Template;
-use crate::config::url::parse_url;
 
-pub(in crate::config) const MAX_SIZES: RangeInclusive<u64> = 64 * 1024..=1 << 40;
-pub(in crate::config) const DEFAULT_MAX_SIZE: u64 = 64 * 1024 * 1024;
-pub(in crate::config) const KEPT: RangeInclusive<i64> = 1..=100_000;
+keys! {
+    struct AuditKeys -> Audit {
+        /// The file that lines are appended to. A relative path starts at the state directory. tailpost creates the
+        /// file and its folder if they are missing.
+        path: PathBuf = file_path().expecting("the file that lines are added to").required(),
+        /// Additional members of each line, filled from the event's columns or message members as in a processor's
+        /// templates. A member is null if its field has no text.
+        fields: Vec<(String, Template)> = pairs("`{name: template}`", change_template()).or_empty(),
+        /// Renames the standard members of each line.
+        names: AuditNames = names().or_defaults(),
+        /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
+        max_size: u64 = size(64 << 10..=1 << 40).default("64MiB"),
+        /// The number of rotated files to keep.
+        keep: Option<usize> = integer(1..=100_000).optional().default_text("all"),
+    }
+}
+
+keys! {
+    struct AuditNameKeys -> AuditNames {
+        /// The name of the member with the event's id.
+        outbox_id: String = member().default("outbox_id"),
+        /// The name of the member with the event's type.
+        event_name: String = member().default("event_name"),
+        /// The name of the member with the sink's id.
+        sink: String = member().default("sink"),
+        /// The name of the member with the outcome: `published`, `dead_letter` or `skipped`.
+        status: String = member().default("status"),
+        /// The name of the member that says why the event was dead-lettered or skipped.
+        reason: String = member().default("reason"),
+        /// The name of the member with the number of delivery attempts.
+        attempt: String = member().default("attempt"),
+        /// The name of the member with the error of the last failed attempt.
+        last_error: String = member().default("last_error"),
+        /// The name of the member with the event's position in the database's log.
+        position: String = member().default("position"),
+        /// The name of the member that says whether the event already had an outcome before.
+        duplicate: String = member().default("duplicate"),
+        /// The name of the member with the time of the outcome.
+        time: String = member().default("time"),
+    }
+}
+
+keys! {
+    struct DispatchFileKeys {
+        /// The file that dispatch records are appended to. A relative path starts at the state directory. tailpost
+        /// creates the file and its folder if they are missing.
+        path: PathBuf = file_path().expecting("the file that records are added to").required(),
+    }
+}
+
+keys! {
+    struct DispatchOtlpKeys {
+        /// The `http` or `https` URL of a collector that accepts OTLP over HTTP. tailpost appends `/v1/logs` to it.
+        endpoint: Option<Url> =
+            endpoint().optional().default_text("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
+    }
+}
+
 /// The name of the extra member that only the first line of an audit log file has. It links the file to the previous
 /// file.
 const CONTINUES: &str = "continues";
 
-pub(super) fn read(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Audit> {
-    let mut mapping = reader.mapping(field)?;
-    let path = reader
-        .require(&mut mapping, "path", "the file that lines are added to")
-        .and_then(|field| reader.filled(&field));
-    let names = optional(mapping.take("names"), |field| read_names(reader, field));
-    let taken = names
-        .as_ref()
-        .ok()
-        .and_then(Option::as_ref)
-        .cloned()
-        .unwrap_or_default();
-    let fields = optional(mapping.take("fields"), |field| read_fields(reader, field, &taken));
-    let max_size = optional(mapping.take("max_size"), |field| reader.size(field, MAX_SIZES));
-    let keep = optional(mapping.take("keep"), |field| reader.integer(field, KEPT));
-    reader.finish(mapping);
-    Ok(Audit {
-        path: PathBuf::from(path?),
-        fields: fields?.unwrap_or_default(),
-        names: names?.unwrap_or_default(),
-        max_size: max_size?.unwrap_or(DEFAULT_MAX_SIZE),
-        keep: keep?.and_then(|keep| usize::try_from(keep).ok()),
-    })
+pub(super) fn audit() -> ValueType<Audit> {
+    mapping(AuditKeys::section().check(check_field_names).build())
+}
+
+/// Rejects names in `fields` that each line already has.
+fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut AuditKeys) {
+    let names = keys.names.value.clone().unwrap_or_default();
+    for (name, field) in whole.child("fields").iter().flat_map(FileField::entries) {
+        if is_reserved(name) || names.all().contains(&name) {
+            let message =
+                format!("each line has a member `{name}` already: expected another name, or another one in `names`");
+            keys.fields.value = Err(reader.refuse(&field, message));
+        }
+    }
 }
 
 /// Whether the audit log reserves this member name for its hash chain.
@@ -51,155 +100,67 @@ fn is_reserved(name: &str) -> bool {
     LINK_NAMES.contains(&name) || name == CONTINUES
 }
 
-fn read_names(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<AuditNames> {
-    let mut mapping = reader.mapping(field)?;
-    let default = AuditNames::default();
-    let mut name = |key: &'static str, default: String| {
-        let name = optional(mapping.take(key), |field| {
-            let name = reader.filled(field)?;
-            match is_reserved(&name) {
-                true => {
-                    let message = format!("`{name}` is of each line's end, the chain: expected another name");
-                    Err(reader.refuse(field, message))
-                }
-                false => Ok(name),
-            }
-        });
-        name.map(|name| name.unwrap_or(default))
-    };
-    let names = (
-        name("outbox_id", default.outbox_id),
-        name("event_name", default.event_name),
-        name("sink", default.sink),
-        name("status", default.status),
-        name("reason", default.reason),
-        name("attempt", default.attempt),
-        name("last_error", default.last_error),
-        name("position", default.position),
-        name("duplicate", default.duplicate),
-        name("time", default.time),
-    );
-    reader.finish(mapping);
-    let names = AuditNames {
-        outbox_id: names.0?,
-        event_name: names.1?,
-        sink: names.2?,
-        status: names.3?,
-        reason: names.4?,
-        attempt: names.5?,
-        last_error: names.6?,
-        position: names.7?,
-        duplicate: names.8?,
-        time: names.9?,
-    };
-    let mut seen = BTreeSet::new();
-    let twice = names.all().into_iter().find(|name| !seen.insert(*name));
-    if let Some(twice) = twice {
-        let message = format!("two members are called `{twice}`: expected a name for each");
-        return Err(reader.refuse(field, message));
-    }
-    Ok(names)
-}
-
-fn read_fields(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
-    names: &AuditNames,
-) -> Read<Vec<(String, Template)>> {
-    let mut mapping = reader.mapping(field)?;
-    let fields: Vec<_> = mapping
-        .take_all()
-        .map(|(name, field)| {
-            let template = read_change_template(reader, &field);
-            if is_reserved(name) || names.all().contains(&name) {
-                let message = format!(
-                    "each line has a member `{name}` already: expected another name, or another one in `names`"
-                );
-                return Err(reader.refuse(&field, message));
-            }
-            Ok((name.to_owned(), template?))
-        })
-        .collect();
-    fields.into_iter().collect()
-}
-
-pub(super) fn read_dispatches(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Dispatches> {
-    #[derive(Clone, Copy)]
-    enum DispatchesType {
-        File,
-        Stdout,
-        Otlp,
-    }
-    let mut mapping = reader.mapping(field)?;
-    let kinds = Kinds {
-        here: &[
-            ("file", DispatchesType::File),
-            ("stdout", DispatchesType::Stdout),
-            ("otlp", DispatchesType::Otlp),
-        ],
-        later: &[],
-        elsewhere: &[],
-    };
-    let kind_field = mapping.peek("type");
-    let kind = require_kind(reader, &mut mapping, "type of dispatch records", &kinds);
-    kind.read(|kind| match kind {
-        Some(DispatchesType::Stdout) => {
-            reader.finish(mapping);
-            Ok(Dispatches::Stdout)
-        }
-        Some(DispatchesType::Otlp) => {
-            let config = mapping.take("config");
-            reader.finish(mapping);
-            let endpoint = optional(config, |config| read_endpoint(reader, config));
-            require_otlp(reader, kind_field.as_ref().unwrap_or(field))?;
-            Ok(Dispatches::Otlp {
-                endpoint: endpoint?.flatten(),
-            })
-        }
-        Some(DispatchesType::File) | None => {
-            let config = reader.require(&mut mapping, "config", "a mapping with a path");
-            reader.finish(mapping);
-            let config = config?;
-            let mut mapping = reader.mapping(&config)?;
-            let path = reader
-                .require(&mut mapping, "path", "the file that records are added to")
-                .and_then(|field| reader.filled(&field));
-            reader.finish(mapping);
-            Ok(Dispatches::File(PathBuf::from(path?)))
-        }
+fn member() -> ValueType<String> {
+    filled().then(|reader, field, name| match is_reserved(&name) {
+        true => Err(reader.refuse(
+            field,
+            format!("`{name}` is of each line's end, the chain: expected another name"),
+        )),
+        false => Ok(name),
     })
 }
 
-fn read_endpoint(reader: &mut FileReader<'_>, config: &FileField<'_>) -> Read<Option<Url>> {
-    const URL: &str = "an http or https URL, without query";
-    let mut mapping = reader.mapping(config)?;
-    let endpoint = optional(mapping.take("endpoint"), |field| {
-        let text = reader.filled(field)?;
-        match parse_url(&text) {
-            Some(url) if !url.username().is_empty() || url.password().is_some() => {
-                let message = "it has a user in it: write `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never \
-                               logged";
-                Err(reader.refuse(field, message))
-            }
-            Some(url) if url.query().is_none() && url.fragment().is_none() => Ok(url),
-            _ => Err(reader.unexpected(field, URL, quoted(&text))),
+fn names() -> ValueType<AuditNames> {
+    mapping(AuditNameKeys::section().build()).then(|reader, field, names| {
+        let mut seen = BTreeSet::new();
+        if let Some(twice) = names.all().into_iter().find(|name| !seen.insert(*name)) {
+            let message = format!("two members are called `{twice}`: expected a name for each");
+            return Err(reader.refuse(field, message));
         }
-    });
-    reader.finish(mapping);
-    endpoint
+        Ok(names)
+    })
 }
 
-#[cfg(feature = "otlp")]
-fn require_otlp(_reader: &mut FileReader<'_>, _field: &FileField<'_>) -> Read<()> {
-    Ok(())
+impl Default for AuditNames {
+    fn default() -> Self {
+        AuditNameKeys::section().build().defaults()
+    }
 }
 
-#[cfg(not(feature = "otlp"))]
-fn require_otlp(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
-    let problem = crate::config::error::FileProblem::Unexpected {
-        expected: "`file` or `stdout`".to_owned(),
-        found: quoted("otlp"),
-        remedy: Some(crate::config::pipeline::WITHOUT_OTLP.to_owned()),
+pub(super) fn dispatches() -> ValueType<Dispatches> {
+    let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(Dispatches::File));
+    let otlp = Section::of(mapping(DispatchOtlpKeys::section()).or_defaults().named("config"))
+        .check(|reader, whole, _| require_otlp(reader, whole))
+        .then(|_, _, keys| keys.endpoint.value.map(|endpoint| Dispatches::Otlp { endpoint }));
+    let types = TypeKey {
+        what: "type of dispatch records",
+        meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP logs](operate.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs a build with the cargo feature `otlp`.",
+        choices: vec![
+            Choice::new(&["file"], config(file, "a mapping with a path")),
+            Choice::new(&["stdout"], fixed(Dispatches::Stdout)),
+            Choice::new(&["otlp"], otlp),
+        ],
+        unsupported: &[],
+        guess: |_| Some("file"),
     };
-    Err(reader.report(field, problem))
+    types.mapping()
+}
+
+fn endpoint() -> ValueType<Url> {
+    base_url(
+        "an http or https URL, without query",
+        "it has a user in it: write `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never logged",
+    )
+}
+
+/// Rejects `type: otlp` in a build without that feature.
+fn require_otlp(reader: &mut FileReader<'_>, whole: &FileField<'_>) {
+    if let Some(field) = whole.child("type").filter(|_| !cfg!(feature = "otlp")) {
+        let problem = FileProblem::Unexpected {
+            expected: "`file` or `stdout`".to_owned(),
+            found: quoted("otlp"),
+            remedy: Some(WITHOUT_OTLP.to_owned()),
+        };
+        reader.report(&field, problem);
+    }
 }

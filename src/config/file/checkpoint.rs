@@ -1,73 +1,50 @@
-//! Reads `spec.checkpoint` from a pipeline file.
+//! The keys of `spec.checkpoint`.
 
-use super::kafka::{BROKERS_DEFAULT, read_replication_factor};
-use super::kind::{Kinds, require_kind};
-use super::template::read_topic;
+use super::sink::replication_factor;
+use super::template::topic_name;
+use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, fixed, keys, mapping};
 use crate::config::pipeline::{Checkpoint, CheckpointTopic};
-use crate::config::reader::{FileField, FileReader, Read, optional};
+use crate::config::reader::KeyLocation;
+
+keys! {
+    struct CheckpointTopicKeys -> CheckpointTopic {
+        /// The topic that stores the checkpoint. Any number of pipelines can share it.
+        name: String = topic_name().default("tailpost-checkpoints").named("topic"),
+        replication_factor: i32 = replication_factor(),
+        /// Whether tailpost creates the topic if it is missing. With `false`, the topic must exist and have
+        /// `cleanup.policy=compact`.
+        create: bool = boolean().default(true),
+    }
+}
 
 /// The parsed checkpoint settings, with the location of their `type` key for error messages.
-pub(super) struct CheckpointReading<'n> {
+pub(super) struct CheckpointReading {
     pub(super) checkpoint: Checkpoint,
-    pub(super) kind: FileField<'n>,
+    pub(super) type_at: KeyLocation,
+}
+
+pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
+    let config = mapping(CheckpointTopicKeys::section().build())
+        .or_defaults()
+        .named("config");
+    let types = TypeKey {
+        what: "checkpoint type",
+        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. `kafka` stores it in a compacted topic in the sink's cluster, so that any machine can continue the pipeline. `exactly_once` needs `kafka`. See [how to move a checkpoint](delivery.md#moving-a-position).",
+        choices: vec![
+            Choice::new(&["file"], fixed(Checkpoint::File)),
+            Choice::new(&["kafka"], Section::of(config).map(Checkpoint::Kafka)),
+        ],
+        unsupported: &[],
+        guess: |_| Some("kafka"),
+    };
+    types.mapping().then(|_, field, checkpoint| {
+        let type_at = field.child("type").unwrap_or_else(|| field.clone()).at;
+        Ok(CheckpointReading { checkpoint, type_at })
+    })
 }
 
 impl Default for CheckpointTopic {
     fn default() -> Self {
-        Self {
-            name: "tailpost-checkpoints".to_owned(),
-            replication_factor: BROKERS_DEFAULT,
-            create: true,
-        }
+        CheckpointTopicKeys::section().build().defaults()
     }
-}
-
-#[derive(Clone, Copy)]
-enum CheckpointKind {
-    File,
-    Kafka,
-}
-
-pub(super) fn read<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>) -> Read<CheckpointReading<'n>> {
-    let mut mapping = reader.mapping(field)?;
-    let kinds = Kinds {
-        here: &[("file", CheckpointKind::File), ("kafka", CheckpointKind::Kafka)],
-        later: &[],
-        elsewhere: &[],
-    };
-    let kind_field = mapping.peek("type");
-    let kind = require_kind(reader, &mut mapping, "checkpoint type", &kinds);
-    kind.read(|kind| {
-        // A checkpoint of type `file` has no `config` key.
-        let config = match kind {
-            Some(CheckpointKind::File) => None,
-            Some(CheckpointKind::Kafka) | None => mapping.take("config"),
-        };
-        reader.finish(mapping);
-        let checkpoint = match (kind, config) {
-            (Some(CheckpointKind::Kafka), Some(config)) => Checkpoint::Kafka(read_topic_config(reader, &config)?),
-            (Some(CheckpointKind::Kafka), None) => Checkpoint::Kafka(CheckpointTopic::default()),
-            (Some(CheckpointKind::File) | None, _) => Checkpoint::File,
-        };
-        Ok(CheckpointReading {
-            checkpoint,
-            kind: kind_field.unwrap_or_else(|| field.clone()),
-        })
-    })
-}
-
-fn read_topic_config(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<CheckpointTopic> {
-    let mut mapping = reader.mapping(field)?;
-    let name = optional(mapping.take("topic"), |field| read_topic(reader, field));
-    let replication_factor = optional(mapping.take("replication_factor"), |field| {
-        read_replication_factor(reader, field)
-    });
-    let create = optional(mapping.take("create"), |field| reader.boolean(field));
-    reader.finish(mapping);
-    let default = CheckpointTopic::default();
-    Ok(CheckpointTopic {
-        name: name?.unwrap_or(default.name),
-        replication_factor: replication_factor?.unwrap_or(default.replication_factor),
-        create: create?.unwrap_or(default.create),
-    })
 }

@@ -1,132 +1,92 @@
-//! Reads `spec.delivery` and `spec.restart` from a pipeline file.
+//! The keys of `spec.delivery` and `spec.restart`.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::config::key::{
+    Build, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
+};
 use crate::config::pipeline::{Delivery, Restart};
 use crate::config::quantity::show_duration;
-use crate::config::reader::{FileField, FileReader, Mapping, Read, optional};
 
-pub(in crate::config) const HOUR: Duration = Duration::from_secs(60 * 60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-impl Default for Delivery {
-    fn default() -> Self {
-        Self {
-            max_in_flight_events: 20_000,
-            max_in_flight_bytes: 8 * 1024 * 1024,
-            drain_timeout: Duration::from_secs(30),
-            stall_timeout: Duration::from_secs(60),
-            progress_timeout: Duration::from_secs(60),
-            transaction_interval: Duration::from_millis(100),
-        }
+keys! {
+    struct DeliveryKeys -> Delivery {
+        /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, ten times as
+        /// many events may be acknowledged and not committed yet; tailpost keeps only their positions.
+        max_in_flight_events: usize = integer(1..=10_000_000).default(20_000),
+        /// The maximum size of the events that were sent and are not acknowledged yet, including the queue's overhead.
+        /// A larger event is sent alone.
+        max_in_flight_bytes: u64 = size(64 << 10..=1 << 40).default("8MiB"),
+        /// How long a shutdown waits for outstanding acknowledgements.
+        drain_timeout: Duration = duration(Duration::ZERO..=DAY).default("30s"),
+        /// How long the connection to the database stays open while the sink is stuck.
+        stall_timeout: Duration = duration(SECOND..=DAY).default("1m"),
+        /// tailpost reconnects if the database's log advances but nothing arrives for this long, without a known
+        /// reason.
+        progress_timeout: Duration = duration(5 * SECOND..=DAY).default("1m"),
+        /// How long a Kafka transaction collects records under load. With a [backlog](delivery.md#exactly-once), it
+        /// collects for up to 1 s. If no more records are pending, it commits at once, or after 10 ms if the events are
+        /// older than this interval. Needs `exactly_once`, and must be at most half of `transaction.timeout.ms`.
+        transaction_interval: Duration = duration(MILLISECOND..=60 * SECOND).default("100ms"),
     }
 }
 
-/// The parsed delivery limits, plus the `transaction_interval` key, which is checked against the sink's transaction
-/// settings.
-pub(super) struct DeliveryReading<'n> {
-    pub(super) delivery: Delivery,
-    /// The location of `transaction_interval` in the pipeline file, if it is set.
-    pub(super) interval: Option<FileField<'n>>,
+keys! {
+    struct BackoffKeys(base_delay: &str, max_delay: &str, factors: [f64; 2]) -> Restart {
+        /// The first wait. It must not be longer than `max_delay`.
+        base_delay: Duration = duration(MILLISECOND..=HOUR).default(base_delay),
+        /// The longest wait, before `jitter` is applied.
+        max_delay: Duration = duration(MILLISECOND..=DAY).default(max_delay),
+        /// The factor by which each wait is longer than the previous wait.
+        multiplier: f64 = number(1.0..=100.0).default(2.0),
+        /// Each wait is multiplied by a random factor between these two numbers. Both must be above 0 and at most 10.
+        jitter: (f64, f64) = jitter().default(factors),
+    }
 }
 
-pub(super) fn read<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>) -> Read<DeliveryReading<'n>> {
-    let mut mapping = reader.mapping(field)?;
-    let events = optional(mapping.take("max_in_flight_events"), |field| {
-        reader.integer(field, 1..=10_000_000)
-    });
-    let bytes = optional(mapping.take("max_in_flight_bytes"), |field| {
-        reader.size(field, 64 << 10..=1 << 40)
-    });
-    let mut duration = |name, range: RangeInclusive<Duration>| {
-        let field = mapping.take(name);
-        let duration = optional(field.clone(), |field| reader.duration(field, range));
-        (field, duration)
-    };
-    let (_, drain) = duration("drain_timeout", Duration::ZERO..=DAY);
-    let (_, stall) = duration("stall_timeout", Duration::from_secs(1)..=DAY);
-    let (_, progress) = duration("progress_timeout", Duration::from_secs(5)..=DAY);
-    let (interval_field, interval) = duration(
-        "transaction_interval",
-        Duration::from_millis(1)..=Duration::from_secs(60),
-    );
-    reader.finish(mapping);
-    let default = Delivery::default();
-    let delivery = Delivery {
-        max_in_flight_events: events?
-            .and_then(|events| usize::try_from(events).ok())
-            .unwrap_or(default.max_in_flight_events),
-        max_in_flight_bytes: bytes?.unwrap_or(default.max_in_flight_bytes),
-        drain_timeout: drain?.unwrap_or(default.drain_timeout),
-        stall_timeout: stall?.unwrap_or(default.stall_timeout),
-        progress_timeout: progress?.unwrap_or(default.progress_timeout),
-        transaction_interval: interval?.unwrap_or(default.transaction_interval),
-    };
-    Ok(DeliveryReading {
-        delivery,
-        interval: interval_field,
+pub(super) fn delivery() -> Section<Delivery> {
+    DeliveryKeys::section()
+        .check(|reader, _, keys| reader.facts.transaction_interval = keys.transaction_interval.at().cloned())
+        .build()
+}
+
+pub(super) fn restart() -> Section<Restart> {
+    backoff("200ms", "30s", [0.5, 1.0])
+}
+
+/// The keys of an exponential backoff, with these defaults.
+pub(super) fn backoff(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<Restart> {
+    BackoffKeys::section(base_delay, max_delay, jitter).then(|reader, _, keys| {
+        let at = keys.base_delay.at().or(keys.max_delay.at()).cloned();
+        let backoff = keys.build()?;
+        if let Some(at) = at.filter(|_| backoff.base_delay > backoff.max_delay) {
+            let (base, max) = (show_duration(backoff.base_delay), show_duration(backoff.max_delay));
+            let message = format!("expected a `base_delay` of at most `max_delay`, found {base} and {max}");
+            return Err(reader.refuse(&at, message));
+        }
+        Ok(backoff)
     })
 }
 
-impl Default for Restart {
-    fn default() -> Self {
-        Self {
-            base_delay: Duration::from_millis(200),
-            max_delay: Duration::from_secs(30),
-            multiplier: 2.0,
-            jitter: (0.5, 1.0),
-        }
-    }
-}
-
-pub(super) fn read_restart(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Restart> {
-    let mut mapping = reader.mapping(field)?;
-    let restart = read_delays(reader, &mut mapping, Restart::default());
-    reader.finish(mapping);
-    restart
-}
-
-/// Reads the backoff keys from a mapping, and leaves its other keys to the caller.
-pub(super) fn read_delays(reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>, default: Restart) -> Read<Restart> {
-    let millisecond = Duration::from_millis(1);
-    let (base_field, max_field) = (mapping.take("base_delay"), mapping.take("max_delay"));
-    let base = optional(base_field.clone(), |field| reader.duration(field, millisecond..=HOUR));
-    let max = optional(max_field.clone(), |field| reader.duration(field, millisecond..=DAY));
-    let multiplier = optional(mapping.take("multiplier"), |field| {
-        reader.number(field, 1.0..=100.0, "a number from 1 to 100")
-    });
-    let jitter = optional(mapping.take("jitter"), |field| read_jitter(reader, field));
-    let restart = Restart {
-        base_delay: base?.unwrap_or(default.base_delay),
-        max_delay: max?.unwrap_or(default.max_delay),
-        multiplier: multiplier?.unwrap_or(default.multiplier),
-        jitter: jitter?.unwrap_or(default.jitter),
-    };
-    if restart.base_delay > restart.max_delay
-        && let Some(field) = base_field.or(max_field)
-    {
-        let (base, max) = (show_duration(restart.base_delay), show_duration(restart.max_delay));
-        let message = format!("expected a `base_delay` of at most `max_delay`, found {base} and {max}");
-        return Err(reader.refuse(&field, message));
-    }
-    Ok(restart)
-}
-
-fn read_jitter(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<(f64, f64)> {
-    const FACTOR: &str = "a number above 0, 10 at most";
-    let items = reader.list(field)?;
-    let factors: Vec<_> = items
-        .iter()
-        .map(|item| reader.number(item, f64::MIN_POSITIVE..=10.0, FACTOR))
-        .collect();
-    let factors = factors.into_iter().collect::<Read<Vec<f64>>>()?;
-    match factors[..] {
+fn jitter() -> ValueType<(f64, f64)> {
+    let factors = list("two numbers", number(f64::MIN_POSITIVE..=10.0)).documented_length(2..=2);
+    factors.then(|reader, field, factors| match factors[..] {
         [least, largest] if least <= largest => Ok((least, largest)),
         _ => {
             let found = factors.iter().map(f64::to_string).collect::<Vec<_>>().join(", ");
             let expected = "two factors, the least and the largest, such as [0.5, 1.0]";
             Err(reader.unexpected(field, expected, format!("[{found}]")))
         }
+    })
+}
+
+impl Default for Delivery {
+    fn default() -> Self {
+        delivery().defaults()
+    }
+}
+
+impl Default for Restart {
+    fn default() -> Self {
+        restart().defaults()
     }
 }

@@ -1,133 +1,88 @@
-//! Reads a sink's `envelope`, which is either a type name or a mapping with a `type` key.
+//! The keys of a sink's `envelope`, which is either a type name or a mapping with a `type` key.
 
-use super::kind::{Kinds, TypeWord, read_type, require_kind};
-use super::template::FixedHeader;
+use serde_json::Value;
+
 use crate::config::document::NodeValue;
+use crate::config::key::{
+    Choice, Section, Takes, TypeKey, ValueType, checked, fixed, is_mapping, is_text, keys, text, words,
+};
 use crate::config::pipeline::{ChangeTypes, CloudEvents, CloudEventsMode, DebeziumSchema, Envelope};
-use crate::config::reader::{FileField, FileReader, Mapping, Read, optional};
+use crate::config::reader::{FileReader, KeyLocation};
 use crate::config::shown::describe;
 
-#[derive(Debug, Clone, Copy)]
-enum EnvelopeType {
-    Native,
-    Debezium,
-    CloudEvents,
-}
-
-const KINDS: Kinds<'static, EnvelopeType> = Kinds {
-    here: &[
-        ("native", EnvelopeType::Native),
-        ("debezium", EnvelopeType::Debezium),
-        ("cloudevents", EnvelopeType::CloudEvents),
-    ],
-    later: &[],
-    elsewhere: &[],
-};
-
-pub(super) fn read(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Envelope> {
-    if !matches!(field.node.value, NodeValue::Mapping(_)) {
-        return Ok(match read_type(reader, field, "envelope", &KINDS)? {
-            EnvelopeType::Native => Envelope::Native,
-            EnvelopeType::Debezium => Envelope::Debezium {
-                schema: DebeziumSchema::Null,
-            },
-            EnvelopeType::CloudEvents => Envelope::CloudEvents(cloudevents(reader, None, None, None)),
-        });
-    }
-    let mut mapping = reader.mapping(field)?;
-    match require_kind(reader, &mut mapping, "envelope", &KINDS) {
-        TypeWord::Known(kind) => read_config(reader, mapping, kind),
-        TypeWord::Unclear { reported, likely } => {
-            // Check the other keys only if the envelope type can be guessed. Otherwise they would just add more
-            // violations.
-            if let Some(kind) = likely {
-                let _ = read_config(reader, mapping, kind);
-            }
-            Err(reported)
-        }
-        TypeWord::Foreign(reported) => Err(reported),
+keys! {
+    struct DebeziumKeys {
+        /// `omit` leaves out the wrapper with `schema` and `payload`, so that the value is only the payload.
+        schema: DebeziumSchema = debezium_schema().default(Value::Null),
     }
 }
 
-fn read_config(reader: &mut FileReader<'_>, mut mapping: Mapping<'_>, kind: EnvelopeType) -> Read<Envelope> {
-    match kind {
-        EnvelopeType::Native => {
-            reader.finish(mapping);
-            Ok(Envelope::Native)
-        }
-        EnvelopeType::Debezium => {
-            let schema = optional(mapping.take("schema"), |field| read_schema(reader, field));
-            reader.finish(mapping);
-            Ok(Envelope::Debezium {
-                schema: schema?.unwrap_or(DebeziumSchema::Null),
-            })
-        }
-        EnvelopeType::CloudEvents => {
-            let mode = optional(mapping.take("mode"), |field| {
-                let modes = [
-                    ("structured", CloudEventsMode::Structured),
-                    ("binary", CloudEventsMode::Binary),
-                ];
-                reader.word(field, &modes)
-            });
-            let type_prefix = optional(mapping.take("type_prefix"), |field| read_type_prefix(reader, field));
-            let source = optional(mapping.take("source"), |field| read_source(reader, field));
-            reader.finish(mapping);
-            let (mode, type_prefix, source) = (mode?, type_prefix?, source?);
-            Ok(Envelope::CloudEvents(cloudevents(reader, mode, type_prefix, source)))
-        }
+keys! {
+    struct CloudEventsKeys -> CloudEvents {
+        /// In the `structured` mode, the record's value is the whole CloudEvent as a JSON object. In the `binary` mode,
+        /// the attributes are headers, and the value is unchanged.
+        mode: CloudEventsMode =
+            words([("structured", CloudEventsMode::Structured), ("binary", CloudEventsMode::Binary)])
+                .default("structured"),
+        /// The prefix of the `type` attribute, such as `com.example`.
+        type_prefix: Option<String> =
+            checked(text().takes, TYPE_PREFIX, is_type_prefix).optional().default_text(BY_EVENT),
+        /// The `source` attribute of all events, a URI reference.
+        source: Option<String> = checked(text().takes, SOURCE, is_uri_reference).optional().default_text(BY_EVENT),
+        change_types: ChangeTypes = change_types(),
     }
 }
 
-fn cloudevents(
-    reader: &FileReader<'_>,
-    mode: Option<CloudEventsMode>,
-    type_prefix: Option<String>,
-    source: Option<String>,
-) -> CloudEvents {
-    CloudEvents {
-        mode: mode.unwrap_or(CloudEventsMode::Structured),
-        type_prefix,
-        source,
-        change_types: match reader.is_deltaforge() {
-            true => ChangeTypes::Operation,
-            false => ChangeTypes::TableAndOperation,
-        },
+const BY_EVENT: &str = "[depends on the event](#envelopes)";
+
+pub(super) fn envelope() -> ValueType<Envelope> {
+    types().word().or(types().mapping(), is_mapping)
+}
+
+fn types() -> TypeKey<Envelope> {
+    let debezium =
+        DebeziumKeys::section().then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
+    TypeKey {
+        what: "envelope",
+        meaning: "The [envelope format](#envelopes). If you need no other key, write just `envelope: NAME`.",
+        choices: vec![
+            Choice::new(&["native"], fixed(Envelope::Native)),
+            Choice::new(&["debezium"], debezium),
+            Choice::new(
+                &["cloudevents"],
+                CloudEventsKeys::section().build().map(Envelope::CloudEvents),
+            ),
+        ],
+        unsupported: &[],
+        guess: |_| None,
     }
 }
 
-fn read_schema(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<DebeziumSchema> {
-    match &field.node.value {
+fn change_types() -> Section<ChangeTypes> {
+    Section::new(Vec::new(), |reader, _| match reader.is_deltaforge() {
+        true => Ok(ChangeTypes::Operation),
+        false => Ok(ChangeTypes::TableAndOperation),
+    })
+}
+
+fn debezium_schema() -> ValueType<DebeziumSchema> {
+    let null = ValueType::new(Takes::Null, |reader, field| match &field.node.value {
         NodeValue::Null => Ok(DebeziumSchema::Null),
-        NodeValue::Text(_) => reader.word(field, &[("omit", DebeziumSchema::Omit)]),
         value => Err(reader.unexpected(field, "`omit`, or null", describe(value))),
-    }
+    });
+    words([("omit", DebeziumSchema::Omit)]).or(null, |value| !is_text(value))
 }
 
 const TYPE_PREFIX: &str = "a text such as com.example.orders: without a blank, a control character, or a dot at an end";
 
-fn read_type_prefix(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
-    let text = reader.text(field)?;
-    let prefix = &text.value;
-    let legal = !prefix.is_empty()
+fn is_type_prefix(prefix: &str) -> bool {
+    !prefix.is_empty()
         && !prefix.starts_with('.')
         && !prefix.ends_with('.')
-        && !prefix.contains(|character: char| character.is_control() || character.is_whitespace());
-    match legal {
-        true => Ok(text.value),
-        false => Err(reader.unexpected(field, TYPE_PREFIX, text.found())),
-    }
+        && !prefix.contains(|character: char| character.is_control() || character.is_whitespace())
 }
 
 const SOURCE: &str = "a URI reference such as /orders or https://example.com/orders, other characters as %20";
-
-fn read_source(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
-    let text = reader.text(field)?;
-    match is_uri_reference(&text.value) {
-        true => Ok(text.value),
-        false => Err(reader.unexpected(field, SOURCE, text.found())),
-    }
-}
 
 /// Checks only the characters of a URI reference: each must be allowed by RFC 3986, and two hex digits must follow each
 /// `%`.
@@ -142,7 +97,7 @@ fn is_uri_reference(text: &str) -> bool {
 
 /// Rejects an outbox processor's header if the envelope sets a header of the same name, because a consumer would get
 /// both.
-pub(super) fn check_headers(reader: &mut FileReader<'_>, envelope: &Envelope, headers: &[FixedHeader<'_>]) {
+pub(super) fn check_headers(reader: &mut FileReader<'_>, envelope: &Envelope, headers: &[(String, KeyLocation)]) {
     let Envelope::CloudEvents(CloudEvents { mode, .. }) = envelope else {
         return;
     };
@@ -154,15 +109,12 @@ pub(super) fn check_headers(reader: &mut FileReader<'_>, envelope: &Envelope, he
         "ce_subject",
         "ce_time",
     ];
-    for header in headers {
-        let is_attribute = *mode == CloudEventsMode::Binary && ATTRIBUTES.contains(&header.name.as_str());
-        if is_attribute || header.name == "content-type" {
+    for (name, at) in headers {
+        let is_attribute = *mode == CloudEventsMode::Binary && ATTRIBUTES.contains(&name.as_str());
+        if is_attribute || name == "content-type" {
             reader.refuse(
-                &header.field,
-                format!(
-                    "the sink's envelope sets the header `{}` itself: expected another name",
-                    header.name
-                ),
+                at,
+                format!("the sink's envelope sets the header `{name}` itself: expected another name"),
             );
         }
     }

@@ -1,92 +1,142 @@
-//! Reads a `filter` processor from a pipeline file. DeltaForge's filter keys are accepted only in DeltaForge files.
+//! The keys of a `filter` processor.
+//!
+//! A filter in a DeltaForge file has other keys. There, `tables` lists the tables to keep, outbox events are filtered
+//! too, and the conditions are a list.
 
-use regex::Regex;
-
-use super::outbox::{Seen, read_id};
-use super::read_patterns;
+use super::processors::{check_id, id};
 use super::template::note_unknown_fact;
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
+use crate::config::key::{
+    Section, Takes, ValueType, as_written, boolean, entries, filled, keys, list, mapping, patterns, scalar, words,
+};
 use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::{Comparison, Condition, Demand, Filter, KeptTables, Literal, Test};
-use crate::config::reader::{FileField, FileReader, Mapping, Read, optional};
+use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::route;
-use crate::config::schema::{Form, Takes};
-use crate::config::shown::{describe, join};
+use crate::config::shown::describe;
 use crate::model::event::Operation;
 
-const DEFAULT_ID: &str = "filter";
-
-pub(super) fn read(reader: &mut FileReader<'_>, mapping: Mapping<'_>, seen: &mut Seen<'_>) -> Read<Filter> {
-    match reader.is_deltaforge() {
-        true => read_theirs(reader, mapping, seen),
-        false => read_ours(reader, mapping, seen),
+keys! {
+    struct FilterKeys {
+        id: String = id("filter"),
+        /// The tables that the filter applies to, each as `table` or `schema.table`. Changes of other tables pass.
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_tailpost(),
+        /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
+        ops: Option<Vec<Operation>> = operations().optional().default_text("all").only_tailpost(),
+        /// The [tests](#filters) that a change must pass.
+        conditions: Vec<Condition> = conditions().or_empty().named("where").only_tailpost(),
+        /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
+        /// them. `tables` may then also name message prefixes.
+        outboxes: bool = boolean().default(false).only_tailpost(),
+        /// The tables whose changes a filter keeps.
+        kept_tables: KeptTables =
+            mapping(KeptTableKeys::section().build()).or_empty().named("tables").only_deltaforge(),
+        /// The operations that a filter keeps.
+        deltaforge_ops: Option<Vec<Operation>> =
+            deltaforge_operations().or_empty().named("ops").default_text("all").only_deltaforge(),
+        /// The tests that a change must pass, like `where`.
+        fields: Vec<Condition> =
+            list("list of tests", mapping(PredicateKeys::section().then(build_predicate))).or_empty().only_deltaforge(),
+        /// Whether a change must pass all tests in `fields`, or at least one.
+        demand: Demand =
+            words([("all", Demand::All), ("any", Demand::Any)]).default("all").named("match").only_deltaforge(),
     }
 }
 
-fn read_ours(reader: &mut FileReader<'_>, mut mapping: Mapping<'_>, seen: &mut Seen<'_>) -> Read<Filter> {
-    let (number, path) = mapping.whole();
-    let id = optional(mapping.take("id"), |field| read_id(reader, field, seen));
-    let tables = optional(mapping.take("tables"), |field| {
-        read_patterns(reader, field, OutboxPattern::parse)
-    });
-    let outboxes = optional(mapping.take("outboxes"), |field| reader.boolean(field));
-    let (ops, conditions) = (mapping.take("ops"), mapping.take("where"));
-    let is_empty = |field: &FileField<'_>| matches!(&field.node.value, NodeValue::Mapping(pairs) if pairs.is_empty());
-    let asks_nothing = ops.is_none() && conditions.as_ref().is_none_or(is_empty);
-    let operations = optional(ops, |field| {
-        let items = reader.list(field)?;
-        let words = [
-            ("insert", Operation::Insert),
-            ("update", Operation::Update),
-            ("delete", Operation::Delete),
-            ("truncate", Operation::Truncate),
-        ];
-        let operations: Vec<_> = items.iter().map(|item| reader.word(item, &words)).collect();
-        match operations.is_empty() {
-            true => Err(reader.unexpected(
-                field,
-                "one or more of insert, update, delete, truncate",
-                "none".to_owned(),
-            )),
-            false => operations.into_iter().collect(),
-        }
-    });
-    let conditions = optional(conditions, |field| read_where(reader, field));
-    reader.finish(mapping);
+keys! {
+    struct TestKeys {
+        /// Passes if the field equals the value.
+        eq: Option<Test> = literal().map(|value| Test::OneOf(vec![value])).optional(),
+        /// Passes if the field differs from the value, or is missing or null.
+        ne: Option<Test> = literal().map(|value| none_of(vec![value])).optional(),
+        /// Passes if the field equals one of the values.
+        one_of: Option<Test> = literals().map(Test::OneOf).optional().named("in"),
+        /// Passes if the field equals none of the values, or is missing or null.
+        not_in: Option<Test> = literals().map(none_of).optional(),
+        /// Passes if the field is greater than the value.
+        gt: Option<Test> = comparison(Comparison::Greater).optional(),
+        /// Passes if the field is greater than or equal to the value.
+        gte: Option<Test> = comparison(Comparison::GreaterOrEqual).optional(),
+        /// Passes if the field is less than the value.
+        lt: Option<Test> = comparison(Comparison::Less).optional(),
+        /// Passes if the field is less than or equal to the value.
+        lte: Option<Test> = comparison(Comparison::LessOrEqual).optional(),
+        /// With `true`, passes if the field has a value. With `false`, passes if the field is missing or null.
+        exists: Option<Test> = boolean().map(Test::Exists).optional(),
+        /// Passes if the regular expression matches the field's whole text.
+        regex: Option<Test> = regex(route::whole).optional(),
+    }
+}
+
+keys! {
+    struct KeptTableKeys -> KeptTables {
+        /// The tables to keep.
+        include: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_deltaforge(),
+        /// The tables to drop.
+        exclude: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().only_deltaforge(),
+    }
+}
+
+keys! {
+    struct PredicateKeys {
+        /// The field of the new row to test.
+        path: Vec<String> = new_row_field().required().only_deltaforge(),
+        /// The test. `contains` and `changed` are refused.
+        op: FilterPredicate = words(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
+        // Its type depends on `op`, so `build_predicate` reads it.
+        /// The value that the field is compared with.
+        value: () = ValueType::new(Takes::Either(vec![literal().takes, literals().takes]), |_, _| Ok(()))
+            .or_empty()
+            .only_deltaforge(),
+    }
+}
+
+pub(super) fn section() -> Section<Filter> {
+    FilterKeys::section().then(build)
+}
+
+fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
+    check_id(reader, &mut keys.id);
+    let is_deltaforge = reader.is_deltaforge();
+    // The keys of the other format have their defaults here.
     let filter = Filter {
-        id: id?.unwrap_or_else(|| DEFAULT_ID.to_owned()),
-        tables: tables?.unwrap_or_default(),
-        outboxes: outboxes?.unwrap_or(false),
-        kept_tables: KeptTables::default(),
-        operations: operations?,
-        conditions: conditions?.unwrap_or_default(),
-        demand: Demand::All,
+        id: keys.id.value?,
+        tables: keys.tables.value?,
+        outboxes: keys.outboxes.value? || is_deltaforge,
+        kept_tables: keys.kept_tables.value?,
+        operations: keys.ops.value?.or(keys.deltaforge_ops.value?),
+        conditions: [keys.conditions.value?, keys.fields.value?].concat(),
+        demand: keys.demand.value?,
     };
-    if asks_nothing {
-        let message = "it keeps everything: expected `ops`, `where` or both".to_owned();
-        return Err(reader.report_at(number, &path, FileProblem::Refused { message }));
+    if !is_deltaforge && filter.operations.is_none() && filter.conditions.is_empty() {
+        return Err(reader.refuse(whole, "it keeps everything: expected `ops`, `where` or both"));
     }
     Ok(filter)
 }
 
-/// Reads a filter's `where` mapping, which lists the tests that each field must pass.
-fn read_where(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<Condition>> {
-    let mut mapping = reader.mapping(field)?;
-    let fields: Vec<_> = mapping
-        .take_all()
-        .map(|(name, tests)| {
-            let path = read_path(reader, &tests, name);
-            let tests = read_tests(reader, &tests)?;
-            let path = path?;
-            Ok(tests.into_iter().map(move |test| Condition {
-                field: path.clone(),
-                test,
-            }))
-        })
-        .collect();
-    let fields: Vec<_> = fields.into_iter().collect::<Read<_>>()?;
-    Ok(fields.into_iter().flatten().collect())
+fn operations() -> ValueType<Vec<Operation>> {
+    let operation = words([
+        ("insert", Operation::Insert),
+        ("update", Operation::Update),
+        ("delete", Operation::Delete),
+        ("truncate", Operation::Truncate),
+    ]);
+    list("list of operations", operation).not_empty("one or more of insert, update, delete, truncate")
+}
+
+/// The `where` mapping, which lists the tests that each field must pass.
+fn conditions() -> ValueType<Vec<Condition>> {
+    let fields = entries("`{field: {test: value}}`", tests(), |reader, field, name, tests| {
+        let (path, tests) = (read_path(reader, field, name), tests.read(reader, field));
+        let path = path?;
+        let condition = move |test| Condition {
+            field: path.clone(),
+            test,
+        };
+        Ok(tests?.into_iter().map(condition).collect::<Vec<_>>())
+    });
+    fields.map(|fields| fields.concat())
 }
 
 /// Parses a dotted field name, such as `before.customer.id`, into a path.
@@ -97,74 +147,63 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
             note_unknown_fact(reader, field, &path);
             Ok(path)
         }
-        true => {
-            let message = "no field's name: expected one such as `status` or `before.customer.id`".to_owned();
-            Err(reader.report_key(field, FileProblem::Refused { message }))
-        }
+        true => Err(reader.refuse_key(
+            field,
+            "no field's name: expected one such as `status` or `before.customer.id`",
+        )),
     }
 }
 
-const TESTS: &str = "a test such as {eq: placed}, of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte";
-
-fn read_tests(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<Test>> {
-    let found = match &field.node.value {
-        NodeValue::Mapping(pairs) if pairs.is_empty() => Some("none".to_owned()),
-        NodeValue::Mapping(_) => None,
-        value => Some(describe(value)),
-    };
-    if let Some(found) = found {
-        return Err(reader.unexpected(field, TESTS, found));
-    }
-    let mut mapping = reader.mapping(field)?;
-    let none_of = |of| Test::NoneOf { of, or_missing: true };
-    let mut tests = Vec::new();
-    for (word, order) in COMPARISONS {
-        tests.push(optional(mapping.take(word), |field| {
-            Ok(Test::Compares(order, read_literal(reader, field)?))
-        }));
-    }
-    tests.extend([
-        optional(mapping.take("eq"), |field| {
-            Ok(Test::OneOf(vec![read_literal(reader, field)?]))
-        }),
-        optional(mapping.take("ne"), |field| {
-            Ok(none_of(vec![read_literal(reader, field)?]))
-        }),
-        optional(mapping.take("in"), |field| {
-            read_literals(reader, field).map(Test::OneOf)
-        }),
-        optional(mapping.take("not_in"), |field| {
-            read_literals(reader, field).map(none_of)
-        }),
-        optional(mapping.take("exists"), |field| reader.boolean(field).map(Test::Exists)),
-        optional(mapping.take("regex"), |field| {
-            read_regex(reader, field).map(Test::Matches)
-        }),
-    ]);
-    reader.finish(mapping);
-    tests.into_iter().filter_map(Result::transpose).collect()
+fn tests() -> ValueType<Vec<Test>> {
+    const TESTS: &str = "a test such as {eq: placed}, of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte";
+    mapping(TestKeys::section()).wrap(|reader, field, tests| {
+        let keys = match &field.node.value {
+            NodeValue::Mapping(pairs) if pairs.is_empty() => Err(reader.unexpected(field, TESTS, "none".to_owned())),
+            NodeValue::Mapping(_) => tests.read(reader, field),
+            value => Err(reader.unexpected(field, TESTS, describe(value))),
+        }?;
+        let TestKeys {
+            lt,
+            lte,
+            gt,
+            gte,
+            eq,
+            ne,
+            one_of,
+            not_in,
+            exists,
+            regex,
+        } = keys;
+        let tests = [lt, lte, gt, gte, eq, ne, one_of, not_in, exists, regex];
+        tests.into_iter().filter_map(|test| test.value.transpose()).collect()
+    })
 }
 
-const COMPARISONS: [(&str, Comparison); 4] = [
-    ("lt", Comparison::Less),
-    ("lte", Comparison::LessOrEqual),
-    ("gt", Comparison::Greater),
-    ("gte", Comparison::GreaterOrEqual),
-];
+fn none_of(of: Vec<Literal>) -> Test {
+    Test::NoneOf { of, or_missing: true }
+}
 
-fn read_literals(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<Literal>> {
-    let items = reader.list(field)?;
-    if items.is_empty() {
-        return Err(reader.unexpected(field, "one value or more", "an empty list".to_owned()));
-    }
-    let literals: Vec<_> = items.iter().map(|item| read_literal(reader, item)).collect();
-    literals.into_iter().collect()
+fn comparison(order: Comparison) -> ValueType<Test> {
+    literal().map(move |value| Test::Compares(order, value))
+}
+
+fn regex(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<Test> {
+    as_written().then(move |reader, field, source| {
+        compile(&source)
+            .map(Test::Matches)
+            .map_err(|err| reader.refuse(field, err.to_string()))
+    })
+}
+
+fn literals() -> ValueType<Vec<Literal>> {
+    list("list of values", literal()).not_empty("one value or more")
+}
+
+fn literal() -> ValueType<Literal> {
+    ValueType::new(scalar(), read_literal)
 }
 
 fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Literal> {
-    for takes in [Takes::Integer(i64::MIN..=i64::MAX), Takes::Boolean] {
-        reader.asked.value(&field.path, || takes);
-    }
     let remedy = match &field.node.value {
         NodeValue::Text(_) => return Ok(Literal::Text(reader.text(field)?.value)),
         NodeValue::Integer(number) => return Ok(Literal::Integer(*number)),
@@ -187,68 +226,18 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
     ))
 }
 
-/// Reads a regular expression that must match a field's whole text. Placeholders are not expanded, because `$` has a
-/// meaning in the expression.
-fn read_regex(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Regex> {
-    let source = reader.as_written(field, Takes::Text(Form::Any))?;
-    route::whole(source).map_err(|err| reader.refuse(field, err.to_string()))
-}
-
-/// Reads a filter in DeltaForge's format. There, `tables` lists the tables to keep, outbox events are filtered too, and
-/// the conditions are a list.
-fn read_theirs(reader: &mut FileReader<'_>, mut mapping: Mapping<'_>, seen: &mut Seen<'_>) -> Read<Filter> {
-    let id = optional(mapping.take("id"), |field| read_id(reader, field, seen));
-    let kept_tables = optional(mapping.take("tables"), |field| read_kept_tables(reader, field));
-    let operations = optional(mapping.take("ops"), |field| read_their_operations(reader, field));
-    let conditions = optional(mapping.take("fields"), |field| {
-        let items = reader.list(field)?;
-        let conditions: Vec<_> = items.iter().map(|item| read_predicate(reader, item)).collect();
-        conditions.into_iter().collect::<Read<Vec<_>>>()
-    });
-    let demand = optional(mapping.take("match"), |field| {
-        reader.word(field, &[("all", Demand::All), ("any", Demand::Any)])
-    });
-    reader.finish(mapping);
-    Ok(Filter {
-        id: id?.unwrap_or_else(|| DEFAULT_ID.to_owned()),
-        tables: Vec::new(),
-        outboxes: true,
-        kept_tables: kept_tables?.unwrap_or_default(),
-        operations: operations?.flatten(),
-        conditions: conditions?.unwrap_or_default(),
-        demand: demand?.unwrap_or_default(),
-    })
-}
-
-fn read_kept_tables(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<KeptTables> {
-    let mut mapping = reader.mapping(field)?;
-    let mut patterns = |name| {
-        optional(mapping.take(name), |field| {
-            read_patterns(reader, field, OutboxPattern::parse)
-        })
-    };
-    let (include, exclude) = (patterns("include"), patterns("exclude"));
-    reader.finish(mapping);
-    Ok(KeptTables {
-        include: include?.unwrap_or_default(),
-        exclude: exclude?.unwrap_or_default(),
-    })
-}
-
-/// Reads the `ops` of a DeltaForge filter; an empty list gives `None`, which means all operations. `read` matches
-/// nothing, because tailpost makes no snapshots.
-fn read_their_operations(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Option<Vec<Operation>>> {
-    let items = reader.list(field)?;
-    let words = [
+/// The `ops` of a DeltaForge filter. An empty list gives `None`, which means all operations. `read` matches nothing,
+/// because tailpost takes no snapshots.
+fn deltaforge_operations() -> ValueType<Option<Vec<Operation>>> {
+    let operation = words([
         ("create", Some(Operation::Insert)),
         ("update", Some(Operation::Update)),
         ("delete", Some(Operation::Delete)),
         ("truncate", Some(Operation::Truncate)),
         ("read", None),
-    ];
-    let operations: Vec<_> = items.iter().map(|item| reader.word(item, &words)).collect();
-    let operations: Vec<Option<Operation>> = operations.into_iter().collect::<Read<_>>()?;
-    Ok((!operations.is_empty()).then(|| operations.into_iter().flatten().collect()))
+    ]);
+    list("list of operations", operation)
+        .map(|operations| (!operations.is_empty()).then(|| operations.into_iter().flatten().collect()))
 }
 
 #[derive(Clone, Copy)]
@@ -279,55 +268,40 @@ const PREDICATES: [(&str, FilterPredicate); 13] = [
     ("changed", FilterPredicate::NotHere("changed")),
 ];
 
-/// Reads one DeltaForge filter condition, `{path, op, value}`, which tests a field of the new row.
-fn read_predicate(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Condition> {
-    let mut mapping = reader.mapping(field)?;
-    let path = reader
-        .require(&mut mapping, "path", "a field of the new row")
-        .and_then(|field| {
-            let name = reader.filled(&field)?;
-            read_path(reader, &field, &format!("after.{name}"))
-        });
-    let predicate = reader
-        .require(&mut mapping, "op", "`eq` or another test")
-        .and_then(|field| match reader.word(&field, &PREDICATES)? {
-            FilterPredicate::NotHere(word) => {
-                let what = format!("the test `{word}`");
-                Err(reader.report(&field, FileProblem::NotSupported { what, remedy: None }))
-            }
-            predicate => Ok(predicate),
-        });
-    let value = mapping.take("value");
-    let (number, at) = mapping.whole();
-    reader.finish(mapping);
-    let test = predicate.and_then(|predicate| {
-        if let FilterPredicate::Exists(wanted) = predicate {
-            // DeltaForge ignores `value` for the existence tests.
-            return Ok(Test::Exists(wanted));
+fn new_row_field() -> ValueType<Vec<String>> {
+    filled()
+        .expecting("a field of the new row")
+        .then(|reader, field, name| read_path(reader, field, &format!("after.{name}")))
+}
+
+/// Builds one DeltaForge filter condition from `{path, op, value}`.
+fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: PredicateKeys) -> Read<Condition> {
+    keys.value.value?;
+    let mut read = |test: ValueType<Test>| match whole.child("value") {
+        Some(value) => test.read(reader, &value),
+        None => Err(reader.missing(whole, "value", "what the field is held against")),
+    };
+    let test = match keys.op.value? {
+        // DeltaForge ignores `value` for the existence tests.
+        FilterPredicate::Exists(wanted) => Test::Exists(wanted),
+        FilterPredicate::Equal => read(literal().map(|value| Test::OneOf(vec![value])))?,
+        FilterPredicate::NotEqual => read(literal().map(|value| Test::NoneOf {
+            of: vec![value],
+            or_missing: false,
+        }))?,
+        FilterPredicate::In => read(literals().map(Test::OneOf))?,
+        FilterPredicate::NotIn => read(literals().map(none_of))?,
+        FilterPredicate::Compares(order) => read(comparison(order))?,
+        // In DeltaForge, the regular expression may match anywhere in the text.
+        FilterPredicate::Matches => read(regex(route::anywhere))?,
+        FilterPredicate::NotHere(word) => {
+            let what = format!("the test `{word}`");
+            return Err(reader.report(
+                keys.op.at().unwrap_or(whole),
+                FileProblem::NotSupported { what, remedy: None },
+            ));
         }
-        let value = value.ok_or_else(|| {
-            let expected = "what the field is held against".to_owned();
-            reader.report_at(number, &join(&at, "value"), FileProblem::MissingKey { expected })
-        })?;
-        match predicate {
-            FilterPredicate::Equal => Ok(Test::OneOf(vec![read_literal(reader, &value)?])),
-            FilterPredicate::NotEqual => Ok(Test::NoneOf {
-                of: vec![read_literal(reader, &value)?],
-                or_missing: false,
-            }),
-            FilterPredicate::In => read_literals(reader, &value).map(Test::OneOf),
-            FilterPredicate::NotIn => read_literals(reader, &value).map(|of| Test::NoneOf { of, or_missing: true }),
-            FilterPredicate::Compares(order) => Ok(Test::Compares(order, read_literal(reader, &value)?)),
-            FilterPredicate::Matches | FilterPredicate::Exists(_) | FilterPredicate::NotHere(_) => {
-                let source = reader.as_written(&value, Takes::Text(Form::Any))?;
-                // In DeltaForge, the regular expression may match anywhere in the text.
-                let regex = route::anywhere(source).map_err(|err| reader.refuse(&value, err.to_string()))?;
-                Ok(Test::Matches(regex))
-            }
-        }
-    });
-    Ok(Condition {
-        field: path?,
-        test: test?,
-    })
+    };
+    let field = keys.path.value?;
+    Ok(Condition { field, test })
 }

@@ -1,55 +1,82 @@
-//! Reads a `mask` processor from a pipeline file.
+//! The keys of a `mask` processor.
 
 use secrecy::SecretString;
 
-use super::outbox::{Seen, read_id};
-use super::read_patterns;
+use super::processors::{check_id, id};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
+use crate::config::key::{
+    KeyValue, Section, Takes, ValueType, integer, keys, like, list, mapping, patterns, secret, text, words,
+};
 use crate::config::path::EventPath;
 use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::{Mask, MaskAction, MaskRule, MaskValue, OnMismatch};
-use crate::config::reader::{FileField, FileReader, Mapping, Read, optional};
-use crate::config::schema::Takes;
-use crate::config::shown::{describe, join};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::describe;
 
-const DEFAULT_ID: &str = "mask";
+keys! {
+    struct MaskKeys -> Mask {
+        id: String = id("mask"),
+        /// The outboxes (message prefixes or tables) and ordinary tables whose events are masked. Other events pass
+        /// unchanged.
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
+        /// Which values are [masked](#masking), and how.
+        rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().then(build_rule)))
+            .not_empty("one rule or more")
+            .then(check_overlaps)
+            .expecting("a list of rules such as {path: payload.email, action: remove}")
+            .required(),
+        /// What to do if a rule cannot be applied to a value, such as `round` to a text. `reject` makes the event
+        /// `invalid`. `ignore` leaves the value unmasked.
+        on_mismatch: OnMismatch =
+            words([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).default("reject"),
+    }
+}
+
+keys! {
+    struct MaskRuleKeys {
+        /// The path of the value. It starts at a member of a message or at a column of a row.
+        path: EventPath = event_path().required(),
+        /// How the value is masked. `remove` deletes a member, or sets a column to null. `replace` needs `value`,
+        /// `hash` needs `key`, and `round` needs `digits`.
+        action: ActionKind = words([
+            ("remove", ActionKind::Remove),
+            ("replace", ActionKind::Replace),
+            ("hash", ActionKind::Hash),
+            ("round", ActionKind::Round),
+        ])
+        .required(),
+        /// The replacement value, for `action: replace`.
+        value: Option<MaskAction> = replacement().map(MaskAction::Replace).optional(),
+        /// The secret key of the HMAC-SHA-256, such as `${MASK_KEY}`, for `action: hash`.
+        key: Option<MaskAction> = hash_key().map(MaskAction::Hash).optional(),
+        /// The number of digits to keep after the decimal point, for `action: round`.
+        digits: Option<MaskAction> = integer(0..=30).map(MaskAction::Round).optional(),
+    }
+}
+
+/// The `action` of a masking rule, without the action's parameters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ActionKind {
+    Remove,
+    Replace,
+    Hash,
+    Round,
+}
 
 /// A hash key shorter than this gets a warning. An attacker can find a short key by brute force, and then test guesses
 /// for the masked values.
 const LEAST_KEY_BYTES: usize = 16;
 
-pub(super) fn read(reader: &mut FileReader<'_>, mut mapping: Mapping<'_>, seen: &mut Seen<'_>) -> Read<Mask> {
-    let id = optional(mapping.take("id"), |field| read_id(reader, field, seen));
-    let tables = optional(mapping.take("tables"), |field| {
-        read_patterns(reader, field, OutboxPattern::parse)
-    });
-    let rules = reader
-        .require(
-            &mut mapping,
-            "rules",
-            "a list of rules such as {path: payload.email, action: remove}",
-        )
-        .and_then(|field| read_rules(reader, &field));
-    let on_mismatch = optional(mapping.take("on_mismatch"), |field| {
-        reader.word(field, &[("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)])
-    });
-    reader.finish(mapping);
-    Ok(Mask {
-        id: id?.unwrap_or_else(|| DEFAULT_ID.to_owned()),
-        tables: tables?.unwrap_or_default(),
-        rules: rules?,
-        on_mismatch: on_mismatch?.unwrap_or_default(),
-    })
+pub(super) fn section() -> Section<Mask> {
+    MaskKeys::section()
+        .check(|reader, _, keys| check_id(reader, &mut keys.id))
+        .build()
 }
 
-fn read_rules(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<MaskRule>> {
+/// Rejects rules that can never be applied, because another rule always comes first.
+fn check_overlaps(reader: &mut FileReader<'_>, field: &FileField<'_>, rules: Vec<MaskRule>) -> Read<Vec<MaskRule>> {
     let items = reader.list(field)?;
-    if items.is_empty() {
-        return Err(reader.unexpected(field, "one rule or more", "an empty list".to_owned()));
-    }
-    let rules: Vec<_> = items.iter().map(|item| read_rule(reader, item)).collect();
-    let rules: Vec<MaskRule> = rules.into_iter().collect::<Read<_>>()?;
     let mut result = Ok(());
     for (index, (item, rule)) in items.iter().zip(&rules).enumerate() {
         let takes_it = rules.iter().enumerate().find(|(other, outer)| {
@@ -67,105 +94,61 @@ fn read_rules(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<Ma
     result.map(|()| rules)
 }
 
-/// The `action` of a masking rule, without the action's parameters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ActionKind {
-    Remove,
-    Replace,
-    Hash,
-    Round,
-}
-
-const ACTIONS: [(&str, ActionKind); 4] = [
-    ("remove", ActionKind::Remove),
-    ("replace", ActionKind::Replace),
-    ("hash", ActionKind::Hash),
-    ("round", ActionKind::Round),
-];
-
-fn read_rule(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskRule> {
-    let mut mapping = reader.mapping(field)?;
-    let path = reader
-        .require(&mut mapping, "path", PATH)
-        .and_then(|field| read_event_path(reader, &field));
-    let action = reader
-        .require(&mut mapping, "action", "`remove`, `replace`, `hash` or `round`")
-        .and_then(|field| reader.word(&field, &ACTIONS));
-    let value = optional(mapping.take("value"), |field| {
-        let value = read_value(reader, field)?;
-        of_action(reader, field, action, ActionKind::Replace, value)
-    });
-    let key = optional(mapping.take("key"), |field| {
-        let key = read_key(reader, field)?;
-        of_action(reader, field, action, ActionKind::Hash, key)
-    });
-    let digits = optional(mapping.take("digits"), |field| {
-        let digits = reader.integer(field, 0..=30)? as u32;
-        of_action(reader, field, action, ActionKind::Round, digits)
-    });
-    let (number, at) = mapping.whole();
-    reader.finish(mapping);
-    let mut missing = |name: &str, expected: &str| {
-        let expected = expected.to_owned();
-        reader.report_at(number, &join(&at, name), FileProblem::MissingKey { expected })
+/// Checks that a rule has the parameter of its action, and no parameter of another action.
+fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRuleKeys) -> Read<MaskRule> {
+    let kind = keys.action.value?;
+    let mut parameter = |mut key: KeyValue<Option<MaskAction>>, needed_by: ActionKind, word: &str| {
+        key.allow_if(
+            kind == needed_by,
+            reader,
+            &format!("without effect: expected `action: {word}` beside it"),
+        );
+        key.value
     };
-    let action = match action {
-        Ok(ActionKind::Remove) => Ok(MaskAction::Remove),
-        Ok(ActionKind::Replace) => value.and_then(|value| {
-            let value = value.ok_or_else(|| missing("value", "what is to stand there instead"))?;
-            Ok(MaskAction::Replace(value))
-        }),
-        Ok(ActionKind::Hash) => key.and_then(|key| {
-            let key = key.ok_or_else(|| missing("key", "the secret key, such as `${MASK_KEY}`"))?;
-            Ok(MaskAction::Hash(key))
-        }),
-        Ok(ActionKind::Round) => digits.and_then(|digits| {
-            let digits = digits.ok_or_else(|| missing("digits", "how many digits are kept behind the point"))?;
-            Ok(MaskAction::Round(digits))
-        }),
-        Err(reported) => Err(reported),
+    let value = parameter(keys.value, ActionKind::Replace, "replace");
+    let key = parameter(keys.key, ActionKind::Hash, "hash");
+    let digits = parameter(keys.digits, ActionKind::Round, "round");
+    let action = match kind {
+        ActionKind::Remove => MaskAction::Remove,
+        ActionKind::Replace => {
+            value?.ok_or_else(|| reader.missing(whole, "value", "what is to stand there instead"))?
+        }
+        ActionKind::Hash => {
+            key?.ok_or_else(|| reader.missing(whole, "key", "the secret key, such as `${MASK_KEY}`"))?
+        }
+        ActionKind::Round => {
+            digits?.ok_or_else(|| reader.missing(whole, "digits", "how many digits are kept behind the point"))?
+        }
     };
-    Ok(MaskRule {
-        path: path?,
-        action: action?,
-    })
+    let path = keys.path.value?;
+    Ok(MaskRule { path, action })
 }
 
-/// Rejects a key of a masking rule if the key belongs to a different action.
-fn of_action<T>(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
-    found: Read<ActionKind>,
-    expected: ActionKind,
-    value: T,
-) -> Read<T> {
-    if found.is_ok_and(|found| found != expected) {
-        let word = ACTIONS
-            .iter()
-            .find(|(_, action)| *action == expected)
-            .map_or("", |(word, _)| word);
-        return Err(reader.refuse(field, format!("without effect: expected `action: {word}` beside it")));
-    }
-    Ok(value)
+/// A path to a value inside an event or its payload.
+pub(super) fn event_path() -> ValueType<EventPath> {
+    const PATH: &str = "a path such as `payload.customer.email` or `payload.items[*].price`";
+    let path = ValueType::new(like("path", "."), |reader, field| {
+        let text = reader.text(field)?;
+        EventPath::parse(&text.value).map_err(|err| {
+            let problem = FileProblem::Unexpected {
+                expected: PATH.to_owned(),
+                found: text.found(),
+                remedy: Some(format!("a path has {err}")),
+            };
+            reader.report(field, problem)
+        })
+    });
+    path.expecting(PATH)
 }
 
-const PATH: &str = "a path such as `payload.customer.email` or `payload.items[*].price`";
-
-/// Reads a path to a value inside an event or its payload.
-pub(super) fn read_event_path(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<EventPath> {
-    let text = reader.text(field)?;
-    EventPath::parse(&text.value).map_err(|err| {
-        let remedy = Some(format!("a path has {err}"));
-        let (expected, found) = (PATH.to_owned(), text.found());
-        reader.report(
-            field,
-            FileProblem::Unexpected {
-                expected,
-                found,
-                remedy,
-            },
-        )
-    })
+fn replacement() -> ValueType<MaskValue> {
+    let takes = vec![
+        text().takes,
+        Takes::Number(f64::MIN..=f64::MAX),
+        Takes::Boolean,
+        Takes::Null,
+    ];
+    ValueType::new(Takes::Either(takes), read_value)
 }
 
 fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskValue> {
@@ -178,24 +161,24 @@ fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskVa
         NodeValue::Float(number) => serde_json::Number::from_f64(*number).map(|number| number.to_string()),
         NodeValue::List(_) | NodeValue::Mapping(_) | NodeValue::Tagged => None,
     };
-    reader.asked.value(&field.path, || Takes::Number(f64::MIN..=f64::MAX));
     number.map(MaskValue::Number).ok_or_else(|| {
         let found = describe(&field.node.value);
         reader.unexpected(field, "text, a number, true, false or null", found)
     })
 }
 
-fn read_key(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<SecretString> {
+fn hash_key() -> ValueType<SecretString> {
     const EXPECTED: &str = "a secret key, such as `${MASK_KEY}`";
-    let key = reader.secret(field, EXPECTED)?;
-    if key.is_empty() {
-        return Err(reader.unexpected(field, EXPECTED, "empty text".to_owned()));
-    }
-    if key.len() < LEAST_KEY_BYTES {
-        reader.note(
-            field,
-            format!("shorter than {LEAST_KEY_BYTES} bytes: such a key can be found by trying, and the values with it"),
-        );
-    }
-    Ok(SecretString::from(key))
+    secret(EXPECTED).then(|reader, field, key| {
+        if key.is_empty() {
+            return Err(reader.unexpected(field, EXPECTED, "empty text".to_owned()));
+        }
+        if key.len() < LEAST_KEY_BYTES {
+            let message = format!(
+                "shorter than {LEAST_KEY_BYTES} bytes: such a key can be found by trying, and the values with it"
+            );
+            reader.note(field, message);
+        }
+        Ok(SecretString::from(key))
+    })
 }

@@ -2,16 +2,16 @@
 
 use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::SourceConfig;
-use crate::config::reader::{FileField, FileReader};
+use crate::config::reader::{FileReader, KeyLocation};
 
 /// A `mask` or `validate` processor, which must see outbox events before an outbox processor consumes them.
-pub(super) struct Inspector<'n> {
-    pub(super) field: FileField<'n>,
+pub(super) struct Inspector {
+    pub(super) at: KeyLocation,
     /// The processor's `type` in the pipeline file.
     pub(super) kind: &'static str,
     pub(super) tables: Vec<OutboxPattern>,
     /// The outbox processors that come earlier, each with its index in the list and its `tables`.
-    pub(super) behind: Vec<(usize, Vec<OutboxPattern>)>,
+    pub(super) earlier: Vec<(usize, Vec<OutboxPattern>)>,
 }
 
 /// An outbox pattern that the source selects.
@@ -23,7 +23,7 @@ struct Selected {
 
 /// Rejects a `mask` or `validate` processor if earlier outbox processors consume all outboxes that it applies to. Adds
 /// a note if they consume only some.
-pub(super) fn check(reader: &mut FileReader<'_>, source: &SourceConfig, inspectors: &[Inspector<'_>]) {
+pub(super) fn check(reader: &mut FileReader<'_>, source: &SourceConfig, inspectors: &[Inspector]) {
     let outboxes = selected(source);
     for inspector in inspectors {
         let is_for = |outbox: &&Selected| {
@@ -31,7 +31,7 @@ pub(super) fn check(reader: &mut FileReader<'_>, source: &SourceConfig, inspecto
         };
         let wanted: Vec<&Selected> = outboxes.iter().filter(is_for).collect();
         let taken = wanted.iter().filter_map(|outbox| {
-            let earlier = inspector.behind.iter().find(|(_, tables)| take_all_of(tables, outbox));
+            let earlier = inspector.earlier.iter().find(|(_, tables)| take_all_of(tables, outbox));
             earlier.map(|(index, _)| (*index, outbox.pattern.as_str()))
         });
         let taken: Vec<(usize, &str)> = taken.collect();
@@ -43,19 +43,15 @@ pub(super) fn check(reader: &mut FileReader<'_>, source: &SourceConfig, inspecto
                 "{taken_first}: put processors of type `{kind}` in front of those of type `outbox`, or name only ordinary tables \
                  in `tables`"
             );
-            reader.refuse(&inspector.field, message);
+            reader.refuse(&inspector.at, message);
         } else {
-            reader.note(&inspector.field, taken_first);
+            reader.note(&inspector.at, taken_first);
         }
     }
 }
 
 /// Adds a note for each processor's `tables` pattern that certainly matches no outbox of the source.
-pub(super) fn check_names(
-    reader: &mut FileReader<'_>,
-    source: &SourceConfig,
-    named: &[(FileField<'_>, OutboxPattern)],
-) {
+pub(super) fn check_names(reader: &mut FileReader<'_>, source: &SourceConfig, named: &[(KeyLocation, OutboxPattern)]) {
     let outboxes = selected(source);
     let known: Vec<String> = outboxes
         .iter()

@@ -1,31 +1,50 @@
-//! Reads `spec.sinks` and `spec.commit_policy`. Chooses the leading sink, and the sinks that must acknowledge before
+//! The keys `spec.sinks` and `spec.commit_policy`. Chooses the leading sink, and the sinks that must acknowledge before
 //! the position advances.
 
-use super::kafka::TransactionKeys;
-use super::sink::{self, SinkKind, SinkReading};
-use crate::config::error::FileProblem;
+use super::sink::{SinkKind, SinkReading, sink};
+use crate::config::document::NodeValue;
+use crate::config::key::{Section, ValueType, integer, keys, list, mapping, words};
 use crate::config::pipeline::{CommitPolicy, SinkConfig};
-use crate::config::reader::{FileField, FileReader, Read, Reported, optional};
+use crate::config::reader::{FileField, FileReader, Read};
 
 /// Maximum number of sinks. Each sink needs its own producer or client, and a share of the memory.
-pub(in crate::config) const MOST_SINKS: i64 = 16;
+const MOST_SINKS: u8 = 16;
+
+keys! {
+    struct SinksKeys {
+        /// The [targets](#specsinks) that records are sent to.
+        sinks: Vec<SinkReading> = sinks().required(),
+        /// [Which of several sinks](#several-sinks) must acknowledge an event before the checkpoint moves past it.
+        commit_policy: Mode = commit_policy().or_else(|_| Mode::Required).default_text("all required sinks"),
+    }
+}
+
+keys! {
+    struct CommitPolicyKeys {
+        /// `all` waits for every sink. `required` waits for every sink without `required: false`. `quorum` waits for
+        /// any `quorum` sinks.
+        mode: Mode = words([("all", Mode::All), ("required", Mode::Required), ("quorum", Mode::Quorum(0))]).required(),
+        /// The number of sinks that must acknowledge an event, at most the number of sinks. Needs `mode: quorum`.
+        quorum: Option<usize> = integer(1..=MOST_SINKS.into()).optional(),
+    }
+}
 
 /// All sinks of a pipeline file, including sinks with invalid settings.
-pub(super) struct SinksReading<'n> {
-    pub(super) leading: SinkReading<'n>,
-    pub(super) further: Vec<SinkReading<'n>>,
+pub(super) struct SinksReading {
+    pub(super) leading: SinkReading,
+    pub(super) further: Vec<SinkReading>,
     pub(super) policy: Read<CommitPolicy>,
 }
 
-impl<'n> SinksReading<'n> {
-    pub(super) fn all(&self) -> impl Iterator<Item = &SinkReading<'n>> {
+impl SinksReading {
+    pub(super) fn all(&self) -> impl Iterator<Item = &SinkReading> {
         std::iter::once(&self.leading).chain(&self.further)
     }
 
     /// Whether all sinks are Kafka sinks with the same brokers. The brokers of a sink with invalid settings are assumed
     /// to match.
     pub(super) fn are_of_one_cluster(&self) -> bool {
-        let brokers = |sink: &SinkReading<'_>| match &sink.sink {
+        let brokers = |sink: &SinkReading| match &sink.sink {
             Ok(SinkConfig::Kafka(kafka)) => Some(kafka.brokers.clone()),
             _ => None,
         };
@@ -34,11 +53,6 @@ impl<'n> SinksReading<'n> {
             let own = brokers(sink);
             sink.kind == SinkKind::Kafka && (own.is_none() || leading.is_none() || own == leading)
         })
-    }
-
-    /// Returns the transaction settings of the leading sink.
-    pub(super) fn transactions(&self) -> &TransactionKeys<'n> {
-        &self.leading.transactions
     }
 }
 
@@ -50,115 +64,109 @@ enum Mode {
     Quorum(usize),
 }
 
-/// Reads the list of sinks. `pipeline` is the pipeline's name, or empty if that name is invalid. `policy` is the
-/// `commit_policy` key.
-pub(super) fn read<'n>(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'n>,
-    policy: Option<FileField<'n>>,
-    pipeline: &str,
-) -> Read<SinksReading<'n>> {
-    let items = reader.list(field)?;
-    let sinks: Vec<_> = items.iter().map(|item| sink::read(reader, item, pipeline)).collect();
-    let mode = read_mode(reader, policy.as_ref(), items.len());
-    let sinks: Vec<SinkReading<'n>> = sinks.into_iter().collect::<Result<_, Reported>>()?;
+pub(super) fn section() -> Section<SinksReading> {
+    SinksKeys::section().then(choose_leading)
+}
+
+fn sinks() -> ValueType<Vec<SinkReading>> {
+    list("list of mappings", sink())
+        .documented_length(1..=MOST_SINKS.into())
+        .expecting("a list of sinks")
+        .wrap(|reader, field, sinks| {
+            if let NodeValue::List(items) = &field.node.value {
+                reader.facts.sink_count = Some(items.len());
+            }
+            sinks.read(reader, field)
+        })
+}
+
+fn choose_leading(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SinksKeys) -> Read<SinksReading> {
+    let at = keys.sinks.at().unwrap_or(whole).clone();
+    let mut sinks = keys.sinks.value?;
     check_ids(reader, &sinks);
-    let policy = mode.and_then(|mode| check_required(reader, mode, policy.as_ref(), &sinks));
-    let waited_for = |sink: &SinkReading<'_>| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
-    let of_kafka = |sink: &SinkReading<'_>| waited_for(sink) && sink.kind == SinkKind::Kafka;
-    let leading = sinks.iter().position(of_kafka);
-    let leading = leading.or_else(|| sinks.iter().position(waited_for)).unwrap_or(0);
-    let mut further = sinks;
-    if further.is_empty() || items.len() > MOST_SINKS as usize {
-        let found = match items.len() {
+    let policy = keys
+        .commit_policy
+        .value
+        .and_then(|mode| check_required(reader, mode, &sinks));
+    if !(1..=MOST_SINKS.into()).contains(&sinks.len()) {
+        let found = match sinks.len() {
             0 => "an empty list".to_owned(),
             many => format!("{many} sinks"),
         };
-        return Err(reader.unexpected(field, format!("1 to {MOST_SINKS} sinks"), found));
+        return Err(reader.unexpected(&at, format!("1 to {MOST_SINKS} sinks"), found));
     }
+    let waited_for = |sink: &SinkReading| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
+    let leading = sinks
+        .iter()
+        .position(|sink| waited_for(sink) && sink.kind == SinkKind::Kafka);
+    let leading = leading.or_else(|| sinks.iter().position(waited_for)).unwrap_or(0);
     let reading = SinksReading {
-        leading: further.remove(leading),
-        further,
+        leading: sinks.remove(leading),
+        further: sinks,
         policy,
     };
     check_transactions(reader, &reading);
     Ok(reading)
 }
 
-fn read_mode(reader: &mut FileReader<'_>, field: Option<&FileField<'_>>, sinks: usize) -> Read<Mode> {
-    let Some(field) = field else {
-        return Ok(Mode::Required);
-    };
-    if sinks < 2 {
-        match reader.is_deltaforge() {
-            true => reader.note(field, "accepted without effect: there is one sink"),
-            false => {
-                let message = "has no effect with one sink: remove it".to_owned();
-                reader.report_key(field, FileProblem::Refused { message });
+/// The commit policy. Its keys are read only if there are several sinks.
+fn commit_policy() -> ValueType<Mode> {
+    mapping(CommitPolicyKeys::section()).wrap(|reader, field, policy| {
+        match reader.facts.sink_count {
+            None => {}
+            Some(0 | 1) if reader.is_deltaforge() => reader.note(field, "accepted without effect: there is one sink"),
+            Some(0 | 1) => {
+                reader.refuse_key(field, "has no effect with one sink: remove it");
+            }
+            Some(sinks) => {
+                let keys = policy.read(reader, field)?;
+                return resolve_quorum(reader, field, &keys, sinks);
             }
         }
-        return Ok(Mode::Required);
-    }
-    let mut mapping = reader.mapping(field)?;
-    #[derive(Clone, Copy, PartialEq)]
-    enum CommitPolicyWord {
-        All,
-        Required,
-        Quorum,
-    }
-    let word = reader
-        .require(&mut mapping, "mode", "`all`, `required` or `quorum`")
-        .and_then(|field| {
-            let words = [
-                ("all", CommitPolicyWord::All),
-                ("required", CommitPolicyWord::Required),
-                ("quorum", CommitPolicyWord::Quorum),
-            ];
-            reader.word(&field, &words)
-        });
-    let size_field = mapping.take("quorum");
-    let size = optional(size_field.clone(), |field| reader.integer(field, 1..=MOST_SINKS));
-    reader.finish(mapping);
-    match (word?, size_field, size?) {
-        (CommitPolicyWord::All, None, _) => Ok(Mode::All),
-        (CommitPolicyWord::Required, None, _) => Ok(Mode::Required),
-        (CommitPolicyWord::All | CommitPolicyWord::Required, Some(field), _) => {
-            let message = "has no effect without `mode: quorum`: remove it".to_owned();
-            Err(reader.report_key(&field, FileProblem::Refused { message }))
+        Ok(Mode::Required)
+    })
+}
+
+/// Checks `quorum` against `mode` and the number of sinks.
+fn resolve_quorum(
+    reader: &mut FileReader<'_>,
+    whole: &FileField<'_>,
+    keys: &CommitPolicyKeys,
+    sinks: usize,
+) -> Read<Mode> {
+    match (keys.mode.value?, keys.quorum.value?.zip(keys.quorum.at())) {
+        (Mode::Quorum(_), Some((size, _))) if size <= sinks => Ok(Mode::Quorum(size)),
+        (Mode::Quorum(_), Some((size, at))) => {
+            let expected = format!("at most {sinks}, as many as there are sinks");
+            Err(reader.unexpected(at, expected, size.to_string()))
         }
-        (CommitPolicyWord::Quorum, Some(field), Some(size)) => match usize::try_from(size) {
-            Ok(size) if size <= sinks => Ok(Mode::Quorum(size)),
-            _ => Err(reader.unexpected(
-                &field,
-                format!("at most {sinks}, as many as there are sinks"),
-                size.to_string(),
-            )),
-        },
-        (CommitPolicyWord::Quorum, ..) => {
+        (Mode::Quorum(_), None) => {
             let message = format!("`mode: quorum` needs `quorum: N`: how many of the {sinks} sinks must have an event");
-            Err(reader.refuse(field, message))
+            Err(reader.refuse(whole, message))
         }
+        (_, Some((_, at))) => Err(reader.refuse_key(at, "has no effect without `mode: quorum`: remove it")),
+        (mode, None) => Ok(mode),
     }
 }
 
-fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading<'_>]) {
-    let id = |sink: &SinkReading<'_>| sink.sink.as_ref().ok().map(|sink| sink.id().to_owned());
+fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
+    let id = |sink: &SinkReading| sink.sink.as_ref().ok().map(|sink| sink.id().to_owned());
     for (index, second) in sinks.iter().enumerate() {
         let Some(second_id) = id(second) else { continue };
         let before = &sinks[..index];
         if before.iter().any(|first| id(first).as_ref() == Some(&second_id)) {
             let message = format!("the id `{second_id}` is also that of a sink before it: expected distinct ones");
-            reader.refuse(&second.whole, message);
+            reader.refuse(&second.at, message);
         }
         if let Some(place) = before.iter().find_map(|first| same_lines(first, second)) {
             let message = format!("a sink before it writes to {place} too: expected one sink for it");
-            reader.refuse(&second.whole, message);
+            reader.refuse(&second.at, message);
         }
     }
 }
 
 /// If two sinks write to the same file or both to standard output, describes that destination.
-fn same_lines(first: &SinkReading<'_>, second: &SinkReading<'_>) -> Option<String> {
+fn same_lines(first: &SinkReading, second: &SinkReading) -> Option<String> {
     match (&first.sink, &second.sink) {
         (Ok(SinkConfig::File(first)), Ok(SinkConfig::File(second))) if first.path == second.path => {
             Some(format!("file `{}`", second.path.display()))
@@ -169,15 +177,10 @@ fn same_lines(first: &SinkReading<'_>, second: &SinkReading<'_>) -> Option<Strin
 }
 
 /// Checks each sink's `required` key against the commit policy, and returns the policy if they agree.
-fn check_required(
-    reader: &mut FileReader<'_>,
-    mode: Mode,
-    policy: Option<&FileField<'_>>,
-    sinks: &[SinkReading<'_>],
-) -> Read<CommitPolicy> {
+fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]) -> Read<CommitPolicy> {
     let mut reported = None;
     for sink in sinks {
-        let Some((field, required)) = &sink.required else {
+        let (Some(at), Ok(required)) = (sink.required.at(), sink.required.value) else {
             continue;
         };
         let message = match mode {
@@ -189,24 +192,14 @@ fn check_required(
             }
             _ => continue,
         };
-        let message = message.to_owned();
-        reported = Some(reader.report_key(field, FileProblem::Refused { message }));
+        reported = Some(reader.refuse_key(at, message));
     }
-    if mode == Mode::Required && sinks.iter().all(|sink| !sink.is_required()) {
-        let message = "no sink is required, so that nothing would make sure of any event: expected at least one without \
-                       `required: false`, or `commit_policy: {mode: quorum, quorum: 1}`";
-        let field = sinks
-            .iter()
-            .find_map(|sink| sink.required.as_ref())
-            .map(|(field, _)| field);
-        if let Some(field) = field.or(policy) {
-            reported = Some(reader.report_key(
-                field,
-                FileProblem::Refused {
-                    message: message.to_owned(),
-                },
-            ));
-        }
+    if mode == Mode::Required
+        && sinks.iter().all(|sink| !sink.is_required())
+        && let Some(at) = sinks.iter().find_map(|sink| sink.required.at())
+    {
+        let message = "no sink is required, so that nothing would make sure of any event: expected at least one without `required: false`, or `commit_policy: {mode: quorum, quorum: 1}`";
+        reported = Some(reader.refuse_key(at, message));
     }
     match (reported, mode) {
         (Some(reported), _) => Err(reported),
@@ -217,34 +210,28 @@ fn check_required(
 
 /// Checks the transaction settings of all sinks. With `exactly_once`, the checkpoint is part of the leading sink's
 /// transactions, so it cannot wait for another sink.
-fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading<'_>) {
+fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     for sink in &sinks.further {
-        if matches!(sink.transactions.exactly_once, Ok(true)) {
-            let message = "`exactly_once: true` of a sink that does not lead: the position is in the transactions of one sink, \
-                           the first of type `kafka` that is required";
-            reader.refuse(&sink.whole, message);
+        if matches!(sink.facts.exactly_once, Ok(true)) {
+            let message = "`exactly_once: true` of a sink that does not lead: the position is in the transactions of one sink, the first of type `kafka` that is required";
+            reader.refuse(&sink.at, message);
         } else {
-            for field in &sink.transactions.dependent {
-                let message =
-                    "has no effect: no record of this sink is sent in a transaction, and the position is kept by the \
-                               first sink of type `kafka`: remove it"
-                        .to_owned();
-                reader.report_key(field, FileProblem::Refused { message });
+            for at in &sink.facts.transaction_keys {
+                let message = "has no effect: no record of this sink is sent in a transaction, and the position is kept by the first sink of type `kafka`: remove it";
+                reader.refuse_key(at, message);
             }
         }
     }
-    if !matches!(sinks.transactions().exactly_once, Ok(true)) {
+    if !matches!(sinks.leading.facts.exactly_once, Ok(true)) {
         return;
     }
     if let Ok(CommitPolicy::Quorum(_)) = sinks.policy {
-        let message = "`exactly_once: true` clashes with `commit_policy: {mode: quorum}`: the position is in the transactions of \
-                       this sink, whatever the others have";
-        reader.refuse(&sinks.leading.whole, message);
+        let message = "`exactly_once: true` clashes with `commit_policy: {mode: quorum}`: the position is in the transactions of this sink, whatever the others have";
+        reader.refuse(&sinks.leading.at, message);
         return;
     }
     for sink in sinks.further.iter().filter(|sink| sink.is_required()) {
-        let message = "clashes with `exactly_once: true` of another sink, whose transactions move the position without waiting \
-                       for this one: write `required: false`, or give it a pipeline of its own";
-        reader.refuse(&sink.whole, message);
+        let message = "clashes with `exactly_once: true` of another sink, whose transactions move the position without waiting for this one: write `required: false`, or give it a pipeline of its own";
+        reader.refuse(&sink.at, message);
     }
 }

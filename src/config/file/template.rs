@@ -1,17 +1,22 @@
-//! Reads keys whose values are templates, and validates topic names.
+//! The value types for templates and topic names.
 
 use crate::config::error::FileProblem;
+use crate::config::key::{Takes, ValueType, checked, like};
 use crate::config::placeholder::{self, Segment, is_in_capitals};
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::schema::Takes;
 use crate::config::shown::describe;
 use crate::config::suggest::nearest;
 use crate::config::template::{Part, Template, TemplateError, asks_environment};
 
+/// A text with placeholders for the fields of an event.
+pub(super) fn template() -> ValueType<Template> {
+    ValueType::new(Takes::Template, read_template)
+}
+
 /// Reads a template. Placeholders are event fields, except for `${env:NAME}` and `${file:/path}`. In a DeltaForge file,
 /// an upper-case name is taken from the environment if that variable is set.
-pub(super) fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
-    let source = reader.as_written(field, Takes::Template)?;
+fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
+    let source = reader.as_written(field)?;
     let segments = match placeholder::split(source) {
         Ok(segments) => segments,
         Err(message) => return Err(reader.report(field, FileProblem::Placeholder { message })),
@@ -59,19 +64,18 @@ fn deltaforge_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {
     }
 }
 
-/// Reads a template that can also use the metadata of a change, such as `source.table`. The templates of sinks are of
-/// this kind.
-pub(super) fn read_change_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
-    let template = read_template(reader, field)?;
-    template
-        .fields()
-        .for_each(|path| note_unknown_fact(reader, field, path));
-    Ok(template)
+/// A template that can also use the metadata of a change, such as `source.table`. The templates of sinks are of this
+/// type.
+pub(super) fn change_template() -> ValueType<Template> {
+    template().then(note_unknown_facts)
 }
 
-/// Reads a topic template that can also use the metadata of a change, such as `source.table`.
-pub(super) fn read_change_topic(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
-    let template = read_topic_template(reader, field)?;
+/// A topic template that can also use the metadata of a change.
+pub(super) fn change_topic() -> ValueType<Template> {
+    topic_template().then(note_unknown_facts)
+}
+
+fn note_unknown_facts(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
     template
         .fields()
         .for_each(|path| note_unknown_fact(reader, field, path));
@@ -112,56 +116,45 @@ fn is_topic_text(text: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// A topic that is the same for every event, with its location in the pipeline file.
-pub(super) struct FixedTopic<'n> {
-    pub(super) name: String,
-    pub(super) field: FileField<'n>,
+pub(super) fn topic_name() -> ValueType<String> {
+    checked(like("topic", "^[a-zA-Z0-9._-]{1,249}$"), TOPIC, is_topic)
 }
 
-impl<'n> FixedTopic<'n> {
-    /// Returns the template's topic, or `None` if the topic depends on the event.
-    pub(super) fn of_template(template: &Template, field: &FileField<'n>) -> Option<Self> {
-        template.is_constant().then(|| Self {
-            name: template.to_string(),
-            field: field.clone(),
-        })
+/// The name of a topic for events or dead letters. It is recorded, so that it can be compared with the checkpoint
+/// topic.
+pub(super) fn fixed_topic() -> ValueType<String> {
+    topic_name().then(|reader, field, name| {
+        reader.facts.topics.push((name.clone(), field.at.clone()));
+        Ok(name)
+    })
+}
+
+/// Records the topic of a template like [`fixed_topic`] does, if the topic does not depend on the event.
+pub(super) fn record_topic(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
+    if template.is_constant() {
+        reader.facts.topics.push((template.to_string(), field.at.clone()));
     }
+    Ok(template)
 }
 
-/// A header name that the pipeline file gives to a processor, with its location in the file.
-pub(super) struct FixedHeader<'n> {
-    pub(super) name: String,
-    pub(super) field: FileField<'n>,
-}
-
-/// Reads and validates a fixed topic name.
-pub(super) fn read_topic(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
-    let text = reader.text(field)?;
-    if is_topic(&text.value) {
-        Ok(text.value)
-    } else {
-        Err(reader.unexpected(field, TOPIC, text.found()))
-    }
-}
-
-/// Reads a topic template and validates its literal text. The values of its fields are checked later, for each event.
-pub(super) fn read_topic_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
-    let template = read_template(reader, field)?;
-    let literals: String = template
-        .parts()
-        .iter()
-        .filter_map(|part| match part {
-            Part::Literal(text) => Some(text.as_str()),
-            Part::Field(_) => None,
-        })
-        .collect();
-    let legal = if template.is_constant() {
-        is_topic(&literals)
-    } else {
-        is_topic_text(&literals)
-    };
-    if legal {
-        return Ok(template);
-    }
-    Err(reader.unexpected(field, TOPIC, describe(&field.node.value)))
+/// A template for a topic. Only its literal text is checked here. The values of its fields are checked for each event.
+pub(super) fn topic_template() -> ValueType<Template> {
+    template().then(|reader, field, template| {
+        let literals: String = template
+            .parts()
+            .iter()
+            .filter_map(|part| match part {
+                Part::Literal(text) => Some(text.as_str()),
+                Part::Field(_) => None,
+            })
+            .collect();
+        let legal = match template.is_constant() {
+            true => is_topic(&literals),
+            false => is_topic_text(&literals),
+        };
+        match legal {
+            true => Ok(template),
+            false => Err(reader.unexpected(field, TOPIC, describe(&field.node.value))),
+        }
+    })
 }

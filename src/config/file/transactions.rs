@@ -4,81 +4,82 @@
 //! A check is skipped if a value that it needs was already reported as invalid.
 
 use super::checkpoint::CheckpointReading;
-use super::delivery::DeliveryReading;
-use super::kafka::TransactionKeys;
-use super::template::FixedTopic;
-use crate::config::error::FileProblem;
-use crate::config::pipeline::{Checkpoint, CheckpointTopic};
+use super::facts::SinkFacts;
+use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery};
 use crate::config::quantity::show_duration;
 use crate::config::reader::{FileReader, Read};
 
-/// Decides where the checkpoint is stored. The default is Kafka with `exactly_once`, and a file otherwise.
-pub(super) fn read_checkpoint(
+/// Runs all checks for the leading sink, and returns where the checkpoint is stored.
+pub(super) fn check(
     reader: &mut FileReader<'_>,
-    transactions: &TransactionKeys<'_>,
-    said: &Read<Option<CheckpointReading<'_>>>,
+    sink: &SinkFacts,
+    checkpoint: &Read<Option<CheckpointReading>>,
+    delivery: &Read<Delivery>,
 ) -> Read<Checkpoint> {
-    let said = match said {
-        Ok(said) => said.as_ref(),
-        Err(reported) => return Err(*reported),
-    };
-    let exactly_once = transactions.exactly_once?;
-    let checkpoint = match (exactly_once, said) {
+    if let Ok(delivery) = delivery {
+        check_interval(reader, sink, delivery);
+    }
+    let written = checkpoint.as_ref().map_err(|reported| *reported)?;
+    let checkpoint = resolve_checkpoint(reader, sink, written.as_ref())?;
+    if let Checkpoint::Kafka(topic) = &checkpoint {
+        check_topics(reader, topic);
+    }
+    Ok(checkpoint)
+}
+
+/// Decides where the checkpoint is stored. The default is Kafka with `exactly_once`, and a file otherwise.
+fn resolve_checkpoint(
+    reader: &mut FileReader<'_>,
+    sink: &SinkFacts,
+    written: Option<&CheckpointReading>,
+) -> Read<Checkpoint> {
+    let exactly_once = sink.exactly_once?;
+    let checkpoint = match (exactly_once, written) {
         (true, None) => Checkpoint::Kafka(CheckpointTopic::default()),
         (false, None) => Checkpoint::File,
-        (true, Some(said)) if said.checkpoint == Checkpoint::File => {
+        (true, Some(written)) if written.checkpoint == Checkpoint::File => {
             let message = "`file` clashes with `exactly_once: true` of the sink, which keeps the position in the transactions of its records: write `kafka`, or remove `spec.checkpoint`";
-            return Err(reader.refuse(&said.kind, message));
+            return Err(reader.refuse(&written.type_at, message));
         }
-        (_, Some(said)) => said.checkpoint.clone(),
+        (_, Some(written)) => written.checkpoint.clone(),
     };
     if !exactly_once && checkpoint == Checkpoint::File {
-        for field in &transactions.dependent {
+        for at in &sink.transaction_keys {
             let message = "has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`: remove it, or write one of them";
-            let message = message.to_owned();
-            reader.report_key(field, FileProblem::Refused { message });
+            reader.refuse_key(at, message);
         }
     }
     Ok(checkpoint)
 }
 
 /// Checks that `transaction_interval` is set only with `exactly_once`, and is at most half of the transaction timeout.
-pub(super) fn check_interval(
-    reader: &mut FileReader<'_>,
-    transactions: &TransactionKeys<'_>,
-    reading: &DeliveryReading<'_>,
-) {
-    let (Some(field), Ok(exactly_once)) = (&reading.interval, transactions.exactly_once) else {
+fn check_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Delivery) {
+    let (Some(at), Ok(exactly_once)) = (reader.facts.transaction_interval.take(), sink.exactly_once) else {
         return;
     };
-    let (interval, timeout) = (reading.delivery.transaction_interval, transactions.timeout.0);
+    let (interval, timeout) = (delivery.transaction_interval, sink.transaction_timeout);
     if !exactly_once {
-        let message = "has no effect without `exactly_once: true`: remove it, or write that".to_owned();
-        reader.report_key(field, FileProblem::Refused { message });
-    } else if interval * 2 > timeout {
-        let found = show_duration(timeout);
-        let message = format!(
-            "expected half of the sink's `transaction.timeout.ms` ({found}) at most, found {}: the broker aborts what is open for longer",
-            show_duration(interval)
+        reader.refuse_key(
+            &at,
+            "has no effect without `exactly_once: true`: remove it, or write that",
         );
-        reader.refuse(field, message);
+    } else if interval * 2 > timeout {
+        let (timeout, interval) = (show_duration(timeout), show_duration(interval));
+        let message = format!(
+            "expected half of the sink's `transaction.timeout.ms` ({timeout}) at most, found {interval}: the broker aborts what is open for longer"
+        );
+        reader.refuse(&at, message);
     }
 }
 
 /// Rejects the checkpoint topic as a topic for events or dead letters, because the checkpoint topic is compacted.
-pub(super) fn check_topics<'t, 'n: 't>(
-    reader: &mut FileReader<'_>,
-    checkpoint: &Checkpoint,
-    topics: impl Iterator<Item = &'t FixedTopic<'n>>,
-) {
-    let Checkpoint::Kafka(positions) = checkpoint else {
-        return;
-    };
-    for topic in topics.filter(|topic| topic.name == positions.name) {
-        let message = format!(
-            "`{}` keeps the positions of pipelines: expected another topic",
-            topic.name
-        );
-        reader.refuse(&topic.field, message);
+fn check_topics(reader: &mut FileReader<'_>, checkpoints: &CheckpointTopic) {
+    for (name, at) in std::mem::take(&mut reader.facts.topics) {
+        if name == checkpoints.name {
+            reader.refuse(
+                &at,
+                format!("`{name}` keeps the positions of pipelines: expected another topic"),
+            );
+        }
     }
 }

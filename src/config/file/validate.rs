@@ -1,281 +1,244 @@
-//! Reads a `validate` processor from a pipeline file.
+//! The keys of a `validate` processor.
 
 use std::sync::Arc;
 
-use super::http::{NO_TLS_FILES, read_auth, read_tls};
-use super::mask::read_event_path;
-use super::outbox::{Seen, read_id};
-use super::read_patterns;
-use super::template::read_template;
-use crate::config::error::FileProblem;
+use reqwest::Url;
+
+use super::http_client::{USE_AUTH, auth, base_url, tls};
+use super::mask::event_path;
+use super::processors::{check_id, id};
+use super::template::template;
+use crate::config::key::{Key, Section, ValueType, filled, integer, keys, list, mapping, patterns, words};
+use crate::config::path::EventPath;
 use crate::config::pattern::{OutboxPattern, PrefixPattern};
 use crate::config::payload_schemas::PayloadSchemas;
 use crate::config::pipeline::{
-    OnFault, OnMissingSchema, Requirement, SchemaPlace, SchemaRegistry, Schemas, Sequence, Unique, Validate,
+    HttpAuth, OnFault, OnMissingSchema, Requirement, SchemaPlace, SchemaRegistry, Schemas, Sequence, Ssl, Unique,
+    Validate,
 };
-use crate::config::reader::{FileField, FileReader, Mapping, Read, optional};
+use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::schema_version::SchemaVersion;
 use crate::config::shown::quoted;
-use crate::config::url::parse_url;
+use crate::config::template::Template;
 
-const DEFAULT_ID: &str = "validate";
-const DEFAULT_VERSION: &str = "1.0.0";
-
-pub(super) fn read<'n>(reader: &mut FileReader<'_>, mut mapping: Mapping<'n>, seen: &mut Seen<'n>) -> Read<Validate> {
-    let (number, path) = mapping.whole();
-    let id = optional(mapping.take("id"), |field| read_id(reader, field, seen));
-    let tables = optional(mapping.take("tables"), |field| {
-        read_patterns(reader, field, OutboxPattern::parse)
-    });
-    let schemas = optional(mapping.take("schemas"), |field| read_schemas(reader, field));
-    let require = optional(mapping.take("require"), |field| {
-        read_filled_list(reader, field, read_requirement)
-    });
-    let require_fields = optional(mapping.take("require_fields"), |field| {
-        read_filled_list(reader, field, read_field)
-    });
-    let sequence = optional(mapping.take("sequence"), |field| read_sequence(reader, field, seen));
-    let unique = optional(mapping.take("unique"), |field| read_unique(reader, field, seen));
-    let has_unique = !matches!(unique, Ok(None));
-    let (has_schemas, has_require) = (!matches!(schemas, Ok(None)), !matches!(require, Ok(None)));
-    let asks_nothing = !has_schemas
-        && !has_require
-        && !has_unique
-        && matches!(require_fields, Ok(None))
-        && matches!(sequence, Ok(None));
-    let of_type = (has_schemas || has_require, "`schemas` or `require`");
-    let of_payload = (of_type.0 || has_unique, "`schemas`, `require` or `unique`");
-    let of_schemas = (has_schemas, "`schemas`");
-    let event_type = optional(mapping.take("event_type"), |field| {
-        let event_type = read_field(reader, field)?;
-        beside(reader, field, of_type, event_type)
-    });
-    let payload = optional(mapping.take("payload"), |field| {
-        let payload = read_field(reader, field)?;
-        beside(reader, field, of_payload, payload)
-    });
-    let version = optional(mapping.take("version"), |field| {
-        let version = read_field(reader, field)?;
-        beside(reader, field, of_schemas, version)
-    });
-    let of_registry = matches!(schemas, Ok(Some(SchemaPlace::Registry(_))));
-    let default_version = optional(mapping.take("default_version"), |field| {
-        let version = reader.filled(field)?;
-        if of_registry && SchemaVersion::parse(&version).is_none() {
-            return Err(reader.unexpected(field, SchemaVersion::EXPECTED, quoted(&version)));
-        }
-        beside(reader, field, of_schemas, version)
-    });
-    let on_missing = optional(mapping.take("on_missing_schema"), |field| {
-        let words = [("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)];
-        let on_missing = reader.word(field, &words)?;
-        beside(reader, field, of_schemas, on_missing)
-    });
-    reader.finish(mapping);
-    if asks_nothing {
-        let message =
-            "it takes everything: expected `schemas`, `require`, `require_fields`, `sequence` or `unique`".to_owned();
-        return Err(reader.report_at(number, &path, FileProblem::Refused { message }));
+keys! {
+    struct ValidateKeys {
+        id: String = id("validate"),
+        /// The outboxes (message prefixes or tables) and ordinary tables whose events are checked. Other events pass
+        /// unchecked.
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
+        /// Where to find the JSON Schemas that payloads must [match](#validation).
+        schemas: Option<SchemaPlace> = mapping(SchemaPlaceKeys::section().then(choose_place)).optional(),
+        /// The field with the event type. Needs `schemas` or `require`.
+        event_type: Vec<String> = field().default("event_type"),
+        /// The field with the version of the payload's schema. Needs `schemas`.
+        version: Option<Vec<String>> = field().optional(),
+        /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
+        default_version: Option<String> =
+            filled().optional().default_text(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
+        /// The field with the payload. Needs `schemas`, `require` or `unique`.
+        payload: Vec<String> = field().default("payload"),
+        /// What to do if no schema exists for an event's type and version. `reject` makes the event `invalid`, and
+        /// `allow` lets it pass. Needs `schemas`.
+        on_missing_schema: OnMissingSchema =
+            words([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
+        /// Values that payloads must contain.
+        require: Vec<Requirement> =
+            list("list of requirements", mapping(RequirementKeys::section().build())).not_empty(ITEMS).or_empty(),
+        /// Members or columns of the event itself, outside the payload, that must exist and must not be null.
+        require_fields: Vec<Vec<String>> = fields().or_empty(),
+        /// Checks that [sequence numbers](#sequence-numbers) increase by one within each aggregate.
+        sequence: Option<Sequence> = mapping(SequenceKeys::section().build()).optional(),
+        /// Checks that events with the same idempotency key have [the same payload](#unique-idempotency-keys).
+        unique: Option<Unique> = mapping(UniqueKeys::section().build()).optional(),
     }
-    let (version, default_version, on_missing) = (version?, default_version?, on_missing?);
-    let name = |name: Option<Vec<String>>, default: &str| name.unwrap_or_else(|| vec![default.to_owned()]);
-    Ok(Validate {
-        id: id?.unwrap_or_else(|| DEFAULT_ID.to_owned()),
-        tables: tables?.unwrap_or_default(),
-        schemas: schemas?.map(|place| Schemas {
-            place,
-            version,
-            default_version: default_version.unwrap_or_else(|| match of_registry {
-                true => SchemaVersion::Latest.to_string(),
-                false => DEFAULT_VERSION.to_owned(),
-            }),
-            on_missing: on_missing.unwrap_or_default(),
+}
+
+keys! {
+    struct SchemaPlaceKeys {
+        /// A folder with one JSON Schema per file, named `<event type>/<version>.json`. A relative path starts at the
+        /// folder of the pipeline file.
+        folder: Option<PayloadSchemas> = filled().then(load_folder).optional(),
+        /// A schema registry with [Confluent's API](#schemas-from-a-registry). Use it instead of `folder`.
+        registry: Option<SchemaRegistry> = mapping(RegistryKeys::section().build()).optional(),
+    }
+}
+
+keys! {
+    struct RegistryKeys -> SchemaRegistry {
+        /// The registry's `http` or `https` URL.
+        url: Url = base_url("an http or https URL", USE_AUTH).required(),
+        /// The subject of an event's schema, such as `${event_type}-value`.
+        subject: Option<Template> = template().optional().default_text("the event type"),
+        auth: Option<HttpAuth> = auth(),
+        tls: Ssl = tls(),
+    }
+}
+
+keys! {
+    struct RequirementKeys -> Requirement {
+        /// The event types that the requirement applies to.
+        event_types: Option<Vec<PrefixPattern>> = patterns(PrefixPattern::parse)
+            .not_empty("one pattern or more")
+            .optional()
+            .default_text("all events, including events without a type"),
+        /// The [paths](#masking) of the values in the payload that must exist and must not be null. With `[*]`, each
+        /// item must have the value.
+        paths: Vec<EventPath> =
+            list("list of paths", event_path()).not_empty(ITEMS).expecting("a list of paths in the payload").required(),
+    }
+}
+
+keys! {
+    struct SequenceKeys -> Sequence {
+        /// The field with the event's sequence number.
+        field: Vec<String> = field().expecting("the field with an event's number").required(),
+        /// The fields that identify an aggregate. Each aggregate has its own sequence.
+        per: Vec<Vec<String>> = fields().default(["aggregate_id"]),
+        /// What to do if an event repeats the highest number so far.
+        on_repeat: OnFault = action(),
+        /// What to do if an event skips a number.
+        on_gap: OnFault = action(),
+        /// What to do if an event's number is below the highest number so far.
+        on_backwards: OnFault = action(),
+        /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
+        max_aggregates: usize = capacity(),
+    }
+}
+
+keys! {
+    struct UniqueKeys -> Unique {
+        /// The fields that make up the idempotency key.
+        key: Vec<Vec<String>> = fields().expecting("a list of the fields that make up the idempotency key").required(),
+        /// What to do if a known key arrives with a different payload.
+        on_conflict: OnFault = action(),
+        /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
+        max_keys: usize = capacity(),
+    }
+}
+
+/// The default schema version for schemas in a folder.
+const FOLDER_VERSION: &str = "1.0.0";
+const ITEMS: &str = "one item or more";
+
+pub(super) fn section() -> Section<Validate> {
+    ValidateKeys::section().check(check_combinations).then(build)
+}
+
+/// Rejects keys that have no effect without another key.
+fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
+    let needs = |other: &str| format!("without effect: expected {other} beside it");
+    check_id(reader, &mut keys.id);
+    if let (Ok(Some(SchemaPlace::Registry(_))), Ok(Some(version)), Some(at)) = (
+        &keys.schemas.value,
+        &keys.default_version.value,
+        keys.default_version.at(),
+    ) && SchemaVersion::parse(version).is_none()
+    {
+        keys.default_version.value = Err(reader.unexpected(at, SchemaVersion::EXPECTED, quoted(version)));
+    }
+    let has_schemas = keys.schemas.is_set();
+    let uses_type = has_schemas || keys.require.is_set();
+    let uses_payload = uses_type || keys.unique.is_set();
+    keys.event_type
+        .allow_if(uses_type, reader, &needs("`schemas` or `require`"));
+    keys.payload
+        .allow_if(uses_payload, reader, &needs("`schemas`, `require` or `unique`"));
+    keys.version.allow_if(has_schemas, reader, &needs("`schemas`"));
+    keys.default_version.allow_if(has_schemas, reader, &needs("`schemas`"));
+    keys.on_missing_schema
+        .allow_if(has_schemas, reader, &needs("`schemas`"));
+}
+
+fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys) -> Read<Validate> {
+    let checks_payload = keys.schemas.is_set() || keys.require.is_set() || keys.unique.is_set();
+    if !checks_payload && !keys.require_fields.is_set() && !keys.sequence.is_set() {
+        let message = "it takes everything: expected `schemas`, `require`, `require_fields`, `sequence` or `unique`";
+        return Err(reader.refuse(whole, message));
+    }
+    let (version, default_version) = (keys.version.value?, keys.default_version.value?);
+    let on_missing = keys.on_missing_schema.value?;
+    let schemas = keys.schemas.value?.map(|place| Schemas {
+        default_version: default_version.unwrap_or_else(|| match place {
+            SchemaPlace::Registry(_) => SchemaVersion::Latest.to_string(),
+            SchemaPlace::Folder(_) => FOLDER_VERSION.to_owned(),
         }),
-        event_type: name(event_type?, "event_type"),
-        payload: name(payload?, "payload"),
-        require: require?.unwrap_or_default(),
-        sequence: sequence?,
-        unique: unique?,
-        require_fields: require_fields?.unwrap_or_default(),
+        place,
+        version,
+        on_missing,
+    });
+    Ok(Validate {
+        id: keys.id.value?,
+        tables: keys.tables.value?,
+        schemas,
+        event_type: keys.event_type.value?,
+        payload: keys.payload.value?,
+        require: keys.require.value?,
+        sequence: keys.sequence.value?,
+        unique: keys.unique.value?,
+        require_fields: keys.require_fields.value?,
     })
 }
 
-pub(in crate::config) const DEFAULT_AGGREGATES: usize = 100_000;
-pub(in crate::config) const MOST_AGGREGATES: i64 = 10_000_000;
-
-fn read_sequence<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>, seen: &mut Seen<'n>) -> Read<Sequence> {
-    let mut mapping = reader.mapping(field)?;
-    let number = reader
-        .require(&mut mapping, "field", "the field with an event's number")
-        .and_then(|field| read_field(reader, &field));
-    let per = optional(mapping.take("per"), |field| read_filled_list(reader, field, read_field));
-    let mut action = |name| optional(mapping.take(name), |field| read_action(reader, field, seen));
-    let (on_repeat, on_gap, on_backwards) = (action("on_repeat"), action("on_gap"), action("on_backwards"));
-    let max_aggregates = read_capacity(reader, mapping.take("max_aggregates"));
-    reader.finish(mapping);
-    Ok(Sequence {
-        field: number?,
-        per: per?.unwrap_or_else(|| vec![vec!["aggregate_id".to_owned()]]),
-        on_repeat: on_repeat?.unwrap_or_default(),
-        on_gap: on_gap?.unwrap_or_default(),
-        on_backwards: on_backwards?.unwrap_or_default(),
-        max_aggregates: max_aggregates?,
-    })
-}
-
-fn read_unique<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>, seen: &mut Seen<'n>) -> Read<Unique> {
-    let mut mapping = reader.mapping(field)?;
-    let key = reader
-        .require(
-            &mut mapping,
-            "key",
-            "a list of the fields that make up the idempotency key",
-        )
-        .and_then(|field| read_filled_list(reader, &field, read_field));
-    let on_conflict = optional(mapping.take("on_conflict"), |field| read_action(reader, field, seen));
-    let max_keys = read_capacity(reader, mapping.take("max_keys"));
-    reader.finish(mapping);
-    Ok(Unique {
-        key: key?,
-        on_conflict: on_conflict?.unwrap_or_default(),
-        max_keys: max_keys?,
-    })
-}
-
-fn read_action<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>, seen: &mut Seen<'n>) -> Read<OnFault> {
-    let words = [
-        ("ignore", OnFault::Ignore),
-        ("warn", OnFault::Warn),
-        ("dead_letter", OnFault::DeadLetter),
-        ("halt", OnFault::Halt),
-    ];
-    let action = reader.word(field, &words)?;
-    if action == OnFault::DeadLetter {
-        seen.dead_letter_words.push(field.clone());
+/// `schemas` must have exactly one of `folder` and `registry`.
+fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SchemaPlaceKeys) -> Read<SchemaPlace> {
+    if let Some(at) = keys.registry.at().filter(|_| keys.folder.is_set()) {
+        return Err(reader.refuse(at, "clashes with `folder`: schemas have one place; remove one of them"));
     }
-    Ok(action)
-}
-
-/// Reads the number of aggregates or keys that a `sequence` or `unique` rule remembers.
-fn read_capacity(reader: &mut FileReader<'_>, field: Option<FileField<'_>>) -> Read<usize> {
-    let count = optional(field, |field| reader.integer(field, 1..=MOST_AGGREGATES))?;
-    Ok(count
-        .and_then(|count| usize::try_from(count).ok())
-        .unwrap_or(DEFAULT_AGGREGATES))
-}
-
-/// Rejects a key if another key that it depends on is missing.
-fn beside<T>(reader: &mut FileReader<'_>, field: &FileField<'_>, (is_there, other): (bool, &str), value: T) -> Read<T> {
-    match is_there {
-        true => Ok(value),
-        false => Err(reader.refuse(field, format!("without effect: expected {other} beside it"))),
-    }
-}
-
-/// Reads `schemas`, which must have exactly one of `folder` and `registry`.
-fn read_schemas(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<SchemaPlace> {
-    let mut mapping = reader.mapping(field)?;
-    let (folder_field, registry_field) = (mapping.take("folder"), mapping.take("registry"));
-    let clash = folder_field.is_some().then(|| registry_field.clone()).flatten();
-    let folder = optional(folder_field, |field| read_folder(reader, field));
-    let registry = optional(registry_field, |field| read_registry(reader, field));
-    reader.finish(mapping);
-    if let Some(field) = clash {
-        return Err(reader.refuse(
-            &field,
-            "clashes with `folder`: schemas have one place; remove one of them",
-        ));
-    }
-    match (folder?, registry?) {
+    match (keys.folder.value?, keys.registry.value?) {
         (Some(folder), _) => Ok(SchemaPlace::Folder(folder)),
         (None, Some(registry)) => Ok(SchemaPlace::Registry(Arc::new(registry))),
-        (None, None) => Err(reader.refuse(field, "schemas of no place: expected `folder` or `registry`")),
+        (None, None) => Err(reader.refuse(whole, "schemas of no place: expected `folder` or `registry`")),
     }
 }
 
 /// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
-fn read_folder(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<PayloadSchemas> {
-    let folder = reader.filled(field)?;
-    let mut reported = None;
-    match PayloadSchemas::read(&reader.folder.join(folder)) {
-        Ok(schemas) => return Ok(schemas),
-        Err(faults) => {
-            for fault in faults {
-                reported = Some(reader.refuse(field, fault.to_string()));
-            }
+fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: String) -> Read<PayloadSchemas> {
+    PayloadSchemas::read(&reader.folder.join(folder)).map_err(|faults| {
+        let mut reported = None;
+        for fault in faults {
+            reported = Some(reader.refuse(field, fault.to_string()));
         }
-    }
-    Err(reported.unwrap_or_else(|| reader.refuse(field, "no schemas")))
-}
-
-/// Reads the settings of a schema registry. The registry is not contacted until an event needs a schema.
-fn read_registry(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<SchemaRegistry> {
-    const URL: &str = "an http or https URL";
-    let mut mapping = reader.mapping(field)?;
-    let url = reader.require(&mut mapping, "url", URL).and_then(|field| {
-        let text = reader.filled(&field)?;
-        match parse_url(&text) {
-            Some(url) if !url.username().is_empty() || url.password().is_some() => {
-                let message = "it has a user in it: write `auth` instead, which is never logged";
-                Err(reader.refuse(&field, message))
-            }
-            Some(url) if url.query().is_none() && url.fragment().is_none() => Ok(url),
-            _ => Err(reader.unexpected(&field, URL, quoted(&text))),
-        }
-    });
-    let subject = optional(mapping.take("subject"), |field| read_template(reader, field));
-    let auth = optional(mapping.take("auth"), |field| read_auth(reader, field));
-    let tls = optional(mapping.take("tls"), |field| read_tls(reader, field));
-    reader.finish(mapping);
-    Ok(SchemaRegistry {
-        url: url?,
-        subject: subject?,
-        auth: auth?,
-        tls: tls?.unwrap_or(NO_TLS_FILES),
+        reported.unwrap_or_else(|| reader.refuse(field, "no schemas"))
     })
 }
 
-fn read_filled_list<T>(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
-    read: impl Fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T>,
-) -> Read<Vec<T>> {
-    let items = reader.list(field)?;
-    if items.is_empty() {
-        return Err(reader.unexpected(field, "one item or more", "an empty list".to_owned()));
-    }
-    let read: Vec<_> = items.iter().map(|item| read(reader, item)).collect();
-    read.into_iter().collect()
-}
-
-fn read_requirement(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Requirement> {
-    let mut mapping = reader.mapping(field)?;
-    let event_types = optional(mapping.take("event_types"), |field| {
-        let patterns = read_patterns(reader, field, PrefixPattern::parse)?;
-        match patterns.is_empty() {
-            true => Err(reader.unexpected(field, "one pattern or more", "an empty list".to_owned())),
-            false => Ok(patterns),
+/// The action for an event that breaks the rule `sequence` or `unique`.
+fn action() -> Key<OnFault> {
+    let action = words([
+        ("ignore", OnFault::Ignore),
+        ("warn", OnFault::Warn),
+        ("dead_letter", OnFault::DeadLetter),
+        ("halt", OnFault::Halt),
+    ]);
+    let action = action.then(|reader, field, action| {
+        if action == OnFault::DeadLetter {
+            reader.facts.dead_letter_actions.push(field.at.clone());
         }
+        Ok(action)
     });
-    let paths = reader
-        .require(&mut mapping, "paths", "a list of paths in the payload")
-        .and_then(|field| read_filled_list(reader, &field, read_event_path));
-    reader.finish(mapping);
-    Ok(Requirement {
-        event_types: event_types?,
-        paths: paths?,
-    })
+    action.default("warn")
 }
 
-/// Reads the dotted path of an event field: a member or column, or a member nested inside one.
-fn read_field(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<String>> {
-    let text = reader.filled(field)?;
-    let path: Vec<String> = text.split('.').map(str::to_owned).collect();
-    match path.iter().any(|name| name.is_empty() || name.trim() != name) {
-        false => Ok(path),
-        true => Err(reader.refuse(
-            field,
-            "no field's name: expected one such as `event_type` or `meta.version`",
-        )),
-    }
+/// The number of aggregates or keys that a `sequence` or `unique` rule remembers.
+fn capacity() -> Key<usize> {
+    integer(1..=10_000_000).default(100_000)
+}
+
+fn fields() -> ValueType<Vec<Vec<String>>> {
+    list("list of fields", field()).not_empty(ITEMS)
+}
+
+/// The dotted path of an event field: a member or column, or a member nested inside one.
+fn field() -> ValueType<Vec<String>> {
+    filled().then(|reader, field, text| {
+        let path: Vec<String> = text.split('.').map(str::to_owned).collect();
+        match path.iter().any(|name| name.is_empty() || name.trim() != name) {
+            false => Ok(path),
+            true => Err(reader.refuse(
+                field,
+                "no field's name: expected one such as `event_type` or `meta.version`",
+            )),
+        }
+    })
 }

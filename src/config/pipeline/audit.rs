@@ -35,23 +35,6 @@ pub struct AuditNames {
     pub time: String,
 }
 
-impl Default for AuditNames {
-    fn default() -> Self {
-        Self {
-            outbox_id: "outbox_id".to_owned(),
-            event_name: "event_name".to_owned(),
-            sink: "sink".to_owned(),
-            status: "status".to_owned(),
-            reason: "reason".to_owned(),
-            attempt: "attempt".to_owned(),
-            last_error: "last_error".to_owned(),
-            position: "position".to_owned(),
-            duplicate: "duplicate".to_owned(),
-            time: "time".to_owned(),
-        }
-    }
-}
-
 impl AuditNames {
     pub(in crate::config) fn all(&self) -> [&str; 10] {
         [

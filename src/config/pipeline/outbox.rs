@@ -151,24 +151,6 @@ impl Columns {
     pub const TOPIC: &str = "topic";
 }
 
-impl Default for Columns {
-    fn default() -> Self {
-        Self {
-            payload: "payload".to_owned(),
-            aggregate_type: "aggregate_type".to_owned(),
-            aggregate_id: "aggregate_id".to_owned(),
-            event_type: "event_type".to_owned(),
-            topic: None,
-            event_id: "id".to_owned(),
-            timestamp: None,
-            partition: None,
-            headers: None,
-            trace: None,
-            retry: RetryColumns::default(),
-        }
-    }
-}
-
 /// The names of the headers that carry an event's standard fields. `None` omits that header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeaderNames {
@@ -176,17 +158,6 @@ pub struct HeaderNames {
     pub aggregate_type: Option<String>,
     pub aggregate_id: Option<String>,
     pub event_type: Option<String>,
-}
-
-impl Default for HeaderNames {
-    fn default() -> Self {
-        Self {
-            event_id: Some("df-event-id".to_owned()),
-            aggregate_type: Some("df-aggregate-type".to_owned()),
-            aggregate_id: Some("df-aggregate-id".to_owned()),
-            event_type: Some("df-event-type".to_owned()),
-        }
-    }
 }
 
 impl HeaderNames {

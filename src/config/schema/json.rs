@@ -5,20 +5,20 @@
 
 use serde_json::{Map, Value, json};
 
-use super::key::{Absent, Form, Key, List, OpenMapping, Tagged, Takes, Variant};
-use super::keys;
+use crate::config::file;
+use crate::config::key::description::{Absent, Form, KeyDescription, List, OpenMapping, Tagged, Takes, Variant};
 
 /// Returns the JSON Schema (draft 2020-12) of a pipeline file.
 pub fn json_schema() -> Value {
-    let mut schema = mapping(&keys::file());
+    let mut schema = mapping(&file::descriptions());
     let own = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": "urn:tailpost:pipeline-file:v1",
         "title": "Pipeline file of tailpost",
-        "description": "One stream of events from the log of PostgreSQL, MySQL or MariaDB to Kafka.",
+        "description": "Describes one pipeline, which relays events from the log of PostgreSQL, MySQL or MariaDB to its sinks.",
         "$defs": {
             "placeholder": {
-                "description": "Text from the environment or a file: ${NAME}, ${NAME:-default} or ${file:/path}.",
+                "description": "A value from an environment variable or a file: ${NAME}, ${NAME:-default} or ${file:/path}.",
                 "type": "string",
                 "pattern": r"\$\{[^}]+\}",
             },
@@ -30,10 +30,10 @@ pub fn json_schema() -> Value {
     Value::Object(schema)
 }
 
-const WITHOUT_EFFECT: &str = "without effect";
+pub(super) const WITHOUT_EFFECT: &str = "Has no effect.";
 
 /// Lists the names of a mapping's keys, without the keys that only DeltaForge files have.
-fn names(keys: &[Key]) -> String {
+fn names(keys: &[KeyDescription]) -> String {
     let own = keys.iter().filter(|key| !key.is_of_deltaforge());
     let mut names: Vec<String> = own.map(|key| format!("`{}`", key.name)).collect();
     names.dedup();
@@ -48,7 +48,7 @@ fn object(value: Value) -> Map<String, Value> {
 }
 
 /// Builds the JSON Schema of a mapping that has these keys and no others.
-fn mapping(keys: &[Key]) -> Map<String, Value> {
+fn mapping(keys: &[KeyDescription]) -> Map<String, Value> {
     let mut schema_of_mapping = object(json!({
         "type": "object",
         "properties": properties(keys),
@@ -67,7 +67,7 @@ fn mapping(keys: &[Key]) -> Map<String, Value> {
 
 /// Builds the JSON Schema of each key. A key that has another meaning in DeltaForge files accepts the values of both
 /// formats.
-fn properties(keys: &[Key]) -> Map<String, Value> {
+fn properties(keys: &[KeyDescription]) -> Map<String, Value> {
     let mut properties = Map::new();
     for key in keys {
         let property = match properties.remove(key.name) {
@@ -85,22 +85,22 @@ fn properties(keys: &[Key]) -> Map<String, Value> {
     properties
 }
 
-fn property(key: &Key) -> Value {
+fn property(key: &KeyDescription) -> Value {
     let mut schema = schema(&key.takes);
     let mut description = match (key.meaning, &key.takes) {
         ("", _) if key.is_of_deltaforge() => WITHOUT_EFFECT.to_owned(),
-        ("", Takes::Mapping(keys)) => format!("with {}", names(keys)),
+        ("", Takes::Mapping(keys)) => format!("A mapping with the keys {}.", names(keys)),
         (meaning, _) => without_links(meaning),
     };
     // JSON Schema cannot express the range of a duration or size string, so add the range to the description.
     if let Takes::Duration(_) | Takes::Size(_) = key.takes {
-        description = format!("{description} ({})", key.takes.words());
+        description = format!("{description} Expects a {}.", key.takes.words());
     }
     match &key.absent {
         Absent::Value(value) => {
             schema.insert("default".to_owned(), value.clone());
         }
-        Absent::Words(words) => description = format!("{description} (default: {})", without_links(words)),
+        Absent::Words(words) => description = format!("{description} Default: {}.", without_links(words)),
         Absent::Refused | Absent::Nothing => {}
     }
     schema.insert("description".to_owned(), description.into());
@@ -111,7 +111,7 @@ fn property(key: &Key) -> Value {
         };
         schema.insert("deprecated".to_owned(), true.into());
         // `deprecationMessage` is not standard JSON Schema, but it makes editors stop suggesting the key.
-        let message = format!("only with apiVersion deltaforge/v1: {effect}");
+        let message = format!("Only for apiVersion deltaforge/v1. {effect}");
         schema.insert("deprecationMessage".to_owned(), message.into());
     }
     Value::Object(schema)
@@ -217,7 +217,7 @@ fn tagged_schema(tagged: &Tagged) -> Map<String, Value> {
     }))
 }
 
-fn with_type(type_key: Key, variant: &Variant) -> Vec<Key> {
+fn with_type(type_key: KeyDescription, variant: &Variant) -> Vec<KeyDescription> {
     [type_key].into_iter().chain(variant.keys.iter().cloned()).collect()
 }
 
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_links_only_their_text_stays() {
+    fn links_are_replaced_by_their_labels() {
         for (markdown, text) in [
             ("a [b c](d.md#e), [f](#g)", "a b c, f"),
             ("[0.5, 1.0] and `a[b](c)`[d](e)", "[0.5, 1.0] and `ab`d"),

@@ -126,7 +126,7 @@ fn what_a_filter_cannot_be_is_refused_in_its_place() {
         ),
         (
             "ops: []",
-            "processors[0].ops: expected one or more of insert, update, delete, truncate, found none",
+            "processors[0].ops: expected one or more of insert, update, delete, truncate, found an empty list",
         ),
         ("ops: insert", "processors[0].ops: expected a list"),
         (

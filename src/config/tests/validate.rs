@@ -180,8 +180,8 @@ fn what_a_validate_cannot_be_is_refused_in_its_place() {
             ".schemas.folder: `none` cannot be read: entity not found",
         ),
         (
-            "schemas: {folder: src/config/schema/keys}",
-            ".schemas.folder: `src/config/schema/keys` has no schema in it",
+            "schemas: {folder: src/config/key}",
+            ".schemas.folder: `src/config/key` has no schema in it",
         ),
         (
             "schemas: {folder: src/config/schema/tests/schemas, registry: {url: 'http://r:8081'}}",

@@ -1,215 +1,164 @@
-//! Reads `spec.source`. Each database has its own reader, and this file reads the keys that they share.
+//! The key `spec.source`, and the keys that the sources of all databases share.
 
 mod mysql;
 mod postgres;
 
-use super::kind::{Kinds, require_kind};
-use super::read_patterns;
-use crate::config::document::{Node, NodeValue};
+use super::{IGNORED, config};
+use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
+use crate::config::key::{
+    Choice, Key, Section, SectionPart, Takes, TypeKey, ValueType, filled, is_mapping, is_text, patterns, secret, size,
+};
 use crate::config::pattern::NamePattern;
 use crate::config::pipeline::SourceConfig;
-use crate::config::reader::{FileField, FileReader, Mapping, Read, Reported, optional};
+use crate::config::reader::{FileField, FileReader, Read, Reported};
 
-const DEFAULT_MAX_MESSAGE_BYTES: u64 = 64 * 1024 * 1024;
-/// The upper limit for `max_message_bytes`. Neither PostgreSQL nor MySQL allows a larger message or field.
-const LARGEST: u64 = 1024 * 1024 * 1024;
-
-#[derive(Clone, Copy)]
-enum SourceKind {
-    Postgres,
-    Mysql,
-}
-
-/// Reads the source. `pipeline` is the pipeline's name.
-pub(super) fn read(reader: &mut FileReader<'_>, field: &FileField<'_>, pipeline: &str) -> Read<SourceConfig> {
-    let mut mapping = reader.mapping(field)?;
-    let kinds = Kinds {
-        here: &[
-            ("postgres", SourceKind::Postgres),
-            ("mysql", SourceKind::Mysql),
-            ("mariadb", SourceKind::Mysql),
+pub(super) fn source() -> ValueType<SourceConfig> {
+    const CONFIG: &str = "a mapping with id, dsn and what to publish";
+    let types = TypeKey {
+        what: "source type",
+        meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which of the two it is.",
+        choices: vec![
+            Choice::new(&["postgres"], config(postgres::section(), CONFIG)),
+            Choice::new(&["mysql", "mariadb"], config(mysql::section(), CONFIG)),
         ],
-        later: &[],
-        elsewhere: &["turso"],
+        unsupported: &["turso"],
+        guess: guess_database,
     };
-    let kind = require_kind(reader, &mut mapping, "source type", &kinds);
-    let config = reader.require(&mut mapping, "config", "a mapping with id, dsn and what to publish");
-    reader.finish(mapping);
-    kind.read(|database| {
-        let config = config?;
-        match database.unwrap_or_else(|| likely(&config)) {
-            SourceKind::Postgres => {
-                postgres::read(reader, &config).map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
-            }
-            SourceKind::Mysql => {
-                mysql::read(reader, &config, pipeline).map(|mysql| SourceConfig::Mysql(Box::new(mysql)))
-            }
-        }
-    })
-}
-
-/// Whether the source's `type` in the pipeline file is `mariadb`.
-pub(super) fn is_mariadb(source: &FileField<'_>) -> bool {
-    let NodeValue::Mapping(pairs) = &source.node.value else {
-        return false;
-    };
-    let is = |node: &Node, text: &str| matches!(&node.value, NodeValue::Text(found) if found == text);
-    pairs.iter().any(|(key, value)| is(key, "type") && is(value, "mariadb"))
-}
-
-/// Guesses the database from the source's keys, for a source whose `type` is missing or invalid.
-fn likely(config: &FileField<'_>) -> SourceKind {
-    let NodeValue::Mapping(pairs) = &config.node.value else {
-        return SourceKind::Mysql;
-    };
-    let is_postgres = |key: &NodeValue| matches!(key, NodeValue::Text(name) if name == "slot" || name == "publication");
-    if pairs.iter().any(|(key, _)| is_postgres(&key.value)) {
-        SourceKind::Postgres
-    } else {
-        SourceKind::Mysql
-    }
-}
-
-/// The settings that every source has.
-struct Common<D> {
-    id: String,
-    dsn: D,
-    max_message_bytes: u64,
-}
-
-/// Reads the keys that every source has, and the extra source keys of DeltaForge files.
-fn read_common<D>(
-    reader: &mut FileReader<'_>,
-    mapping: &mut Mapping<'_>,
-    dsn: &str,
-    parse: fn(&str) -> Result<D, Vec<DsnError>>,
-) -> Read<Common<D>> {
-    let id = reader
-        .require(mapping, "id", "a name for the source")
-        .and_then(|field| reader.filled(&field));
-    let dsn = reader
-        .require(mapping, "dsn", dsn)
-        .and_then(|field| read_dsn(reader, &field, dsn, parse));
-    let max_message_bytes = optional(mapping.take("max_message_bytes"), |field| {
-        reader.size(field, 1024..=LARGEST)
+    let source = types.mapping().then(|reader, field, source| {
+        let written = field.child("type").map(|kind| &kind.node.value);
+        reader.facts.is_mariadb = matches!(written, Some(NodeValue::Text(word)) if word == "mariadb");
+        Ok(source)
     });
-    let deltaforge = read_deltaforge_keys(reader, mapping);
-    let common = Common {
-        id: id?,
-        dsn: dsn?,
-        max_message_bytes: max_message_bytes?.unwrap_or(DEFAULT_MAX_MESSAGE_BYTES),
-    };
-    deltaforge?;
-    Ok(common)
+    source.expecting("a mapping with type and config")
 }
 
-fn read_dsn<D>(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
-    expected: &str,
-    parse: fn(&str) -> Result<D, Vec<DsnError>>,
-) -> Read<D> {
-    let text = reader.secret(field, expected)?;
-    parse(&text).map_err(|errors| {
-        let mut reported = None;
-        for err in errors {
-            reported = Some(reader.refuse(field, err.to_string()));
-        }
-        reported.unwrap_or_else(|| reader.refuse(field, format!("expected {expected}")))
+fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
+    let has = |name| {
+        source
+            .child("config")
+            .is_some_and(|config| config.child(name).is_some())
+    };
+    Some(if has("slot") || has("publication") {
+        "postgres"
+    } else {
+        "mysql"
     })
 }
 
-/// Reads `tables`, which selects the ordinary tables whose changes are published.
-fn read_tables(reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> Read<Vec<NamePattern>> {
-    let Some(field) = mapping.take("tables") else {
-        return Ok(Vec::new());
-    };
-    let tables = read_patterns(reader, &field, NamePattern::parse)?;
-    if tables.is_empty() && reader.is_deltaforge() {
-        reader.note(&field, "an empty list is all tables in deltaforge/v1; write [\"*\"]");
-        return NamePattern::parse("*")
-            .map(|all| vec![all])
-            .map_err(|err| reader.refuse(&field, err.to_string()));
-    }
-    Ok(tables)
+fn id() -> Key<String> {
+    let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
+    filled().expecting("a name for the source").required().meaning(meaning)
 }
 
-/// Reports a source that selects nothing. `whole` is the source's mapping, and `keys` lists the keys that could select
-/// something.
-fn nothing_to_publish(reader: &mut FileReader<'_>, whole: &(usize, String), keys: &str) -> Reported {
-    let message = format!("nothing to publish: expected {keys} to name something");
-    reader.report_at(whole.0, &whole.1, FileProblem::Refused { message })
+fn dsn<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
+    let dsn = secret(expected).then(move |reader, field, text| {
+        parse(&text).map_err(|errors| {
+            let mut reported = None;
+            for err in errors {
+                reported = Some(reader.refuse(field, err.to_string()));
+            }
+            reported.unwrap_or_else(|| reader.refuse(field, format!("expected {expected}")))
+        })
+    });
+    dsn.required().meaning("The connection string. See its format for [PostgreSQL](#dsn-of-postgresql) and for [MySQL and MariaDB](#dsn-of-mysql-and-mariadb).")
 }
 
-/// Reads `start`, or its DeltaForge equivalent `start_position`.
-fn read_start<T>(
-    reader: &mut FileReader<'_>,
-    mapping: &mut Mapping<'_>,
-    read_value: fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T>,
-) -> Read<Option<T>> {
-    let start = mapping.take("start");
-    let old = if reader.is_deltaforge() {
-        mapping.take("start_position")
-    } else {
-        None
-    };
-    match (start, old) {
-        (Some(_), Some(old)) => Err(reader.report_key(
-            &old,
-            FileProblem::Refused {
-                message: "`start_position` is DeltaForge's word for `start`: expected one of the two".to_owned(),
-            },
-        )),
-        (start, old) => optional(start.or(old), |field| read_value(reader, field)),
-    }
+/// The key `outbox.tables`.
+fn outbox_tables() -> Key<Vec<NamePattern>> {
+    patterns(NamePattern::parse).or_empty().named("tables").meaning("The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).")
 }
 
-/// Rejects a key that is valid only for MySQL sources.
-fn belongs_to_mysql(reader: &mut FileReader<'_>, field: Option<FileField<'_>>, what: &str) -> Read<()> {
-    belongs(reader, field, what, "MySQL")
+fn tables() -> Key<Vec<NamePattern>> {
+    let tables = patterns(NamePattern::parse).then(|reader, field, tables| {
+        if tables.is_empty() && reader.is_deltaforge() {
+            reader.note(field, "an empty list is all tables in deltaforge/v1; write [\"*\"]");
+            return NamePattern::parse("*")
+                .map(|all| vec![all])
+                .map_err(|err| reader.refuse(field, err.to_string()));
+        }
+        Ok(tables)
+    });
+    tables.or_empty().meaning("The ordinary tables whose changes are published. The changes go to the sink's `topic`, in the sink's envelope.")
 }
 
-/// Rejects a key that is valid only for PostgreSQL sources.
-fn belongs_to_postgres(reader: &mut FileReader<'_>, field: Option<FileField<'_>>, what: &str) -> Read<()> {
-    belongs(reader, field, what, "PostgreSQL")
+fn max_message_bytes() -> Key<u64> {
+    // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
+    size(1024..=1 << 30).default("64MiB").meaning("The maximum size of a message or row. tailpost discards the content of a larger event, and the event is `rejected`.")
 }
 
-fn belongs(reader: &mut FileReader<'_>, field: Option<FileField<'_>>, what: &str, database: &'static str) -> Read<()> {
-    match field {
+/// The key `start`, and its DeltaForge equivalent `start_position`.
+fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
+    let start = value().default("earliest").named("start").meaning("Where to start if there is no checkpoint, or with `--from-slot`. `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log. A mapping gives an exact position.");
+    let synonym = value()
+        .documented_as(Takes::Anything)
+        .optional()
+        .named("start_position")
+        .meaning("Means the same as `start`.")
+        .only_deltaforge();
+    Section::new(
+        [start.descriptions(), synonym.descriptions()].concat(),
+        move |reader, mapping| {
+            let (start, synonym) = (start.read(reader, mapping), synonym.read(reader, mapping));
+            if let Some(at) = synonym.at().filter(|_| start.is_set()) {
+                return Err(reader.refuse_key(
+                    at,
+                    "`start_position` is DeltaForge's word for `start`: expected one of the two",
+                ));
+            }
+            synonym.value?.map_or(start.value, Ok)
+        },
+    )
+}
+
+/// A start position, which is a word or a mapping. `expected` describes both forms for error messages.
+fn word_or_position<T: 'static>(word: ValueType<T>, position: ValueType<T>, expected: &'static str) -> ValueType<T> {
+    word.or(position, is_mapping).wrap(move |reader, field, either| {
+        match is_text(&field.node.value) || is_mapping(&field.node.value) {
+            true => either.read(reader, field),
+            false => Err(reader.wrong_kind(field, expected)),
+        }
+    })
+}
+
+/// Reports a source that selects nothing. `keys` lists the keys that could select something.
+fn nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>, keys: &str) -> Reported {
+    reader.refuse(config, format!("nothing to publish: expected {keys} to name something"))
+}
+
+/// Rejects a key that only the sources of another database have. `what` names the key in the error message.
+fn belongs_to(database: &'static str, name: &'static str, what: String) -> Section<()> {
+    Section::new(Vec::new(), move |reader, mapping| match mapping.take(name) {
         None => Ok(()),
         Some(field) => {
-            let what = what.to_owned();
+            let what = what.clone();
             Err(reader.report_key(&field, FileProblem::Belongs { what, database }))
         }
-    }
+    })
 }
 
-/// Reads DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does
-/// anyway.
-fn read_deltaforge_keys(reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> Read<()> {
-    if !reader.is_deltaforge() {
+/// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
+fn deltaforge_keys() -> [Key<()>; 2] {
+    let snapshot = ValueType::new(Takes::Anything, read_snapshot)
+        .or_empty()
+        .named("snapshot")
+        .meaning("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
+    let on_schema_drift = ValueType::new(Takes::Anything, read_on_schema_drift)
+        .or_empty()
+        .named("on_schema_drift")
+        .meaning("Has no effect if the value is `adapt`. Other values are refused.");
+    [snapshot, on_schema_drift].map(Key::only_deltaforge)
+}
+
+fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+    if reader.word(field, &[("adapt", true), ("halt", false)])? {
+        reader.note(field, IGNORED);
         return Ok(());
     }
-    let snapshot = optional(mapping.take("snapshot"), |field| read_snapshot(reader, field));
-    let drift = optional(mapping.take("on_schema_drift"), |field| {
-        if reader.word(field, &[("adapt", true), ("halt", false)])? {
-            reader.note(field, "accepted without effect");
-            return Ok(());
-        }
-        let remedy = Some("tables are followed as they change (`adapt`)".to_owned());
-        Err(reader.report(
-            field,
-            FileProblem::NotSupported {
-                what: "`on_schema_drift: halt`".to_owned(),
-                remedy,
-            },
-        ))
-    });
-    snapshot?;
-    drift?;
-    Ok(())
+    let what = "`on_schema_drift: halt`".to_owned();
+    let remedy = Some("tables are followed as they change (`adapt`)".to_owned());
+    Err(reader.report(field, FileProblem::NotSupported { what, remedy }))
 }
 
 /// Reads DeltaForge's `snapshot`, which is a mode or a mapping with `mode`. Other keys are ignored, because they only
@@ -225,7 +174,7 @@ fn read_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()>
         None => true,
     };
     if never {
-        reader.note(field, "accepted without effect");
+        reader.note(field, IGNORED);
         return Ok(());
     }
     let what = "a snapshot of the tables' rows".to_owned();

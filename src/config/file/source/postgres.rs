@@ -1,136 +1,111 @@
-//! Reads `spec.source.config` for a source of type `postgres`.
+//! The keys of a source of type `postgres`.
 
-use super::{belongs_to_mysql, nothing_to_publish, read_common, read_start, read_tables};
-use crate::config::document::NodeValue;
+use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
+use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
-use crate::config::file::read_patterns;
+use crate::config::key::{
+    Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
+};
 use crate::config::pattern::{NamePattern, PrefixPattern};
-use crate::config::pipeline::{OnUpdate, OutboxSelection, Postgres, Start};
-use crate::config::reader::{FileField, FileReader, Read, optional};
+use crate::config::pipeline::{OnUpdate, OutboxSelection, Postgres, SourceConfig, Start};
 use crate::model::position::Lsn;
 
+keys! {
+    struct PostgresKeys -> Postgres {
+        id: String = super::id(),
+        dsn: PostgresDsn = super::dsn(DSN, PostgresDsn::parse),
+        outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_defaults(),
+        tables: Vec<NamePattern> = super::tables(),
+        start: Start = super::start(start),
+        max_message_bytes: u64 = super::max_message_bytes(),
+        /// The replication slot. Each pipeline needs its own slot. tailpost creates it at the first start. If it is
+        /// missing at a later start, it counts as lost.
+        slot: String = slot().required(),
+        /// The publication. If it is missing, tailpost creates it at the first start. It has no tables if the source
+        /// selects only messages. If all its tables are outboxes, it publishes only INSERT, and UPDATE with
+        /// `on_update`.
+        publication: String = publication().required(),
+        /// Whether tailpost may create the slot and the publication. With `false`, both must exist.
+        create: bool = boolean().default(true),
+        /// Whether tailpost creates the slot as a failover slot. PostgreSQL 17 and later synchronize such a slot to
+        /// their standbys, so that it survives a [promotion](delivery.md#when-a-standby-is-promoted-postgresql). Has no
+        /// effect before version 17.
+        failover: bool = boolean().default(true),
+        temporary: bool = fixed(false),
+        // The next two fields are set later, after the processors are read.
+        on_update: OnUpdate = fixed(OnUpdate::default()),
+        outbox_fields: OutboxFields = fixed(OutboxFields::default()),
+    }
+}
+
+keys! {
+    struct OutboxSelectionKeys -> OutboxSelection {
+        tables: Vec<NamePattern> = super::outbox_tables(),
+        /// The prefixes of `pg_logical_emit_message` whose messages are outbox events.
+        prefixes: Vec<PrefixPattern> = patterns(PrefixPattern::parse).or_empty(),
+    }
+}
+
+keys! {
+    struct LsnKeys {
+        /// Start after this position in the WAL, such as `16/B374D848`.
+        lsn: Option<Lsn> = lsn().optional(),
+    }
+}
+
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
+
 const START: &str = "earliest, latest or {lsn: ...}";
 
-pub(super) fn read(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Postgres> {
-    let mut mapping = reader.mapping(field)?;
-    let common = read_common(reader, &mut mapping, DSN, PostgresDsn::parse);
-    let slot = reader
-        .require(&mut mapping, "slot", SLOT)
-        .and_then(|field| read_slot(reader, &field));
-    let publication = reader
-        .require(&mut mapping, "publication", PUBLICATION)
-        .and_then(|field| read_publication(reader, &field));
-    let create = optional(mapping.take("create"), |field| reader.boolean(field));
-    let failover = optional(mapping.take("failover"), |field| reader.boolean(field));
-    let tables = read_tables(reader, &mut mapping);
-    let outbox = optional(mapping.take("outbox"), |field| read_selection(reader, field));
-    let start = read_start(reader, &mut mapping, read_start_value);
-    let server_id = belongs_to_mysql(reader, mapping.take("server_id"), "`server_id`");
-    let galera_node = belongs_to_mysql(reader, mapping.take("galera_node"), "`galera_node`");
-    let whole = mapping.whole();
-    reader.finish(mapping);
-    let (tables, outbox) = (tables?, outbox?.unwrap_or_default());
-    if tables.is_empty() && outbox.prefixes.is_empty() && outbox.tables.is_empty() {
-        return Err(nothing_to_publish(
-            reader,
-            &whole,
-            "`outbox.prefixes`, `outbox.tables` or `tables`",
-        ));
-    }
-    let common = common?;
-    let postgres = Postgres {
-        id: common.id,
-        dsn: common.dsn,
-        slot: slot?,
-        publication: publication?,
-        create: create?.unwrap_or(true),
-        failover: failover?.unwrap_or(true),
-        temporary: false,
-        max_message_bytes: common.max_message_bytes,
-        tables,
-        outbox,
-        // The next two fields are set later, after the processors are read.
-        on_update: OnUpdate::default(),
-        outbox_fields: Default::default(),
-        start: start?.unwrap_or(Start::Earliest),
-    };
-    server_id?;
-    galera_node?;
-    Ok(postgres)
+pub(super) fn section() -> Section<SourceConfig> {
+    PostgresKeys::section()
+        .check(|reader, whole, keys| {
+            if let (Ok(tables), Ok(outbox)) = (&keys.tables.value, &keys.outbox.value)
+                && tables.is_empty()
+                && outbox.prefixes.is_empty()
+                && outbox.tables.is_empty()
+            {
+                let selecting = "`outbox.prefixes`, `outbox.tables` or `tables`";
+                keys.tables.value = Err(nothing_to_publish(reader, whole, selecting));
+            }
+        })
+        .build()
+        .also(deltaforge_keys())
+        .also(["server_id", "galera_node"].map(|name| belongs_to("MySQL", name, format!("`{name}`"))))
+        .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
 }
 
-const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
-
-fn read_slot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
-    let text = reader.text(field)?;
-    let legal = (1..=63).contains(&text.value.len())
-        && text
-            .value
-            .bytes()
-            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-    if legal {
-        Ok(text.value)
-    } else {
-        Err(reader.unexpected(field, SLOT, text.found()))
-    }
-}
-
-const PUBLICATION: &str = "a publication's name of 1 to 63 bytes";
-
-fn read_publication(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
-    let text = reader.text(field)?;
-    let legal = (1..=63).contains(&text.value.len()) && !text.value.contains('\0');
-    if legal {
-        Ok(text.value)
-    } else {
-        Err(reader.unexpected(field, PUBLICATION, text.found()))
-    }
-}
-
-fn read_selection(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<OutboxSelection> {
-    let mut mapping = reader.mapping(field)?;
-    let prefixes = optional(mapping.take("prefixes"), |field| {
-        read_patterns(reader, field, PrefixPattern::parse)
-    });
-    let tables = optional(mapping.take("tables"), |field| {
-        read_patterns(reader, field, NamePattern::parse)
-    });
-    reader.finish(mapping);
-    Ok(OutboxSelection {
-        prefixes: prefixes?.unwrap_or_default(),
-        tables: tables?.unwrap_or_default(),
+fn slot() -> ValueType<String> {
+    const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
+    checked(like("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
+        let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+        (1..=63).contains(&name.len()) && name.bytes().all(legal)
     })
 }
 
-fn read_start_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Start> {
-    match &field.node.value {
-        NodeValue::Text(_) => reader.word(field, &[("earliest", Start::Earliest), ("latest", Start::Latest)]),
-        NodeValue::Mapping(_) => {
-            let mut mapping = reader.mapping(field)?;
-            let refused = ["gtid", "file", "pos"]
-                .map(|name| belongs_to_mysql(reader, mapping.take(name), &format!("`start` at a {name}")));
-            let lsn = if refused.iter().all(Result::is_ok) {
-                reader
-                    .require(&mut mapping, "lsn", LSN)
-                    .and_then(|field| read_lsn(reader, &field))
-            } else {
-                optional(mapping.take("lsn"), |field| read_lsn(reader, field)).map(Option::unwrap_or_default)
-            };
-            reader.finish(mapping);
-            refused.into_iter().collect::<Read<()>>()?;
-            lsn.map(Start::Lsn)
-        }
-        _ => Err(reader.wrong_kind(field, START)),
-    }
+fn publication() -> ValueType<String> {
+    const PUBLICATION: &str = "a publication's name of 1 to 63 bytes";
+    checked(like("name", r"^[\s\S]{1,63}$"), PUBLICATION, |name| {
+        (1..=63).contains(&name.len()) && !name.contains('\0')
+    })
+}
+
+fn start() -> ValueType<Start> {
+    // `lsn` is reported as missing only if the mapping has no MySQL position either.
+    let position = LsnKeys::section()
+        .also(["gtid", "file", "pos"].map(|name| belongs_to("MySQL", name, format!("`start` at a {name}"))))
+        .then(|reader, whole, keys| {
+            let lsn = keys.lsn.value?.ok_or_else(|| reader.missing(whole, "lsn", LSN))?;
+            Ok(Start::Lsn(lsn))
+        });
+    let word = words([("earliest", Start::Earliest), ("latest", Start::Latest)]);
+    word_or_position(word, one_mapping_of(&["lsn"], position), START)
 }
 
 const LSN: &str = "an LSN such as 16/B374D848, other than 0/0";
 
-fn read_lsn(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lsn> {
-    let text = reader.text(field)?;
-    match text.value.parse::<Lsn>() {
-        Ok(lsn) if lsn != Lsn::default() => Ok(lsn),
-        _ => Err(reader.unexpected(field, LSN, text.found())),
-    }
+fn lsn() -> ValueType<Lsn> {
+    parsed(like("LSN", "^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$"), LSN, |text| {
+        text.parse().ok().filter(|lsn| *lsn != Lsn::default())
+    })
 }

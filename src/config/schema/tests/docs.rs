@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 
 use super::at_root;
 use super::walk::{self, Entry};
-use crate::config::schema::key::{Absent, Key, Takes};
-use crate::config::schema::keys;
+use crate::config::file;
+use crate::config::key::description::{Absent, KeyDescription, Takes};
+use crate::config::schema::json::WITHOUT_EFFECT;
 
 const FILE: &str = "docs/pipeline-file.md";
 const END: &str = "<!-- end of keys -->";
@@ -23,7 +24,7 @@ struct Row {
 }
 
 impl Row {
-    fn new(path: &str, key: &Key, of: &str) -> Self {
+    fn new(path: &str, key: &KeyDescription, of: &str) -> Self {
         Self {
             path: format!("`{path}`"),
             takes: key.takes.words(),
@@ -32,16 +33,16 @@ impl Row {
                 Absent::Nothing => String::new(),
                 Absent::Value(serde_json::Value::String(text)) => format!("`{text}`"),
                 Absent::Value(value) => format!("`{value}`"),
-                Absent::Words(words) => (*words).to_owned(),
+                Absent::Words(words) => words.clone(),
             },
-            meaning: format!("{of}{}", key.meaning),
+            meaning: format!("{}{of}", key.meaning),
         }
     }
 }
 
 /// The tables' names and texts: of the file, of each mapping in it, of each part of `spec`, and of DeltaForge's keys.
 fn sections() -> Vec<(String, String)> {
-    let file = keys::file();
+    let file = file::descriptions();
     let mut sections = vec![("the file".to_owned(), table(&own_rows("", &file, "")))];
     for key in &file {
         let Takes::Mapping(keys) = &key.takes else { continue };
@@ -76,7 +77,7 @@ fn section(takes: &Takes) -> String {
                 let own: Vec<Row> = rows.iter().filter(|row| !is_common(row)).cloned().collect();
                 if !own.is_empty() {
                     let words = Takes::Word(variant.words.clone()).words();
-                    let _ = write!(text, "\nOf type {words} alone:\n\n{}", table(&own));
+                    let _ = write!(text, "\nOnly for type {words}:\n\n{}", table(&own));
                 }
             }
             text
@@ -85,7 +86,7 @@ fn section(takes: &Takes) -> String {
     }
 }
 
-fn own_rows(prefix: &str, keys: &[Key], of: &str) -> Vec<Row> {
+fn own_rows(prefix: &str, keys: &[KeyDescription], of: &str) -> Vec<Row> {
     let shown = keys
         .iter()
         .filter(|key| !key.is_of_deltaforge() && !key.meaning.is_empty());
@@ -94,8 +95,8 @@ fn own_rows(prefix: &str, keys: &[Key], of: &str) -> Vec<Row> {
         .collect()
 }
 
-/// The keys and all that is below them. `of`: what each meaning begins with.
-fn all_rows(prefix: &str, keys: &[Key], of: &str) -> Vec<Row> {
+/// The keys and all that is below them. `of` is appended to each meaning.
+fn all_rows(prefix: &str, keys: &[KeyDescription], of: &str) -> Vec<Row> {
     let mut rows = Vec::new();
     for key in keys {
         rows.extend(own_rows(prefix, std::slice::from_ref(key), of));
@@ -113,7 +114,7 @@ fn rows_below(path: &str, takes: &Takes, of: &str) -> Vec<Row> {
         Takes::Tagged(tagged) => {
             let mut rows = all_rows(&prefix, &[tagged.type_key()], of);
             for variant in &tagged.variants {
-                let of = format!("{of}of {}: ", Takes::Word(variant.words.clone()).words());
+                let of = format!("{of} Only for type {}.", Takes::Word(variant.words.clone()).words());
                 rows.extend(all_rows(&prefix, &variant.keys, &of));
             }
             rows
@@ -128,7 +129,7 @@ fn deltaforge() -> String {
     for Entry { at, key, .. } in walk::all().into_iter().filter(|entry| entry.key.is_of_deltaforge()) {
         let mut row = Row::new(&at.path, &key, "");
         if row.meaning.is_empty() {
-            row.meaning = "without effect".to_owned();
+            row.meaning = WITHOUT_EFFECT.to_owned();
         }
         if !rows.contains(&row) {
             rows.push(row);
@@ -138,7 +139,7 @@ fn deltaforge() -> String {
 }
 
 fn table(rows: &[Row]) -> String {
-    let mut text = "| key | takes | default | meaning |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| key | type | default | meaning |\n|---|---|---|---|\n".to_owned();
     for row in rows {
         let cells = [&row.path, &row.takes, &row.default, &row.meaning].map(|cell| cell.replace('|', "\\|"));
         let _ = writeln!(text, "| {} |", cells.join(" | "));
@@ -179,7 +180,7 @@ fn the_tables_of_the_documentation_are_those_of_the_description() {
         .zip(wanted.lines())
         .find(|(found, wanted)| found != wanted);
     panic!(
-        "{FILE} is not what src/config/schema/keys says; with TAILPOST_TEST_ACCEPT=1 this test writes it: {differs:#?}"
+        "{FILE} differs from the keys in src/config/file; run this test with TAILPOST_TEST_ACCEPT=1 to update it: {differs:#?}"
     );
 }
 

@@ -1,9 +1,9 @@
-//! The description against the readers, the documentation and the files that there are.
+//! Checks the JSON Schema against the reader, the documentation and the pipeline files in this repository.
 
 mod described;
 mod docs;
-mod drift;
 mod files;
+mod samples;
 mod walk;
 
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ pub(in crate::config) fn assert_accepted(text: &str) {
     let refusals = refusals(&parsed(text));
     assert!(
         refusals.is_empty(),
-        "the readers take what the JSON Schema refuses (src/config/schema/keys): {refusals:#?}\n{text}"
+        "the readers take what the JSON Schema refuses: {refusals:#?}\n{text}"
     );
 }
 

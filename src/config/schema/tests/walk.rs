@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use crate::config::schema::key::{Files, Key, List, OpenMapping, Takes};
-use crate::config::schema::keys;
+use crate::config::file;
+use crate::config::key::description::{Absent, Files, KeyDescription, List, OpenMapping, Takes};
 
 /// A key of the description, or what stands for all items of a list.
 #[derive(Debug, Clone)]
@@ -11,11 +11,9 @@ pub(super) struct Entry {
     pub(super) at: At,
     /// The dotted path of the mapping that it is a key of; none: of a list.
     pub(super) mapping: Option<String>,
-    pub(super) key: Key,
+    pub(super) key: KeyDescription,
     /// Whether the document has it.
     pub(super) is_there: bool,
-    /// Whether the mapping is one of several, so that readers ask for each key whether it is there.
-    pub(super) is_choice: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -66,13 +64,24 @@ impl At {
     }
 }
 
+/// Describes the items of a list, or the values of a mapping whose keys the user chooses, as if they were a key.
+fn any_item(takes: &Takes) -> KeyDescription {
+    KeyDescription {
+        name: "[]",
+        takes: takes.clone(),
+        meaning: "",
+        absent: Absent::Nothing,
+        files: Files::All,
+    }
+}
+
 /// All keys that there are.
 pub(super) fn all() -> Vec<Entry> {
     let mut walk = Walk {
         not_in: None,
         entries: Vec::new(),
     };
-    walk.kinds(&At::default(), &Takes::Mapping(keys::file()), Part::All);
+    walk.kinds(&At::default(), &Takes::Mapping(file::descriptions()), Part::All);
     walk.entries
 }
 
@@ -86,7 +95,11 @@ pub(super) fn of(document: &Value) -> Vec<Entry> {
         not_in: Some(not_in),
         entries: Vec::new(),
     };
-    walk.kinds(&At::default(), &Takes::Mapping(keys::file()), Part::Of(document));
+    walk.kinds(
+        &At::default(),
+        &Takes::Mapping(file::descriptions()),
+        Part::Of(document),
+    );
     walk.entries
 }
 
@@ -106,11 +119,9 @@ struct Walk {
 
 impl Walk {
     fn kinds(&mut self, at: &At, takes: &Takes, part: Part<'_>) {
-        let kinds = takes.kinds();
-        let mappings = kinds.iter().filter(|kind| matches!(kind, Takes::Mapping(_))).count();
-        for kind in kinds {
+        for kind in takes.kinds() {
             match kind {
-                Takes::Mapping(keys) => self.mapping(at, keys, part, mappings > 1),
+                Takes::Mapping(keys) => self.mapping(at, keys, part),
                 Takes::Tagged(tagged) => {
                     for variant in &tagged.variants {
                         let counts = match part {
@@ -119,8 +130,8 @@ impl Walk {
                         };
                         if counts {
                             let keys = [tagged.type_key()].into_iter().chain(variant.keys.iter().cloned());
-                            let keys: Vec<Key> = keys.collect();
-                            self.mapping(&at.of_type(variant.words[0]), &keys, part, false);
+                            let keys: Vec<KeyDescription> = keys.collect();
+                            self.mapping(&at.of_type(variant.words[0]), &keys, part);
                         }
                     }
                 }
@@ -131,7 +142,7 @@ impl Walk {
         }
     }
 
-    fn mapping(&mut self, at: &At, keys: &[Key], part: Part<'_>, is_choice: bool) {
+    fn mapping(&mut self, at: &At, keys: &[KeyDescription], part: Part<'_>) {
         let none = Map::new();
         let values = match part {
             Part::All => &none,
@@ -153,7 +164,6 @@ impl Walk {
                 mapping: Some(at.path.clone()),
                 key: key.clone(),
                 is_there: part.is_some(),
-                is_choice,
             });
             if let Some(part) = part {
                 self.kinds(&below, &key.takes, part);
@@ -177,9 +187,8 @@ impl Walk {
             self.entries.push(Entry {
                 at: named.clone(),
                 mapping: None,
-                key: Key::new("[]", (*open.values).clone(), ""),
+                key: any_item(&open.values),
                 is_there: true,
-                is_choice: false,
             });
             self.kinds(&named, &open.values, part);
         }
@@ -196,9 +205,8 @@ impl Walk {
             self.entries.push(Entry {
                 at: item.clone(),
                 mapping: None,
-                key: Key::new("[]", (*list.of).clone(), ""),
+                key: any_item(&list.of),
                 is_there: true,
-                is_choice: false,
             });
             self.kinds(&item, &list.of, part);
         }

@@ -1,4 +1,4 @@
-//! Reads `client_conf` of a `kafka` sink: the librdkafka properties that the user may set.
+//! The key `client_conf` of a `kafka` sink: the librdkafka properties that the user may set.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use secrecy::{ExposeSecret, SecretString};
 
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
+use crate::config::file::facts::TRANSACTION_TIMEOUT_MS;
+use crate::config::key::{SectionPart, Takes, ValueType, like, open, scalar};
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::schema::Takes;
 
 const IDEMPOTENCE: &str = "the sink's own idempotent producer";
 const RETRIES: &str = "the sink's own retries, which end only with the pipeline";
@@ -55,71 +56,59 @@ const OURS: [(&str, &str); 32] = [
 /// Maximum number of in-flight requests per connection. With more, librdkafka's idempotent producer cannot keep the
 /// order.
 const MOST_IN_FLIGHT: i64 = 5;
+
 /// The range that librdkafka allows for the transaction timeout, in milliseconds. A broker also caps it at
 /// `transaction.max.timeout.ms`, 15 minutes by default.
 const TRANSACTION_TIMEOUT_RANGE: RangeInclusive<i64> = 1000..=2_147_483_647;
 
 const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
 
-/// How long a Kafka transaction may stay open before the broker aborts it.
-#[derive(Clone, Copy)]
-pub(super) struct TransactionTimeout(pub(super) Duration);
-
-impl Default for TransactionTimeout {
-    /// Returns librdkafka's default transaction timeout.
-    fn default() -> Self {
-        Self(Duration::from_secs(60))
-    }
+/// The properties in the order of the file. Two of them have their own row in the reference.
+pub(super) fn client_conf() -> ValueType<Vec<(String, SecretString)>> {
+    let linger = ValueType::new(scalar(), read_property)
+        .optional()
+        .named("linger.ms")
+        .default_text("5 ms while the source lags behind the database's log, else no wait")
+        .meaning(
+            "How long a record may wait to be batched with other records. If you set it, the value always applies.",
+        );
+    let timeout = transaction_timeout()
+        .default(TRANSACTION_TIMEOUT_MS)
+        .named(TRANSACTION_TIMEOUT)
+        .meaning("How long the broker lets a transaction stay open. It must not exceed the broker's `transaction.max.timeout.ms`, which is 15 minutes by default.");
+    let known = [linger.descriptions(), timeout.descriptions()].concat();
+    ValueType::new(open("`{property: value}`", scalar(), known), read_properties)
 }
 
-/// The parsed librdkafka properties, plus the transaction timeout, which is checked against other keys.
-pub(super) struct ClientConf<'n> {
-    pub(super) properties: Read<Vec<(String, SecretString)>>,
-    pub(super) timeout: TransactionTimeout,
-    /// The location of `transaction.timeout.ms` in the pipeline file, if it is set.
-    pub(super) timeout_field: Option<FileField<'n>>,
+fn transaction_timeout() -> ValueType<String> {
+    let takes = Takes::Either(vec![
+        Takes::Integer(TRANSACTION_TIMEOUT_RANGE),
+        like("text", "^[0-9]+$"),
+    ]);
+    ValueType::new(takes, |reader, field| {
+        reader.facts.sink.transaction_keys.push(field.at.clone());
+        let millis = read_count(reader, field, TRANSACTION_TIMEOUT_RANGE)?;
+        reader.facts.sink.transaction_timeout = Duration::from_millis(millis.unsigned_abs());
+        Ok(millis.to_string())
+    })
 }
 
-impl Default for ClientConf<'_> {
-    fn default() -> Self {
-        Self {
-            properties: Ok(Vec::new()),
-            timeout: TransactionTimeout::default(),
-            timeout_field: None,
-        }
-    }
-}
-
-pub(super) fn read<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>) -> Read<ClientConf<'n>> {
+fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<(String, SecretString)>> {
     let mut mapping = reader.mapping(field)?;
-    let mut conf = ClientConf::default();
     let mut mechanism_field = None;
     let properties: Vec<_> = mapping
         .take_all()
         .map(|(name, field)| {
             if let Some((_, ours)) = OURS.iter().find(|(property, _)| *property == name) {
-                return Err(reader.report_key(
-                    &field,
-                    FileProblem::Clash {
-                        property: name.to_owned(),
-                        ours,
-                    },
-                ));
+                let property = name.to_owned();
+                return Err(reader.report_key(&field, FileProblem::Clash { property, ours }));
             }
             let value = match name {
-                "" => {
-                    let message = "expected a librdkafka property".to_owned();
-                    return Err(reader.report_key(&field, FileProblem::Refused { message }));
-                }
+                "" => return Err(reader.refuse_key(&field, "expected a librdkafka property")),
                 "max.in.flight" | "max.in.flight.requests.per.connection" => {
                     read_count(reader, &field, 1..=MOST_IN_FLIGHT)?.to_string()
                 }
-                TRANSACTION_TIMEOUT => {
-                    conf.timeout_field = Some(field.clone());
-                    let millis = read_count(reader, &field, TRANSACTION_TIMEOUT_RANGE)?;
-                    conf.timeout = TransactionTimeout(Duration::from_millis(millis.unsigned_abs()));
-                    millis.to_string()
-                }
+                TRANSACTION_TIMEOUT => transaction_timeout().read(reader, &field)?,
                 "sasl.mechanism" | "sasl.mechanisms" => {
                     mechanism_field = Some(field.clone());
                     read_property(reader, &field)?
@@ -129,15 +118,13 @@ pub(super) fn read<'n>(reader: &mut FileReader<'_>, field: &FileField<'n>) -> Re
             Ok((name.to_owned(), SecretString::from(value)))
         })
         .collect();
-    let missing = missing_mechanism(&properties).zip(mechanism_field);
-    conf.properties = match missing {
+    match missing_mechanism(&properties).zip(mechanism_field) {
         Some((mechanism, field)) => Err(reader.refuse(
             &field,
             format!("this build cannot log in by {mechanism}: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"),
         )),
         None => properties.into_iter().collect(),
-    };
-    Ok(conf)
+    }
 }
 
 /// Returns the configured SASL mechanism if this build does not support it.
@@ -158,9 +145,6 @@ fn missing_mechanism(properties: &[Read<(String, SecretString)>]) -> Option<&'st
 /// Reads a librdkafka property's value as a string. A decimal number must be quoted, because parsing could change its
 /// digits.
 fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
-    for takes in [Takes::Integer(i64::MIN..=i64::MAX), Takes::Boolean] {
-        reader.asked.value(&field.path, || takes);
-    }
     match &field.node.value {
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),

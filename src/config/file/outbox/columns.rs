@@ -1,0 +1,93 @@
+//! The keys of `columns` in an `outbox` processor.
+
+use super::headers::reserve_trace_headers;
+use crate::config::key::{ValueType, filled, is_text, keys, mapping, words};
+use crate::config::pipeline::{Columns, RetryColumns, TimeUnit, TimestampColumn};
+
+keys! {
+    struct ColumnKeys -> Columns {
+        /// The field with the payload.
+        payload: String = filled().default("payload"),
+        /// The field with the aggregate type.
+        aggregate_type: String = filled().default("aggregate_type"),
+        /// The field with the aggregate id.
+        aggregate_id: String = filled().default("aggregate_id"),
+        /// The field with the event type.
+        event_type: String = filled().default("event_type"),
+        /// The field with the event's own topic.
+        topic: Option<String> =
+            filled().optional().default_text(format!("`{}`, or none with a `route`", Columns::TOPIC)),
+        /// The field with the event id.
+        event_id: String = filled().default("id"),
+        /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
+        /// name, or a mapping with `column` and `unit`.
+        timestamp: Option<TimestampColumn> = timestamp().optional(),
+        /// The field with the record's partition number. If the field is missing or null, the key decides the
+        /// partition. The event is `rejected` if the topic has no such partition.
+        partition: Option<String> = filled().optional(),
+        /// The field with more headers, as a JSON object or an `hstore`. Its members become text headers after all
+        /// other headers. A member is left out if its name is already in use. `json_as` decides about objects and
+        /// lists, and `on_null` about nulls. If a name occurs twice, the last value counts, whatever the column's type.
+        headers: Option<String> = filled().optional(),
+        /// The field with the trace context: a W3C `traceparent`, or Java properties with `traceparent` and
+        /// `tracestate`, as in Debezium's `tracingspancontext`. They become headers with these names. Other text is
+        /// ignored.
+        trace: Option<String> = filled().optional(),
+        retry: RetryColumns = RetryColumnKeys::section().build(),
+    }
+}
+
+keys! {
+    struct RetryColumnKeys -> RetryColumns {
+        /// The field that [overrides](#retry-settings-of-an-event) `retry.max_attempts` of an `http` sink for its
+        /// event.
+        max_attempts: Option<String> = filled().optional(),
+        /// The field that overrides `retry.base_delay` for its event, in milliseconds.
+        base_delay_ms: Option<String> = filled().optional(),
+        /// The field that overrides `retry.max_delay` for its event, in milliseconds.
+        max_delay_ms: Option<String> = filled().optional(),
+        /// The field that overrides `retry.multiplier` for its event.
+        backoff_multiplier: Option<String> = filled().optional(),
+    }
+}
+
+keys! {
+    struct TimestampKeys -> TimestampColumn {
+        /// The field with the event's time.
+        name: String = filled().expecting("the field that has the time").required().named("column"),
+        /// The unit, if the field is a number that counts from 1970.
+        unit: Option<TimeUnit> = words([
+            ("s", TimeUnit::Seconds),
+            ("ms", TimeUnit::Millis),
+            ("us", TimeUnit::Micros),
+            ("ns", TimeUnit::Nanos),
+        ])
+        .optional()
+        .default_text("guessed from the size of the number"),
+    }
+}
+
+pub(super) fn columns() -> ValueType<Columns> {
+    let columns = ColumnKeys::section().check(|reader, _, keys| {
+        let facts = &mut reader.facts;
+        facts
+            .topic_keys
+            .extend(keys.topic.at().into_iter().chain(keys.partition.at()).cloned());
+        facts.retry_keys.extend_from_slice(&keys.retry.locations);
+        if keys.trace.is_set() {
+            reserve_trace_headers(facts);
+        }
+    });
+    mapping(columns.build())
+}
+
+fn timestamp() -> ValueType<TimestampColumn> {
+    let name = filled().map(|name| TimestampColumn { name, unit: None });
+    name.or(mapping(TimestampKeys::section().build()), |value| !is_text(value))
+}
+
+impl Default for Columns {
+    fn default() -> Self {
+        ColumnKeys::section().build().defaults()
+    }
+}

@@ -1,0 +1,256 @@
+//! The keys of a sink of type `http`.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use secrecy::SecretString;
+use serde_json::{Value, json};
+
+use crate::config::document::NodeValue;
+use crate::config::file::delivery::backoff;
+use crate::config::file::http_client::{USE_AUTH, auth, headers, tls};
+use crate::config::file::template::change_template;
+use crate::config::key::{
+    DAY, HOUR, Key, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, like, list, mapping, parsed,
+    secret, size, words,
+};
+use crate::config::pipeline::{
+    BatchForm, Body, Envelope, Http, HttpAuth, HttpBatch, Method, Ordering, Restart, Retry, SinkConfig, Ssl, StatusSet,
+};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::describe;
+use crate::config::template::{Part, Template};
+
+keys! {
+    struct HttpKeys -> Http {
+        id: String = super::id(),
+        /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
+        /// values are percent-encoded.
+        url: Template = change_template().expecting(URL).then(check_url).required(),
+        key: Option<Template> = super::record_key(),
+        envelope: Envelope = super::envelope(),
+        /// The HTTP method of each request.
+        method: Method =
+            words([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
+        /// Headers to send with each request. They replace an event's headers of the same name.
+        headers: Vec<(String, SecretString)> = headers().or_empty(),
+        auth: Option<HttpAuth> = auth(),
+        tls: Ssl = tls(),
+        /// With `payload`, the body is the record's value, and the record's headers become request headers. With
+        /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
+        body: Body = words([("payload", Body::Payload), ("envelope", Body::Envelope)]).default("payload"),
+        /// Sends [several events](#http) in one request.
+        batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
+        /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
+        concurrency: usize = integer(1..=1000).default(8),
+        /// How long it may take to connect to the target.
+        connect_timeout: Duration = duration(MILLISECOND..=HOUR).default("10s"),
+        /// The statuses that acknowledge an event.
+        success: StatusSet = statuses().default(["2xx"]),
+        /// The statuses that cause a retry.
+        retry_on: StatusSet = statuses_or(json!([408, 425, 429, "5xx"])),
+        /// The statuses that stop the pipeline, because the target denies access. A status that is in none of the three
+        /// lists rejects the event.
+        halt_on: StatusSet = statuses_or(json!([401, 403, 407])),
+        /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
+        /// combined with `batch`.
+        signature: Vec<SecretString> = mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
+        ordering: Ordering = OrderingKeys::section().then(resolve_ordering),
+        /// [How often and when](#http) a failed delivery is retried.
+        retry: Retry = mapping(retry()).or_defaults(),
+    }
+}
+
+keys! {
+    struct BatchKeys -> HttpBatch {
+        /// The maximum number of events in one request.
+        max_events: usize = integer(1..=10_000).required(),
+        /// The maximum total size of the values in one request. A larger event is sent alone.
+        max_bytes: u64 = size(1..=1 << 30).default("1MiB"),
+        /// The format of the body: `array` is a JSON array, and `ndjson` has one JSON value per line.
+        form: BatchForm =
+            words([("array", BatchForm::Array), ("ndjson", BatchForm::Lines)]).default("array").named("as"),
+    }
+}
+
+keys! {
+    struct SignatureKeys {
+        /// The signing secrets. Each is `whsec_` followed by base64, or another text of at least 16 bytes. Each secret
+        /// adds a signature, so list the old and the new secret during a rotation.
+        secrets: Vec<SecretString> = list("list of texts", signing_secret())
+            .not_empty("at least one secret")
+            .expecting("a list of secrets")
+            .required(),
+    }
+}
+
+keys! {
+    struct OrderingKeys {
+        /// [Which events stay in order](#http): events with the same record key (`key`), all events (`source`), or no
+        /// events (`none`).
+        ordering: Ordering =
+            words([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
+        /// Orders events by this text instead of the record's key. Needs `ordering: key`.
+        ordering_key: Option<Template> = change_template().optional(),
+    }
+}
+
+keys! {
+    struct RetryKeys -> Retry {
+        /// The number of attempts after which an event is [`rejected`](#specerrors).
+        max_attempts: Option<u32> = attempts()
+            .default(MAX_ATTEMPTS)
+            .default_text(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
+        /// An attempt that takes longer than this is abandoned, and the event is sent again.
+        attempt_timeout: Duration = duration(MILLISECOND..=HOUR).default("30s"),
+        /// An event that the target has not accepted within this time is [`rejected`](#specerrors), even if the target
+        /// is only unavailable.
+        give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().default_text("no limit"),
+        delays: Restart = backoff("1s", "1m", [0.75, 1.25]),
+    }
+}
+
+const MAX_ATTEMPTS: u32 = 5;
+
+pub(super) fn section() -> Section<SinkConfig> {
+    HttpKeys::section()
+        .check(check_signature)
+        .check(check_statuses)
+        .build()
+        .map(|http| SinkConfig::Http(Box::new(http)))
+}
+
+fn check_signature(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+    if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.at()) {
+        let message = "clashes with `batch`: a signature is over one event and its id; remove one of them";
+        keys.signature.value = Err(reader.refuse(at, message));
+    }
+}
+
+/// Rejects a status that is in two of the lists `success`, `retry_on` and `halt_on`.
+fn check_statuses(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+    let pairs = [
+        ("success", &keys.success, &keys.retry_on),
+        ("success", &keys.success, &keys.halt_on),
+        ("retry_on", &keys.retry_on, &keys.halt_on),
+    ];
+    let reported = pairs.into_iter().find_map(|(name, first, second)| {
+        let status = first.value.as_ref().ok()?.common(second.value.as_ref().ok()?)?;
+        Some(reader.refuse(
+            second.at()?,
+            format!("{status} is also in `{name}`: expected it in one of them"),
+        ))
+    });
+    if let Some(reported) = reported {
+        keys.success.value = Err(reported);
+    }
+}
+
+const URL: &str = "an http or https URL whose host is the same for all events";
+
+/// Checks the URL template. Event fields may appear only after the host, so that an event can never choose the server
+/// that it is sent to.
+fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
+    let beginning = match template.parts().first() {
+        Some(Part::Literal(text)) => text.as_str(),
+        _ => "",
+    };
+    let authority = beginning
+        .split_once("://")
+        .map(|(_, rest)| rest.split(['/', '?', '#']).next().unwrap_or_default());
+    // A `/`, `?` or `#` must end the host before the first placeholder. Otherwise the placeholder could extend the
+    // host.
+    let is_closed = authority.is_some_and(|authority| {
+        let whole = beginning.find("://").unwrap_or(0) + "://".len() + authority.len();
+        !authority.is_empty() && (template.is_constant() || whole < beginning.len())
+    });
+    let parsed = reqwest::Url::parse(beginning).ok();
+    let is_sound = is_closed
+        && parsed
+            .as_ref()
+            .is_some_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host() && url.fragment().is_none());
+    if !is_sound {
+        return Err(reader.unexpected(field, URL, describe(&field.node.value)));
+    }
+    if parsed.is_some_and(|url| !url.username().is_empty() || url.password().is_some()) {
+        return Err(reader.refuse(field, USE_AUTH));
+    }
+    Ok(template)
+}
+
+/// A list of HTTP statuses and status classes, such as `[200, 2xx]`.
+fn statuses() -> ValueType<StatusSet> {
+    const STATUS: &str = "a status from 100 to 599, or a hundred of them such as 2xx";
+    let text = parsed(like("text", "^([1-5]xx|[1-5][0-9][0-9])$"), STATUS, |text| {
+        let hundred = text.strip_suffix("xx").and_then(|digit| digit.parse::<u16>().ok());
+        match (hundred, text.parse::<u16>()) {
+            (Some(hundred @ 1..=5), _) => Some((hundred * 100, hundred * 100 + 99)),
+            (_, Ok(status @ 100..=599)) => Some((status, status)),
+            _ => None,
+        }
+    });
+    let number = integer(100..=599).map(|status: u16| (status, status));
+    let status = number.or(text, |value| !matches!(value, NodeValue::Integer(_)));
+    list("list of statuses, such as `[200, 3xx]`", status).map(StatusSet::new)
+}
+
+/// A list of statuses whose default is shown as it is written in YAML, without quotes.
+fn statuses_or(default: Value) -> Key<StatusSet> {
+    let shown = format!("`{default}`").replace('"', "").replace(',', ", ");
+    statuses().default(default).default_text(shown)
+}
+
+/// Standard Webhooks writes a secret as `whsec_` followed by base64. Any other text is used as raw bytes.
+fn signing_secret() -> ValueType<SecretString> {
+    secret("a secret such as whsec_...").then(|reader, field, secret| {
+        let bytes = match secret.strip_prefix("whsec_") {
+            Some(encoded) => match STANDARD.decode(encoded) {
+                Ok(bytes) => bytes.len(),
+                Err(_) => return Err(reader.refuse(field, "what follows `whsec_` is not base64")),
+            },
+            None => secret.len(),
+        };
+        if bytes < 16 {
+            return Err(reader.refuse(
+                field,
+                "too short for a secret: expected 16 bytes or more, better 24 to 64",
+            ));
+        }
+        Ok(SecretString::from(secret))
+    })
+}
+
+fn resolve_ordering(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: OrderingKeys) -> Read<Ordering> {
+    let ordering = keys.ordering.value?;
+    keys.ordering_key.allow_if(
+        ordering == Ordering::Key,
+        reader,
+        "has no effect without `ordering: key`",
+    );
+    Ok(keys.ordering_key.value?.map_or(ordering, Ordering::Template))
+}
+
+fn retry() -> Section<Retry> {
+    RetryKeys::section()
+        .check(|reader, _, keys| reader.facts.sink.sets_max_attempts = keys.max_attempts.is_set())
+        .build()
+}
+
+/// A number of attempts, or `None` for `unlimited`.
+fn attempts() -> ValueType<Option<u32>> {
+    const ATTEMPTS: &str = "a whole number, 1 or more, or `unlimited`";
+    let unlimited = words([("unlimited", None)]).wrap(|reader, field, word| match &field.node.value {
+        NodeValue::Text(text) if text == "unlimited" => word.read(reader, field),
+        value => Err(reader.unexpected(field, ATTEMPTS, describe(value))),
+    });
+    // A placeholder can only stand for a number.
+    let is_word = |value: &NodeValue| matches!(value, NodeValue::Text(text) if !text.contains('$'));
+    integer(1..=1_000_000).map(Some).or(unlimited, is_word)
+}
+
+impl Default for Retry {
+    fn default() -> Self {
+        retry().defaults()
+    }
+}

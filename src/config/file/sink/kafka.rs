@@ -1,0 +1,131 @@
+//! The keys of a sink of type `kafka`.
+
+use secrecy::SecretString;
+
+use super::client_conf::client_conf;
+use crate::config::error::FileProblem;
+use crate::config::file::ignored;
+use crate::config::file::template::{change_topic, record_topic};
+use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
+use crate::config::pipeline::{CreateTopics, Envelope, Kafka, OnFenced, SinkConfig};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::template::Template;
+
+keys! {
+    struct KafkaKeys -> Kafka {
+        id: String = super::id(),
+        /// The Kafka brokers, as a comma-separated list of `host:port`.
+        brokers: String = brokers().required(),
+        topic: Option<Template> = change_topic().then(record_topic).optional().meaning(super::TOPIC),
+        key: Option<Template> = super::record_key(),
+        envelope: Envelope = super::envelope(),
+        /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
+        /// whether a topic is created.
+        create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().build()).optional(),
+        /// Additional librdkafka properties, such as `security.protocol`. A property that conflicts with a setting of
+        /// tailpost is refused, and the error names both.
+        client_conf: Vec<(String, SecretString)> = client_conf().or_empty(),
+        /// With `true`, the records and the checkpoint are written in one Kafka transaction. Consumers must set
+        /// `isolation.level=read_committed`. See [exactly once](delivery.md#exactly-once).
+        exactly_once: bool = boolean().default(false),
+        /// The id with which Kafka fences older instances of the pipeline; at most 200 characters. It must be the same
+        /// for all instances of a pipeline, and differ between pipelines. Needs `exactly_once` or a checkpoint in
+        /// Kafka, as do `on_fenced` and `transaction.timeout.ms`.
+        transactional_id: String = transactional_id()
+            .or_else(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
+            .default_text("`tailpost-` followed by the pipeline's name"),
+        /// What to do if another instance fences this instance again, right after it restarted from being fenced.
+        /// `stand_by` waits and retries at long intervals. `stop` stops the pipeline.
+        on_fenced: OnFenced = words([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
+    }
+}
+
+keys! {
+    struct CreateTopicsKeys -> CreateTopics {
+        /// The number of partitions of each topic that tailpost creates.
+        partitions: i32 = integer(1..=100_000).required(),
+        replication_factor: i32 = replication_factor(),
+    }
+}
+
+pub(super) fn section() -> Section<SinkConfig> {
+    let encoding = ValueType::new(like("`json`", "^json$"), read_encoding)
+        .or_empty()
+        .named("encoding")
+        .meaning("Has no effect, because tailpost always writes JSON.")
+        .only_deltaforge();
+    KafkaKeys::section()
+        .check(|reader, _, keys| {
+            let facts = &mut reader.facts.sink;
+            facts.exactly_once = keys.exactly_once.value;
+            facts.transaction_keys.extend(keys.transactional_id.at().cloned());
+            facts.transaction_keys.extend(keys.on_fenced.at().cloned());
+        })
+        .build()
+        .also([encoding, ignored("send_timeout_secs")])
+        .map(SinkConfig::Kafka)
+}
+
+/// Kafka accepts any text as a transactional id, but our limits leave room for a suffix and keep the broker's log lines
+/// readable.
+fn transactional_id() -> ValueType<String> {
+    const EXPECTED: &str = "a transactional id of 1 to 200 characters, none of them a control character";
+    checked(like("text", r"^[^\x00-\x1f\x7f]{1,200}$"), EXPECTED, |id| {
+        (1..=200).contains(&id.chars().count()) && !id.contains(char::is_control)
+    })
+}
+
+/// The list of brokers. The spaces around commas are removed, to get librdkafka's format.
+fn brokers() -> ValueType<String> {
+    let takes = like("text", r"^\s*\S+:[0-9]+\s*(,\s*\S+:[0-9]+\s*)*$");
+    parsed(takes, "`host:port`, comma separated", |text| {
+        let brokers: Vec<&str> = text.split(',').map(str::trim).collect();
+        brokers
+            .iter()
+            .all(|broker| is_broker(broker))
+            .then(|| brokers.join(","))
+    })
+}
+
+fn is_broker(broker: &str) -> bool {
+    let Some((host, port)) = broker.rsplit_once(':') else {
+        return false;
+    };
+    let host_is_sound = match host.strip_prefix('[') {
+        Some(address) => address
+            .strip_suffix(']')
+            .is_some_and(|address| address.parse::<std::net::Ipv6Addr>().is_ok()),
+        None => !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)),
+    };
+    let digits = port.bytes().all(|byte| byte.is_ascii_digit());
+    host_is_sound && digits && port.parse::<u16>().is_ok_and(|port| port > 0)
+}
+
+fn read_encoding(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+    let text = reader.text(field)?;
+    match text.value.as_str() {
+        "json" => Ok(()),
+        "avro" | "protobuf" => {
+            let what = format!("encoding {}", text.found());
+            Err(reader.report(
+                field,
+                FileProblem::NotSupported {
+                    what,
+                    remedy: Some("expected `json`".to_owned()),
+                },
+            ))
+        }
+        _ => Err(reader.unknown_word(field, &text, ["json"].into_iter())),
+    }
+}
+
+/// The key `replication_factor`, for topics that tailpost creates.
+pub(in crate::config::file) fn replication_factor() -> Key<i32> {
+    let factor = integer(-1..=1000).then(|reader, field, factor| match factor {
+        0 => Err(reader.unexpected(field, "1 or more, or -1 for the broker's default", "0".to_owned())),
+        factor => Ok(factor),
+    });
+    factor.default(-1).meaning(
+        "The replication factor of a topic that tailpost creates. `-1` uses the broker's default, and `0` is refused.",
+    )
+}

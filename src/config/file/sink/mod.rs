@@ -1,0 +1,112 @@
+//! One entry of `spec.sinks`: the list of sink types, and the keys that they share.
+
+mod client_conf;
+mod http;
+mod kafka;
+mod lines;
+
+pub(super) use kafka::replication_factor;
+
+use super::config;
+use super::facts::SinkFacts;
+use super::template::change_template;
+use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
+use crate::config::pipeline::{Envelope, SinkConfig};
+use crate::config::reader::{KeyLocation, Read};
+use crate::config::template::Template;
+
+/// Lists all sink types: the value of `type`, the sink's capabilities, and the keys of its `config`.
+fn sink_types() -> Vec<Choice<SinkReading>> {
+    vec![
+        sink_type(&["kafka"], SinkKind::Kafka, kafka::section()),
+        sink_type(&["http"], SinkKind::Http, http::section()),
+        sink_type(&["file"], SinkKind::Lines, lines::file()),
+        sink_type(&["stdout"], SinkKind::Lines, lines::stdout()),
+    ]
+}
+
+/// The capabilities of a sink that matter for other sections of the pipeline file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SinkKind {
+    /// A Kafka sink, which has topics and can store checkpoints and dead letters.
+    Kafka,
+    /// An HTTP sink, which has no topics.
+    Http,
+    /// A `file` or `stdout` sink, which writes the topic into each line.
+    Lines,
+}
+
+keys! {
+    struct SinkKeys(own_keys: Section<SinkConfig>) {
+        sink: SinkConfig = own_keys,
+        /// With `false`, the checkpoint does not wait for this sink. The sink may then lose events, and tailpost counts
+        /// them. See [several sinks](#several-sinks).
+        required: bool = boolean().default(true),
+    }
+}
+
+/// The key `id`, which each sink type must declare.
+fn id() -> Key<String> {
+    filled()
+        .expecting("a name for the sink")
+        .required()
+        .meaning("The sink's name in metrics and logs.")
+}
+
+/// The key `key`, which each sink type must declare.
+fn record_key() -> Key<Option<Template>> {
+    change_template()
+        .optional()
+        .meaning("The key for records that have no key of their own.")
+}
+
+/// The key `envelope`, which each sink type must declare.
+fn envelope() -> Key<Envelope> {
+    let meaning = "The format that wraps changes of ordinary tables, and outbox payloads without `raw_payload: true`.";
+    super::envelope::envelope().default("native").meaning(meaning)
+}
+
+/// The text of the key `topic`, for the sink types that have topics.
+const TOPIC: &str = "The topic for changes of ordinary tables, and for outbox events that have no topic of their own.";
+
+/// A parsed sink, plus the facts that other sections are checked against. The facts are available even if the sink is
+/// invalid.
+pub(super) struct SinkReading {
+    pub(super) sink: Read<SinkConfig>,
+    pub(super) kind: SinkKind,
+    pub(super) facts: SinkFacts,
+    /// The location of the sink's entry in the list.
+    pub(super) at: KeyLocation,
+    pub(super) required: KeyValue<bool>,
+}
+
+impl SinkReading {
+    pub(super) fn is_required(&self) -> bool {
+        self.required.value.unwrap_or(true)
+    }
+}
+
+pub(super) fn sink() -> ValueType<SinkReading> {
+    let types = TypeKey {
+        what: "sink type",
+        meaning: "The kind of target that records are sent to.",
+        choices: sink_types(),
+        unsupported: &["redis", "nats", "s3", "clickhouse", "elasticsearch"],
+        guess: |_| Some("kafka"),
+    };
+    types.mapping()
+}
+
+fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> Choice<SinkReading> {
+    let entry =
+        config(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(move |reader, entry, keys| {
+            Ok(SinkReading {
+                sink: keys.sink.value,
+                kind,
+                facts: std::mem::take(&mut reader.facts.sink),
+                at: entry.at.clone(),
+                required: keys.required,
+            })
+        });
+    Choice::new(words, entry)
+}

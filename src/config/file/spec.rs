@@ -1,0 +1,256 @@
+//! The keys of `spec`, and the rules that span several of its sections.
+
+use std::mem::take;
+
+use super::checkpoint::{self, CheckpointReading};
+use super::errors::{self, PolicyKeys};
+use super::sink::{SinkKind, SinkReading};
+use super::sinks::{self, SinksReading};
+use super::{audit, delivery, envelope, ignored, order, processors, source, transactions};
+use crate::config::OutboxFields;
+use crate::config::key::{Section, keys, mapping};
+use crate::config::pipeline::{
+    Audit, Checkpoint, CommitPolicy, DeadLetter, Delivery, Dispatches, ErrorPolicies, ErrorPolicy, FurtherSink,
+    Processor, Restart, SinkConfig, SourceConfig,
+};
+use crate::config::reader::{FileReader, KeyLocation, Read};
+
+keys! {
+    struct SpecKeys {
+        /// The [database](#specsource) whose log the pipeline reads.
+        source: SourceConfig = source::source().required(),
+        /// The [steps](#specprocessors) that filter, mask or validate events, and that turn outbox events into records.
+        /// An event passes through them in order, until an outbox processor takes it.
+        processors: Vec<Processor> = processors::processors().or_empty(),
+        sinks: SinksReading = sinks::section(),
+        /// [What to do](#specerrors) with an event that cannot be delivered.
+        errors: PolicyKeys = errors::policies().or_defaults(),
+        /// [Where dead letters are stored](#specdead_letter).
+        dead_letter: Option<DeadLetter> = errors::dead_letter().optional(),
+        /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
+        audit: Option<Audit> = audit::audit().optional(),
+        /// Where to write [dispatch records](#specdispatches), which describe each delivery.
+        dispatches: Option<Dispatches> = audit::dispatches().optional(),
+        /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
+        /// log.
+        checkpoint: Option<CheckpointReading> =
+            checkpoint::checkpoint().optional().default_text("`file`, or `kafka` with `exactly_once`"),
+        /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
+        delivery: Delivery = mapping(delivery::delivery()).or_defaults(),
+        /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
+        restart: Restart = mapping(delivery::restart()).or_defaults(),
+    }
+}
+
+/// DeltaForge's `spec` keys that tailpost accepts and ignores. They have no counterpart, or ask for what tailpost does
+/// anyway.
+const SPEC_WITHOUT_EFFECT: [&str; 6] = [
+    "sharding",
+    "connection_policy",
+    "batch",
+    "schema_sensing",
+    "journal",
+    "sink_batch_deadline_secs",
+];
+
+pub(super) struct Spec {
+    pub(super) source: SourceConfig,
+    pub(super) processors: Vec<Processor>,
+    pub(super) sink: SinkConfig,
+    pub(super) further_sinks: Vec<FurtherSink>,
+    pub(super) commit_policy: CommitPolicy,
+    pub(super) errors: ErrorPolicies,
+    pub(super) dead_letter: Option<DeadLetter>,
+    pub(super) audit: Option<Audit>,
+    pub(super) dispatches: Option<Dispatches>,
+    pub(super) checkpoint: Checkpoint,
+    pub(super) delivery: Delivery,
+    pub(super) restart: Restart,
+}
+
+pub(super) fn section() -> Section<Spec> {
+    SpecKeys::section()
+        .then(|reader, _, keys| build(reader, keys))
+        .also(SPEC_WITHOUT_EFFECT.map(ignored))
+}
+
+fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
+    errors::check_actions(reader, &keys.dead_letter);
+    let errors = keys.errors.value;
+    let errors = errors.and_then(|policies| errors::resolve_policies(reader, policies, &keys.dead_letter));
+    let checkpoint = match &keys.sinks.value {
+        Ok(sinks) => {
+            check_checkpoint_sink(reader, sinks, &keys.checkpoint.value);
+            if let (Ok(Some(dead_letter)), Some(at)) = (&keys.dead_letter.value, keys.dead_letter.at()) {
+                check_dead_letter_sinks(reader, sinks, dead_letter, at);
+            }
+            check_processor_sinks(reader, sinks);
+            transactions::check(
+                reader,
+                &sinks.leading.facts,
+                &keys.checkpoint.value,
+                &keys.delivery.value,
+            )
+        }
+        Err(reported) => Err(*reported),
+    };
+    let (source_at, dispatches_at) = (keys.source.at().cloned(), keys.dispatches.at().cloned());
+    let (mut source, processors) = (keys.source.value?, keys.processors.value?);
+    check_processor_source(reader, &mut source)?;
+    let has_outbox_processor = processors.iter().any(|processor| processor.outbox().is_some());
+    if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
+        reader.note(
+            &at,
+            "it selects outbox events, but no processor of type `outbox` takes them: each will be unroutable",
+        );
+    }
+    let (sink, further_sinks, commit_policy) = whole_sinks(keys.sinks.value?, &errors)?;
+    let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
+    source.set_outbox_fields(OutboxFields::new(&processors, all_sinks()));
+    if let (Some(at), Ok(Some(Dispatches::Stdout))) = (dispatches_at, &keys.dispatches.value)
+        && all_sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
+    {
+        return Err(reader.refuse(
+            &at,
+            "the sink writes its records to stdout: expected `{type: file, config: {path: ...}}`",
+        ));
+    }
+    Ok(Spec {
+        source,
+        processors,
+        sink,
+        further_sinks,
+        commit_policy,
+        errors: errors?,
+        dead_letter: keys.dead_letter.value?,
+        audit: keys.audit.value?,
+        dispatches: keys.dispatches.value?,
+        checkpoint: checkpoint?,
+        delivery: keys.delivery.value?,
+        restart: keys.restart.value?,
+    })
+}
+
+/// Checks the processors against the outboxes of the source, and passes their `on_update` setting to the source.
+fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig) -> Read<()> {
+    let (inspectors, patterns) = (
+        take(&mut reader.facts.inspectors),
+        take(&mut reader.facts.outbox_patterns),
+    );
+    order::check(reader, source, &inspectors);
+    order::check_names(reader, source, &patterns);
+    if reader.facts.is_mariadb {
+        for at in take(&mut reader.facts.json_column_keys) {
+            reader.note(
+                &at,
+                "without effect on MariaDB, whose JSON columns are LONGTEXT, which stays as it is",
+            );
+        }
+    }
+    if let Some((at, on_update)) = reader.facts.on_update.take() {
+        if !source.selects_outbox_tables() {
+            return Err(reader.refuse(
+                &at,
+                "without effect: expected `outbox.tables` of the source, whose rows can be updated",
+            ));
+        }
+        source.set_on_update(on_update);
+    }
+    Ok(())
+}
+
+/// Rejects processor keys that no sink can use, and header names that a sink's envelope also sets.
+fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+    let headers = take(&mut reader.facts.headers);
+    for sink in sinks.all().filter_map(|reading| reading.sink.as_ref().ok()) {
+        envelope::check_headers(reader, sink.envelope(), &headers);
+    }
+    if sinks.all().all(|sink| sink.kind != SinkKind::Http) {
+        for at in take(&mut reader.facts.retry_keys) {
+            reader.refuse_key(
+                &at,
+                "has no effect: only a sink of type `http` tries each event by itself",
+            );
+        }
+    }
+    if sinks.all().all(|sink| sink.kind == SinkKind::Http) {
+        for at in take(&mut reader.facts.topic_keys) {
+            reader.refuse_key(
+                &at,
+                "has no effect: a sink of type `http` has no topics and partitions, and sends to its `url`, a template",
+            );
+        }
+    }
+}
+
+/// Rejects a checkpoint in Kafka if the leading sink is not a Kafka sink.
+fn check_checkpoint_sink(
+    reader: &mut FileReader<'_>,
+    sinks: &SinksReading,
+    checkpoint: &Read<Option<CheckpointReading>>,
+) {
+    if let Ok(Some(written)) = checkpoint
+        && written.checkpoint != Checkpoint::File
+        && sinks.leading.kind != SinkKind::Kafka
+    {
+        reader.refuse(&written.type_at, "kept by the cluster of a sink of type `kafka` that the position waits for, which is none of the file's: write `file`");
+    }
+}
+
+/// Rejects a dead letter file together with `exactly_once`, and a dead letter topic unless all sinks use one cluster.
+fn check_dead_letter_sinks(
+    reader: &mut FileReader<'_>,
+    sinks: &SinksReading,
+    dead_letter: &DeadLetter,
+    at: &KeyLocation,
+) {
+    let message = match dead_letter.topic() {
+        None if matches!(sinks.leading.facts.exactly_once, Ok(true)) => {
+            "a file is not part of the sink's transactions, which `exactly_once: true` asks for: write `{type: kafka, config: {topic: ...}}`"
+        }
+        None => return,
+        Some(_) if sinks.are_of_one_cluster() => return,
+        Some(_) if sinks.further.is_empty() => {
+            "a topic of the sink's own cluster, and the sink has none: write `{type: sqlite, config: {path: ...}}`"
+        }
+        Some(_) => {
+            "a topic of the cluster of all sinks, and not all of them are of type `kafka` with the same `brokers`: write `{type: sqlite, config: {path: ...}}`"
+        }
+    };
+    reader.refuse(at, message);
+}
+
+/// Completes the sinks with the defaults that depend on the error policies.
+fn whole_sinks(
+    reading: SinksReading,
+    errors: &Read<ErrorPolicies>,
+) -> Read<(SinkConfig, Vec<FurtherSink>, CommitPolicy)> {
+    let SinksReading {
+        leading,
+        further,
+        policy,
+    } = reading;
+    let leading = whole_sink(leading, errors);
+    let further: Vec<_> = further
+        .into_iter()
+        .map(|reading| {
+            let required = reading.is_required();
+            let sink = whole_sink(reading, errors)?;
+            Ok(FurtherSink { sink, required })
+        })
+        .collect();
+    Ok((leading?, further.into_iter().collect::<Read<_>>()?, policy?))
+}
+
+fn whole_sink(reading: SinkReading, errors: &Read<ErrorPolicies>) -> Read<SinkConfig> {
+    let mut sink = reading.sink?;
+    if let (SinkConfig::Http(http), Ok(errors)) = (&mut sink, errors)
+        && errors.rejected == ErrorPolicy::Halt
+        && !reading.facts.sets_max_attempts
+    {
+        // Retry without limit: a rejected event would halt the pipeline, and a temporary outage of the target is no
+        // reason to stop.
+        http.retry.max_attempts = None;
+    }
+    Ok(sink)
+}

@@ -1,0 +1,189 @@
+//! The types with which `file` describes each key once. A description both reads its key and documents it.
+//!
+//! - A [`ValueType`] is the type of a value, with its bounds or words: `integer(1..=1000)`.
+//! - A [`Key`] adds what happens if the key is absent: `integer(1..=1000).default(8)`.
+//! - A [`Section`] is a list of keys. The macro [`keys!`] declares it, and gives each key its name and text.
+//! - [`mapping`] turns a section into a value type again, so that sections can be nested.
+//!
+//! Rules across keys are ordinary functions, which [`Section::check`] or [`Section::then`] attaches to a section.
+
+pub(super) mod description;
+mod section;
+mod tagged;
+mod value;
+
+use serde_json::{Value, json};
+
+pub(super) use description::Takes;
+pub(super) use section::{Build, KeyValue, Section, SectionPart, fixed, keys, mapping, one_mapping_of};
+pub(super) use tagged::{Choice, TypeKey};
+pub(super) use value::*;
+
+use super::document::{Node, NodeValue};
+use super::reader::{FileField, FileReader, Mapping, Read};
+use super::shown::join;
+use description::{Absent, Files, KeyDescription};
+
+/// One key of a mapping: its description, and how to get its value.
+pub(super) struct Key<T> {
+    description: KeyDescription,
+    value: ValueType<T>,
+    fallback: Fallback<T>,
+}
+
+/// Where the value of an absent key comes from.
+enum Fallback<T> {
+    /// The key is required.
+    Missing,
+    /// This value is read as if the file contained it.
+    Written(Value),
+    Computed(Box<dyn Fn(&FileReader<'_>) -> T>),
+}
+
+impl<T: 'static> ValueType<T> {
+    pub(super) fn required(self) -> Key<T> {
+        self.key(Absent::Refused, Fallback::Missing)
+    }
+
+    /// An absent key gives `None`.
+    pub(super) fn optional(self) -> Key<Option<T>> {
+        self.map(Some).or_empty()
+    }
+
+    /// An absent key has this value, written as in a pipeline file: `8`, `true`, `"30s"`.
+    pub(super) fn default(self, value: impl Into<Value>) -> Key<T> {
+        let value = value.into();
+        self.key(Absent::Value(value.clone()), Fallback::Written(value))
+    }
+
+    /// An absent key gives an empty list or map.
+    pub(super) fn or_empty(self) -> Key<T>
+    where
+        T: Default,
+    {
+        self.or_else(|_| T::default())
+    }
+
+    /// An absent mapping is read like an empty mapping, so each of its keys has its default.
+    pub(super) fn or_defaults(self) -> Key<T> {
+        self.key(Absent::Nothing, Fallback::Written(json!({})))
+    }
+
+    /// An absent key gives a computed value. Explain the value with [`Key::default_text`].
+    pub(super) fn or_else(self, compute: impl Fn(&FileReader<'_>) -> T + 'static) -> Key<T> {
+        self.key(Absent::Nothing, Fallback::Computed(Box::new(compute)))
+    }
+
+    fn key(self, absent: Absent, fallback: Fallback<T>) -> Key<T> {
+        let description = KeyDescription {
+            name: "",
+            takes: self.takes.clone(),
+            meaning: "",
+            absent,
+            files: Files::All,
+        };
+        Key {
+            description,
+            value: self,
+            fallback,
+        }
+    }
+}
+
+impl<T> Key<T> {
+    /// Sets the key's name. Inside [`keys!`], this is needed only if the name differs from the field's name.
+    pub(super) fn named(mut self, name: &'static str) -> Self {
+        self.description.name = name;
+        self
+    }
+
+    /// Sets the key's text. Inside [`keys!`], write a doc comment instead.
+    pub(super) fn meaning(mut self, meaning: &'static str) -> Self {
+        self.description.meaning = meaning;
+        self
+    }
+
+    /// Explains the default in Markdown, for a default that is not one fixed value.
+    pub(super) fn default_text(mut self, text: impl Into<String>) -> Self {
+        self.description.absent = Absent::Words(text.into());
+        self
+    }
+
+    /// Makes the key unknown in DeltaForge files.
+    pub(super) fn only_tailpost(mut self) -> Self {
+        self.description.files = Files::Own;
+        self
+    }
+
+    /// Makes the key unknown in all files except DeltaForge files.
+    pub(super) fn only_deltaforge(mut self) -> Self {
+        self.description.files = Files::Deltaforge;
+        self
+    }
+
+    fn read_absent(&self, reader: &mut FileReader<'_>, mapping: &FileField<'_>) -> Read<T> {
+        let name = self.description.name;
+        match &self.fallback {
+            Fallback::Missing => Err(reader.missing(mapping, name, &self.value.expected)),
+            Fallback::Computed(compute) => Ok(compute(reader)),
+            Fallback::Written(value) => {
+                let node = node_of(value, mapping.value);
+                let field = FileField::new(join(&mapping.path, name), node.number, &node);
+                self.value.read(reader, &field)
+            }
+        }
+    }
+}
+
+impl<T> SectionPart<T> for Key<T> {
+    fn declared(mut self, name: &'static str, meaning: &'static str) -> Self {
+        if self.description.name.is_empty() {
+            self.description.name = name;
+        }
+        if !meaning.is_empty() {
+            self.description.meaning = meaning.trim_start();
+        }
+        self
+    }
+
+    fn descriptions(&self) -> Vec<KeyDescription> {
+        vec![self.description.clone()]
+    }
+
+    fn read(&self, reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
+        let is_known = match self.description.files {
+            Files::All => true,
+            Files::Own => !reader.is_deltaforge(),
+            Files::Deltaforge => reader.is_deltaforge(),
+        };
+        match is_known.then(|| mapping.take(self.description.name)).flatten() {
+            Some(field) => KeyValue {
+                value: self.value.read(reader, &field),
+                locations: vec![field.at],
+            },
+            None => KeyValue {
+                value: self.read_absent(reader, &mapping.whole),
+                locations: Vec::new(),
+            },
+        }
+    }
+}
+
+/// Converts a default value into a YAML node. `number` is the node at which a violation would be reported.
+fn node_of(value: &Value, number: usize) -> Node {
+    let value = match value {
+        Value::Null => NodeValue::Null,
+        Value::Bool(flag) => NodeValue::Bool(*flag),
+        Value::Number(number) => match number.as_i128() {
+            Some(integer) => NodeValue::Integer(integer),
+            None => NodeValue::Float(number.as_f64().unwrap_or(f64::NAN)),
+        },
+        Value::String(text) => NodeValue::Text(text.clone()),
+        Value::Array(items) => NodeValue::List(items.iter().map(|item| node_of(item, number)).collect()),
+        Value::Object(members) => {
+            let pair = |(name, value): (&String, _)| (node_of(&json!(name), number), node_of(value, number));
+            NodeValue::Mapping(members.iter().map(pair).collect())
+        }
+    };
+    Node { number, value }
+}

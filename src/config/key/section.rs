@@ -1,0 +1,247 @@
+//! Sections: the keys of one mapping, or a part of them.
+
+use serde_json::json;
+
+use super::description::{Absent, KeyDescription, Takes};
+use super::{Key, ValueType, node_of};
+use crate::config::environment::ProcessEnvironment;
+use crate::config::reader::{FileField, FileReader, KeyLocation, Mapping, Read};
+
+/// Declares the keys of a section. Each field is a key: its doc comment is the key's text in the JSON Schema and in the
+/// reference, in Markdown.
+///
+/// ```text
+/// keys! {
+///     struct BatchKeys -> HttpBatch {
+///         /// The maximum number of events in one request.
+///         max_events: usize = integer(1..=10_000).required(),
+///     }
+/// }
+/// ```
+///
+/// This declares the struct `BatchKeys`, with a [`KeyValue`] for each key, and `BatchKeys::section()`, which describes
+/// and reads the keys. Keys are read from top to bottom, and an invalid key does not stop the reading.
+///
+/// - With `-> HttpBatch`, [`Build`] moves each value into the field of the same name in `HttpBatch`.
+/// - The right side of a field is a [`Key`], a [`Section`] whose keys together give the value, or [`fixed`].
+/// - `struct BatchKeys(limit: i64)` declares parameters of `section()`, which the right sides can use.
+macro_rules! keys {
+    (
+        $vis:vis struct $Keys:ident $(($($parameter:ident: $Parameter:ty),*))? {
+            $($(#[doc = $text:literal])* $field:ident: $Type:ty = $part:expr,)*
+        }
+    ) => {
+        $vis struct $Keys {
+            $($field: $crate::config::key::KeyValue<$Type>,)*
+        }
+
+        impl $Keys {
+            fn section($($($parameter: $Parameter),*)?) -> $crate::config::key::Section<Self> {
+                use $crate::config::key::{Section, SectionPart};
+                // One statement for all parts, so that a field's name cannot hide a function that a later part calls.
+                let ($($field,)*) = ($(SectionPart::<$Type>::declared($part, stringify!($field), concat!($($text),*)),)*);
+                Section::new([$($field.descriptions()),*].concat(), move |reader, mapping| {
+                    Ok(Self { $($field: $field.read(reader, mapping),)* })
+                })
+            }
+        }
+    };
+    (
+        struct $Keys:ident $(($($parameter:ident: $Parameter:ty),*))? -> $Settings:ident {
+            $($(#[doc = $text:literal])* $field:ident: $Type:ty = $part:expr,)*
+        }
+    ) => {
+        keys! {
+            struct $Keys $(($($parameter: $Parameter),*))? { $($(#[doc = $text])* $field: $Type = $part,)* }
+        }
+
+        impl $crate::config::key::Build for $Keys {
+            type Settings = $Settings;
+
+            fn build(self) -> $crate::config::reader::Read<$Settings> {
+                Ok($Settings { $($field: self.$field.value?,)* })
+            }
+        }
+    };
+}
+
+pub(in crate::config) use keys;
+
+/// Turns the values of a section's keys into settings. Fails if any key is invalid.
+pub(in crate::config) trait Build {
+    type Settings;
+
+    fn build(self) -> Read<Self::Settings>;
+}
+
+/// One key, or several keys that together give one value.
+pub(in crate::config) trait SectionPart<T>: Sized {
+    /// Applies the field's name and doc comment from [`keys!`].
+    fn declared(self, name: &'static str, meaning: &'static str) -> Self;
+
+    fn descriptions(&self) -> Vec<KeyDescription>;
+
+    /// Takes the part's keys out of the mapping and reads them.
+    fn read(&self, reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T>;
+}
+
+/// The result of reading a [`SectionPart`].
+pub(in crate::config) struct KeyValue<T> {
+    /// The value from the file, or the default.
+    pub(in crate::config) value: Read<T>,
+    /// The location of each key of the part that the file sets.
+    pub(in crate::config) locations: Vec<KeyLocation>,
+}
+
+impl<T> KeyValue<T> {
+    /// Whether the file sets the key, to a valid or an invalid value.
+    pub(in crate::config) fn is_set(&self) -> bool {
+        !self.locations.is_empty()
+    }
+
+    /// Returns the key's location, or `None` if the file does not set the key.
+    pub(in crate::config) fn at(&self) -> Option<&KeyLocation> {
+        self.locations.first()
+    }
+
+    /// Rejects the key if the file sets it although it is not allowed. An invalid value is not reported twice.
+    pub(in crate::config) fn allow_if(&mut self, is_allowed: bool, reader: &mut FileReader<'_>, message: &str) {
+        if !is_allowed && self.value.is_ok() {
+            for location in &self.locations {
+                self.value = Err(reader.refuse(location, message));
+            }
+        }
+    }
+}
+
+type ReadKeys<T> = dyn Fn(&mut FileReader<'_>, &mut Mapping<'_>) -> Read<T>;
+
+/// Keys that are in one mapping, and that together give a `T`.
+pub(in crate::config) struct Section<T> {
+    pub(super) keys: Vec<KeyDescription>,
+    read: Box<ReadKeys<T>>,
+}
+
+impl<T: 'static> Section<T> {
+    pub(in crate::config) fn new(
+        keys: Vec<KeyDescription>,
+        read: impl Fn(&mut FileReader<'_>, &mut Mapping<'_>) -> Read<T> + 'static,
+    ) -> Self {
+        let read = Box::new(read);
+        Self { keys, read }
+    }
+
+    /// Returns a section that has only this key.
+    pub(in crate::config) fn of(key: Key<T>) -> Self {
+        Self::new(key.descriptions(), move |reader, mapping| {
+            key.read(reader, mapping).value
+        })
+    }
+
+    /// Adds keys that are checked, but whose values are not needed.
+    pub(in crate::config) fn also<U>(self, parts: impl IntoIterator<Item = impl SectionPart<U> + 'static>) -> Self {
+        let Self { mut keys, read } = self;
+        let parts: Vec<_> = parts.into_iter().collect();
+        keys.extend(parts.iter().flat_map(SectionPart::descriptions));
+        Self::new(keys, move |reader, mapping| {
+            let mut result = read(reader, mapping);
+            for part in &parts {
+                result = part.read(reader, mapping).value.and(result);
+            }
+            result
+        })
+    }
+
+    /// Converts the result with a function that may report violations. The function also gets the whole mapping.
+    pub(in crate::config) fn then<U: 'static>(
+        self,
+        convert: impl Fn(&mut FileReader<'_>, &FileField<'_>, T) -> Read<U> + 'static,
+    ) -> Section<U> {
+        let Self { keys, read } = self;
+        Section::new(keys, move |reader, mapping| {
+            let value = read(reader, mapping)?;
+            convert(reader, &mapping.whole, value)
+        })
+    }
+
+    pub(in crate::config) fn map<U: 'static>(self, convert: impl Fn(T) -> U + 'static) -> Section<U> {
+        self.then(move |_, _, value| Ok(convert(value)))
+    }
+
+    /// Adds a rule across keys. Before [`Self::build`], the rule also runs if some keys are invalid.
+    pub(in crate::config) fn check(self, rule: impl Fn(&mut FileReader<'_>, &FileField<'_>, &mut T) + 'static) -> Self {
+        self.then(move |reader, whole, mut keys| {
+            rule(reader, whole, &mut keys);
+            Ok(keys)
+        })
+    }
+
+    pub(in crate::config) fn build(self) -> Section<T::Settings>
+    where
+        T: Build,
+    {
+        self.then(|_, _, keys| keys.build())
+    }
+
+    /// Returns the settings that an empty mapping gives.
+    ///
+    /// # Panics
+    /// Panics if the section has a required key or an invalid default.
+    pub(in crate::config) fn defaults(self) -> T {
+        let empty = node_of(&json!({}), 0);
+        let settings = mapping(self).read(&mut FileReader::new(&ProcessEnvironment), &FileField::root(&empty));
+        settings.expect("each key of the section has a valid default")
+    }
+
+    /// Reads the section's keys, and reports all other keys of the mapping as unknown.
+    pub(super) fn read_to_end(&self, reader: &mut FileReader<'_>, mut mapping: Mapping<'_>) -> Read<T> {
+        let value = (self.read)(reader, &mut mapping);
+        reader.finish(mapping);
+        value
+    }
+}
+
+impl<T> SectionPart<T> for Section<T> {
+    /// The keys of a section already have their names and texts.
+    fn declared(self, _name: &'static str, _meaning: &'static str) -> Self {
+        self
+    }
+
+    fn descriptions(&self) -> Vec<KeyDescription> {
+        self.keys.clone()
+    }
+
+    fn read(&self, reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
+        let present = self.keys.iter().filter_map(|key| mapping.whole.child(key.name));
+        KeyValue {
+            locations: present.map(|field| field.at).collect(),
+            value: (self.read)(reader, mapping),
+        }
+    }
+}
+
+/// A value that no key sets.
+pub(in crate::config) fn fixed<T: Clone + 'static>(value: T) -> Section<T> {
+    Section::new(Vec::new(), move |_, _| Ok(value.clone()))
+}
+
+/// A mapping with the keys of this section and no others.
+pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ValueType<T> {
+    ValueType::new(Takes::Mapping(section.keys.clone()), move |reader, field| {
+        let mapping = reader.mapping(field)?;
+        section.read_to_end(reader, mapping)
+    })
+}
+
+/// Like [`mapping`], for a section whose keys are alternatives. An alternative begins at each key in `first_keys`, and
+/// is documented as requiring that key. The section's own rule must enforce this.
+pub(in crate::config) fn one_mapping_of<T: 'static>(first_keys: &[&str], section: Section<T>) -> ValueType<T> {
+    let alternatives = section.keys.chunk_by(|_, next| !first_keys.contains(&next.name));
+    let alternatives = alternatives.map(|keys| {
+        let mut keys = keys.to_vec();
+        keys[0].absent = Absent::Refused;
+        Takes::Mapping(keys)
+    });
+    let takes = Takes::Either(alternatives.collect());
+    mapping(section).documented_as(takes)
+}

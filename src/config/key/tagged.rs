@@ -1,0 +1,105 @@
+//! Mappings whose `type` key decides which other keys they have.
+
+use super::description::{Tagged, Takes, Variant};
+use super::{Section, ValueType};
+use crate::config::error::FileProblem;
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::suggest::nearest;
+
+/// The keys that a mapping has for one value of `type`.
+pub(in crate::config) struct Choice<T> {
+    /// The value of `type`, and its synonyms.
+    words: &'static [&'static str],
+    section: Section<T>,
+}
+
+impl<T> Choice<T> {
+    pub(in crate::config) fn new(words: &'static [&'static str], section: Section<T>) -> Self {
+        Self { words, section }
+    }
+}
+
+/// The `type` key of a mapping.
+pub(in crate::config) struct TypeKey<T> {
+    /// The key's name in error messages, such as "sink type".
+    pub(in crate::config) what: &'static str,
+    /// The key's text in the JSON Schema and the reference.
+    pub(in crate::config) meaning: &'static str,
+    pub(in crate::config) choices: Vec<Choice<T>>,
+    /// Types that only other programs offer. They are reported as not supported, instead of as misspelled.
+    pub(in crate::config) unsupported: &'static [&'static str],
+    /// Guesses the type from the mapping, if `type` is missing or not similar to a known type. The other keys are then
+    /// checked for that type, so that their mistakes are reported in the same run.
+    pub(in crate::config) guess: fn(&FileField<'_>) -> Option<&'static str>,
+}
+
+impl<T: 'static> TypeKey<T> {
+    /// A mapping with `type` and the keys of that type.
+    pub(in crate::config) fn mapping(self) -> ValueType<T> {
+        let variant = |choice: &Choice<T>| Variant {
+            words: choice.words.to_vec(),
+            keys: choice.section.keys.clone(),
+        };
+        let takes = Takes::Tagged(Tagged {
+            meaning: self.meaning,
+            variants: self.choices.iter().map(variant).collect(),
+        });
+        ValueType::new(takes, move |reader, field| self.read(reader, field))
+    }
+
+    /// Only the type's name, which stands for a mapping with no other key than `type`.
+    pub(in crate::config) fn word(self) -> ValueType<T> {
+        ValueType::new(self.takes(), move |reader, field| {
+            let text = reader.text(field)?;
+            let Some(choice) = self.choice(&text.value) else {
+                return Err(reader.unknown_word(field, &text, self.words()));
+            };
+            let empty = super::node_of(&serde_json::json!({}), field.value);
+            let mapping = reader.mapping(&FileField::new(field.path.clone(), field.key, &empty))?;
+            choice.section.read_to_end(reader, mapping)
+        })
+    }
+
+    fn words(&self) -> impl Iterator<Item = &'static str> + Clone {
+        self.choices.iter().flat_map(|choice| choice.words).copied()
+    }
+
+    fn takes(&self) -> Takes {
+        Takes::Word(self.words().collect())
+    }
+
+    fn choice(&self, word: &str) -> Option<&Choice<T>> {
+        self.choices.iter().find(|choice| choice.words.contains(&word))
+    }
+
+    fn read(&self, reader: &mut FileReader<'_>, whole: &FileField<'_>) -> Read<T> {
+        let mut mapping = reader.mapping(whole)?;
+        let expected = self.takes().words();
+        let written = match mapping.take("type") {
+            Some(field) => reader.text(&field).map(|text| (field, text)),
+            None => Err(reader.missing(whole, "type", &expected)),
+        };
+        let (reported, similar) = match written {
+            Err(reported) => (reported, None),
+            Ok((field, text)) => {
+                if let Some(choice) = self.choice(&text.value) {
+                    return choice.section.read_to_end(reader, mapping);
+                }
+                if self.unsupported.contains(&text.value.as_str()) {
+                    let what = format!("{} {}", self.what, text.found());
+                    let remedy = Some(format!("expected {expected}"));
+                    return Err(reader.report(&field, FileProblem::NotSupported { what, remedy }));
+                }
+                let reported = reader.unknown_word(&field, &text, self.words());
+                (reported, nearest(&text.value, self.words()))
+            }
+        };
+        if let Some(likely) = similar
+            .or_else(|| (self.guess)(whole))
+            .and_then(|word| self.choice(word))
+        {
+            let _ = likely.section.read_to_end(reader, mapping);
+        }
+        Err(reported)
+    }
+}

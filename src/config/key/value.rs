@@ -1,0 +1,288 @@
+//! The types of values that keys can have.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::description::{Form, KeyDescription, List, OpenMapping, Takes};
+use crate::config::document::NodeValue;
+use crate::config::pattern::PatternError;
+use crate::config::reader::{FileField, FileReader, Read};
+
+pub(in crate::config) const MILLISECOND: Duration = Duration::from_millis(1);
+pub(in crate::config) const SECOND: Duration = Duration::from_secs(1);
+pub(in crate::config) const HOUR: Duration = Duration::from_secs(60 * 60);
+pub(in crate::config) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+type ReadValue<T> = dyn Fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T>;
+
+/// The type of a value in a pipeline file: its description, and the function that reads it as a `T`.
+pub(in crate::config) struct ValueType<T> {
+    pub(in crate::config) takes: Takes,
+    /// Completes the message "missing key: expected ...".
+    pub(super) expected: String,
+    read: Box<ReadValue<T>>,
+}
+
+impl<T> ValueType<T> {
+    pub(in crate::config) fn read(&self, reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<T> {
+        (self.read)(reader, field)
+    }
+}
+
+impl<T: 'static> ValueType<T> {
+    /// Defines a new type. `takes` must allow every value that `read` accepts.
+    pub(in crate::config) fn new(
+        takes: Takes,
+        read: impl Fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T> + 'static,
+    ) -> Self {
+        Self {
+            expected: takes.words(),
+            takes,
+            read: Box::new(read),
+        }
+    }
+
+    /// Says what the value is, for the message about a required key that is missing.
+    pub(in crate::config) fn expecting(self, expected: impl Into<String>) -> Self {
+        let expected = expected.into();
+        Self { expected, ..self }
+    }
+
+    /// Changes only how the JSON Schema and the reference show the type.
+    pub(in crate::config) fn documented_as(self, takes: Takes) -> Self {
+        Self { takes, ..self }
+    }
+
+    /// Reads the value with another function, which gets this type to call.
+    pub(in crate::config) fn wrap<U: 'static>(
+        self,
+        read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &Self) -> Read<U> + 'static,
+    ) -> ValueType<U> {
+        ValueType {
+            takes: self.takes.clone(),
+            expected: self.expected.clone(),
+            read: Box::new(move |reader, field| read(reader, field, &self)),
+        }
+    }
+
+    /// Checks or converts a valid value with a function that may report violations.
+    pub(in crate::config) fn then<U: 'static>(
+        self,
+        convert: impl Fn(&mut FileReader<'_>, &FileField<'_>, T) -> Read<U> + 'static,
+    ) -> ValueType<U> {
+        self.wrap(move |reader, field, inner| {
+            let value = inner.read(reader, field)?;
+            convert(reader, field, value)
+        })
+    }
+
+    pub(in crate::config) fn map<U: 'static>(self, convert: impl Fn(T) -> U + 'static) -> ValueType<U> {
+        self.then(move |_, _, value| Ok(convert(value)))
+    }
+
+    /// Accepts a second type as well. `is_other` tells from the YAML value whether the second type applies.
+    pub(in crate::config) fn or(self, other: Self, is_other: fn(&NodeValue) -> bool) -> Self {
+        let takes = Takes::Either(vec![self.takes.clone(), other.takes.clone()]);
+        Self::new(takes, move |reader, field| match is_other(&field.node.value) {
+            true => other.read(reader, field),
+            false => self.read(reader, field),
+        })
+    }
+}
+
+impl<T: 'static> ValueType<Vec<T>> {
+    /// Rejects an empty list. `expected` is for the error message, such as "at least one rule".
+    pub(in crate::config) fn not_empty(self, expected: &'static str) -> Self {
+        self.documented_length(1..=usize::MAX)
+            .then(move |reader, field, items| match items.is_empty() {
+                true => Err(reader.unexpected(field, expected, "an empty list".to_owned())),
+                false => Ok(items),
+            })
+    }
+
+    /// Documents the allowed number of items, for a list whose length the caller checks.
+    pub(in crate::config) fn documented_length(mut self, count: RangeInclusive<usize>) -> Self {
+        if let Takes::List(list) = &mut self.takes {
+            list.count = count;
+        }
+        self
+    }
+}
+
+pub(in crate::config) fn is_text(value: &NodeValue) -> bool {
+    matches!(value, NodeValue::Text(_))
+}
+
+pub(in crate::config) fn is_mapping(value: &NodeValue) -> bool {
+    matches!(value, NodeValue::Mapping(_))
+}
+
+pub(in crate::config) fn boolean() -> ValueType<bool> {
+    ValueType::new(Takes::Boolean, |reader, field| reader.boolean(field))
+}
+
+/// A whole number. Every number in `range` must fit into `T`.
+pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusive<i64>) -> ValueType<T> {
+    let expected = format!("a whole number from {} to {}", range.start(), range.end());
+    let integer = ValueType::new(Takes::Integer(range.clone()), move |reader, field| {
+        let number = reader.integer(field, range.clone())?;
+        T::try_from(number).map_err(|_| reader.refuse(field, "bug in tailpost: the number does not fit its setting"))
+    });
+    integer.expecting(expected)
+}
+
+/// A number that may have a fraction. A range that starts at `f64::MIN_POSITIVE` means "above 0".
+pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ValueType<f64> {
+    let expected = match *range.start() == f64::MIN_POSITIVE {
+        true => format!("a number above 0, {} at most", range.end()),
+        false => format!("a number from {} to {}", range.start(), range.end()),
+    };
+    ValueType::new(Takes::Number(range.clone()), move |reader, field| {
+        reader.number(field, range.clone(), &expected)
+    })
+}
+
+pub(in crate::config) fn duration(range: RangeInclusive<Duration>) -> ValueType<Duration> {
+    ValueType::new(Takes::Duration(range.clone()), move |reader, field| {
+        reader.duration(field, range.clone())
+    })
+}
+
+/// A size in bytes.
+pub(in crate::config) fn size(range: RangeInclusive<u64>) -> ValueType<u64> {
+    ValueType::new(Takes::Size(range.clone()), move |reader, field| {
+        reader.size(field, range.clone())
+    })
+}
+
+/// One of these words, each with the value that it stands for.
+pub(in crate::config) fn words<T: Clone + 'static, const N: usize>(words: [(&'static str, T); N]) -> ValueType<T> {
+    let takes = Takes::Word(words.iter().map(|(word, _)| *word).collect());
+    ValueType::new(takes, move |reader, field| reader.word(field, &words))
+}
+
+/// Any text, even an empty text.
+pub(in crate::config) fn text() -> ValueType<String> {
+    ValueType::new(Takes::Text(Form::Any), |reader, field| Ok(reader.text(field)?.value))
+}
+
+/// A text that is not empty.
+pub(in crate::config) fn filled() -> ValueType<String> {
+    ValueType::new(Takes::Text(Form::Filled), |reader, field| reader.filled(field))
+}
+
+pub(in crate::config) fn file_path() -> ValueType<PathBuf> {
+    filled().map(PathBuf::from)
+}
+
+/// A text that never appears in a message. `expected` describes the value for error messages.
+pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
+    ValueType::new(Takes::Text(Form::Any), move |reader, field| {
+        reader.secret(field, expected)
+    })
+    .expecting(expected)
+}
+
+/// A text whose placeholders are not expanded, such as a regular expression, in which `$` has its own meaning.
+pub(in crate::config) fn as_written() -> ValueType<String> {
+    ValueType::new(Takes::Text(Form::Any), |reader, field| {
+        Ok(reader.as_written(field)?.to_owned())
+    })
+}
+
+/// Describes a text format by its name in the reference, and by a regular expression with which editors find typos. The
+/// expression must match every valid text.
+pub(in crate::config) fn like(name: &'static str, pattern: &'static str) -> Takes {
+    Takes::Text(Form::Like(name, pattern))
+}
+
+/// A text that `parse` converts. If `parse` returns `None`, the error message says that `expected` was expected.
+pub(in crate::config) fn parsed<T: 'static>(
+    takes: Takes,
+    expected: &'static str,
+    parse: impl Fn(&str) -> Option<T> + 'static,
+) -> ValueType<T> {
+    let parsed = ValueType::new(takes, move |reader, field| {
+        let text = reader.text(field)?;
+        parse(&text.value).ok_or_else(|| reader.unexpected(field, expected, text.found()))
+    });
+    parsed.expecting(expected)
+}
+
+/// Like [`parsed`], for a text that is only checked.
+pub(in crate::config) fn checked(
+    takes: Takes,
+    expected: &'static str,
+    is_valid: fn(&str) -> bool,
+) -> ValueType<String> {
+    parsed(takes, expected, move |text| is_valid(text).then(|| text.to_owned()))
+}
+
+/// A list of name patterns.
+pub(in crate::config) fn patterns<P: 'static>(parse: fn(&str) -> Result<P, PatternError>) -> ValueType<Vec<P>> {
+    let pattern = ValueType::new(like("pattern", "."), move |reader, field| {
+        let text = reader.text(field)?;
+        parse(&text.value).map_err(|err| reader.unexpected(field, err.to_string(), text.found()))
+    });
+    list("list of patterns", pattern)
+}
+
+/// A list. `name` is the name of the list's type in the reference.
+pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>) -> ValueType<Vec<T>> {
+    let takes = Takes::List(List {
+        name,
+        of: Box::new(item.takes.clone()),
+        count: 0..=usize::MAX,
+    });
+    let list = ValueType::new(takes, move |reader, field| {
+        let fields = reader.list(field)?;
+        read_all(fields.iter().map(|field| item.read(reader, field)))
+    });
+    list.expecting(format!("a {name}"))
+}
+
+/// A mapping whose keys the user chooses. `read` reads one entry, and gets the entry's key and the type of the values.
+/// `name` is the name of the mapping's type in the reference.
+pub(in crate::config) fn entries<V: 'static, T: 'static>(
+    name: &'static str,
+    values: ValueType<V>,
+    read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &str, &ValueType<V>) -> Read<T> + 'static,
+) -> ValueType<Vec<T>> {
+    ValueType::new(open(name, values.takes.clone(), Vec::new()), move |reader, field| {
+        let mut mapping = reader.mapping(field)?;
+        read_all(
+            mapping
+                .take_all()
+                .map(|(name, field)| read(reader, &field, name, &values)),
+        )
+    })
+}
+
+/// Like [`entries`], for a mapping in which every key is allowed.
+pub(in crate::config) fn pairs<V: 'static>(name: &'static str, values: ValueType<V>) -> ValueType<Vec<(String, V)>> {
+    entries(name, values, |reader, field, name, values| {
+        Ok((name.to_owned(), values.read(reader, field)?))
+    })
+}
+
+/// Describes a mapping whose keys the user chooses. The keys in `known` have their own row in the reference.
+pub(in crate::config) fn open(name: &'static str, values: Takes, known: Vec<KeyDescription>) -> Takes {
+    let values = Box::new(values);
+    Takes::Open(OpenMapping { name, values, known })
+}
+
+/// Describes a value that is a text, a whole number, `true` or `false`.
+pub(in crate::config) fn scalar() -> Takes {
+    Takes::Either(vec![
+        Takes::Text(Form::Any),
+        Takes::Integer(i64::MIN..=i64::MAX),
+        Takes::Boolean,
+    ])
+}
+
+/// Collects values. Unlike `collect`, this continues after an invalid value, so that all violations are reported.
+pub(in crate::config) fn read_all<T>(values: impl Iterator<Item = Read<T>>) -> Read<Vec<T>> {
+    let values: Vec<Read<T>> = values.collect();
+    values.into_iter().collect()
+}
