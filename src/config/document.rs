@@ -166,7 +166,7 @@ fn refuse_deep_flow(text: &str) -> Result<(), UnreadableDocument> {
             _ => {}
         }
         if depth > 1000 {
-            return Err(too_large("64 levels"));
+            return Err(too_large("64 levels of nesting"));
         }
     }
     Ok(())
@@ -193,10 +193,10 @@ impl DocumentBudget {
             return Err(E::custom("the wanted node"));
         }
         if number >= MAX_NODES {
-            return Err(self.exceed("50,000 values, with aliases followed"));
+            return Err(self.exceed("50,000 values after expanding YAML aliases"));
         }
         if depth > MAX_DEPTH {
-            return Err(self.exceed("64 levels"));
+            return Err(self.exceed("64 levels of nesting"));
         }
         Ok(number)
     }
@@ -204,7 +204,7 @@ impl DocumentBudget {
     fn take_text<E: serde::de::Error>(&self, text: &str) -> Result<(), E> {
         self.text_bytes.set(self.text_bytes.get() + text.len());
         if self.text_bytes.get() > MAX_TEXT_BYTES {
-            return Err(self.exceed("4 MiB of text, with aliases followed"));
+            return Err(self.exceed("4 MiB of text after expanding YAML aliases"));
         }
         Ok(())
     }

@@ -79,28 +79,30 @@ pub enum FileProblem {
     NotUtf8,
     #[error("not valid YAML: {message}")]
     Syntax { message: String },
-    #[error("expected at most {limit}")]
+    #[error("the file is too large: expected at most {limit}")]
     TooLarge { limit: &'static str },
-    #[error("no pipeline in it: expected a mapping with apiVersion, kind, metadata and spec")]
+    #[error("the file contains no pipeline: expected a mapping with apiVersion, kind, metadata and spec")]
     Empty,
-    #[error("a second document: expected one pipeline in a file")]
+    #[error("the file contains a second YAML document: expected one pipeline per file")]
     SecondDocument,
     #[error("no pipeline files in this folder: expected names that end in .yaml or .yml")]
     EmptyFolder,
-    #[error("pipeline `{name}` is also in {}: expected one file for a name", .other.display())]
+    #[error("the pipeline name `{name}` is also used in {}: give each pipeline its own name", .other.display())]
     SameName { name: String, other: PathBuf },
-    #[error("server id {id} is also in {}, for the same server: expected distinct ones", .other.display())]
+    #[error("server id {id} is also used in {}, for the same server: give each pipeline its own \
+             `server_id`", .other.display())]
     SameServerId { id: u32, other: PathBuf },
-    #[error("transactional id `{id}` is also in {}, for the same brokers: expected distinct ones", .other.display())]
+    #[error("transactional id `{id}` is also used in {}, for the same brokers: give each pipeline its own \
+             `transactional_id`", .other.display())]
     SameTransactionalId { id: String, other: PathBuf },
     #[error("unknown key; {}", hint(.suggestion.as_deref(), .known))]
     UnknownKey {
         suggestion: Option<String>,
         known: Vec<&'static str>,
     },
-    #[error("duplicate key: expected it once")]
+    #[error("duplicate key: write each key only once")]
     DuplicateKey,
-    #[error("merge keys are not supported: write the keys out")]
+    #[error("YAML merge keys (`<<`) are not supported: write each key explicitly")]
     MergeKey,
     #[error("missing key: expected {expected}")]
     MissingKey { expected: String },
@@ -120,7 +122,7 @@ pub enum FileProblem {
     NotYet { what: String, remedy: Option<String> },
     #[error("{what} is not supported{}", with_remedy(.remedy.as_deref()))]
     NotSupported { what: String, remedy: Option<String> },
-    #[error("{what} belongs to {database}: remove it")]
+    #[error("{what} applies only to {database} sources: remove it")]
     Belongs { what: String, database: &'static str },
     #[error("librdkafka's `{property}` clashes with {ours}: remove it from client_conf")]
     Clash { property: String, ours: &'static str },
@@ -134,7 +136,7 @@ pub enum FileProblem {
 fn hint(suggestion: Option<&str>, known: &[&str]) -> String {
     match suggestion {
         Some(suggestion) => format!("did you mean `{suggestion}`?"),
-        None if known.is_empty() => "expected no key here".to_owned(),
+        None if known.is_empty() => "this mapping takes no keys".to_owned(),
         None => format!("expected one of {}", known.join(", ")),
     }
 }

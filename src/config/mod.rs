@@ -235,7 +235,7 @@ fn same_audit_logs(loaded: &[Loaded]) -> Vec<ConfigError> {
         let Some(audit) = &file.pipeline.audit else { continue };
         if let Some(other) = first.get(audit.path.as_path()) {
             let message = format!(
-                "`{}` is the ledger of the pipeline in `{}` too: expected a file of its own",
+                "`{}` is also the audit log of the pipeline in `{}`: give each pipeline its own file",
                 audit.path.display(),
                 other.display()
             );

@@ -38,17 +38,17 @@ impl PathStep {
 /// The reason why a text is not a valid path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PathError {
-    #[error("a path that is not empty")]
+    #[error("the path must not be empty")]
     Empty,
-    #[error("a name behind each dot, and `..` is not supported")]
+    #[error("a name must follow each dot, and `..` is not supported")]
     EmptyName,
-    #[error("a name in quotes, `['…']`, where it has blanks or any of . [ ] * ? @ ( ) , ' \"")]
+    #[error("a name must be quoted as `['…']` if it contains whitespace or any of . [ ] * ? @ ( ) , ' \"")]
     Character,
-    #[error("`[0]`, `[*]` or `['name']` in brackets")]
+    #[error("brackets must have the form `[0]`, `[*]` or `['name']`")]
     Brackets,
-    #[error("a dot or `[` behind a step")]
+    #[error("the steps of a path must be separated by a dot or `[`")]
     Joint,
-    #[error("64 steps at most")]
+    #[error("a path can have at most 64 steps")]
     TooLong,
 }
 

@@ -16,7 +16,7 @@ use glob::Glob;
 pub enum PatternError {
     #[error("a pattern that is not empty")]
     Empty,
-    #[error("a table, or schema.table: one dot at most, with something on both sides")]
+    #[error("a table, or schema.table: at most one dot, with a name on both sides")]
     Dots,
 }
 

@@ -39,15 +39,15 @@ pub enum SchemaFault {
     TooLarge,
     #[error("has a name that is not UTF-8")]
     Name,
-    #[error("is in no folder of an event type: expected `<event type>/<version>.json`")]
+    #[error("is not inside the folder of an event type: expected `<event type>/<version>.json`")]
     NoType,
-    #[error("is a folder in that of an event type: expected `<event type>/<version>.json`")]
+    #[error("is a folder inside the folder of an event type: expected `<event type>/<version>.json`")]
     TooDeep,
-    #[error("has no schema in it: expected files such as `order.created/1.0.0.json`")]
+    #[error("contains no schema: expected files such as `order.created/1.0.0.json`")]
     Empty,
-    #[error("is no JSON: {0}")]
+    #[error("is not valid JSON: {0}")]
     NotJson(serde_json::Error),
-    #[error("is no JSON Schema{place}: {fault}")]
+    #[error("is not a valid JSON Schema{place}: {fault}")]
     NotASchema { place: String, fault: String },
 }
 
@@ -251,14 +251,14 @@ mod tests {
         ]);
         let found = faults(folder.path());
         for (line, expected) in found.iter().zip([
-            "`schemas/a.json` is in no folder of an event type",
-            "`schemas/b/1.json` is no JSON: EOF",
-            "`schemas/b/2.json` is no JSON Schema, at `/type`: ",
-            "`schemas/b/3.json` is no JSON Schema: ",
-            "`schemas/b/4.json` is no JSON Schema: ",
-            "`schemas/b/5.json` is no JSON Schema: ",
-            "`schemas/b/6.json` is no JSON Schema, at `/pattern`: ",
-            "`schemas/b/c` is a folder in that of an event type",
+            "`schemas/a.json` is not inside the folder of an event type",
+            "`schemas/b/1.json` is not valid JSON: EOF",
+            "`schemas/b/2.json` is not a valid JSON Schema, at `/type`: ",
+            "`schemas/b/3.json` is not a valid JSON Schema: ",
+            "`schemas/b/4.json` is not a valid JSON Schema: ",
+            "`schemas/b/5.json` is not a valid JSON Schema: ",
+            "`schemas/b/6.json` is not a valid JSON Schema, at `/pattern`: ",
+            "`schemas/b/c` is a folder inside the folder of an event type",
         ]) {
             assert!(line.starts_with(expected), "`{expected}`: {line}");
         }
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn a_folder_without_schemas_is_refused() {
         let empty = folder(&[("README.md", "none")]);
-        let expected = "`schemas` has no schema in it: expected files such as `order.created/1.0.0.json`";
+        let expected = "`schemas` contains no schema: expected files such as `order.created/1.0.0.json`";
         assert_eq!(faults(empty.path()), [expected]);
         let missing = empty.path().join("none");
         assert_eq!(faults(&missing), ["`schemas` cannot be read: entity not found"]);

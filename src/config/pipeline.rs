@@ -269,7 +269,7 @@ pub struct ParseGtidStartError;
 
 impl GtidStart {
     pub(super) const EXPECTED: &str =
-        "a GTID set such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5, or of MariaDB 0-1-100";
+        "a GTID set such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5, or a MariaDB GTID such as 0-1-100";
 }
 
 impl FromStr for GtidStart {

@@ -18,7 +18,7 @@ pub(super) enum Segment<'t> {
     Placeholder(&'t str),
 }
 
-pub(super) const UNTERMINATED: &str = "`${` without a closing `}`; write `$${` for the two characters themselves";
+pub(super) const UNTERMINATED: &str = "`${` without a closing `}`; write `$${` for a literal `${`";
 pub(super) const NESTED: &str = "a placeholder inside a placeholder: expected `}` before the next `${`";
 pub(super) const EMPTY: &str = "empty placeholder: expected a name between `${` and `}`";
 const NOT_A_NAME: &str =

@@ -506,9 +506,9 @@ impl<'e> FileReader<'e> {
         let value = &field.node.value;
         let remedy = match (expected, value) {
             ("text", NodeValue::Bool(_) | NodeValue::Integer(_) | NodeValue::Float(_)) => Some("quote it"),
-            ("a list", NodeValue::Null) => Some("write [] for none"),
-            ("a list", NodeValue::Text(_)) => Some("write [...] around it"),
-            ("a mapping", NodeValue::Null) => Some("remove the key, or write {} for none"),
+            ("a list", NodeValue::Null) => Some("write [] for an empty list"),
+            ("a list", NodeValue::Text(_)) => Some("put it in square brackets"),
+            ("a mapping", NodeValue::Null) => Some("remove the key, or write {} for an empty mapping"),
             (_, NodeValue::Null) => Some("remove the key, or give it a value"),
             (_, NodeValue::Tagged) => Some("remove the tag"),
             _ => None,

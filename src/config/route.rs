@@ -41,9 +41,9 @@ enum RewritePiece {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RewriteError {
     /// The regular expression is invalid. The text is the message of the regex engine.
-    #[error("no regular expression that can be used: {0}")]
+    #[error("invalid regular expression: {0}")]
     Regex(String),
-    #[error("`{name}` is no group of the regular expression: it has {known}")]
+    #[error("`{name}` is not a group of the regular expression; its groups are: {known}")]
     UnknownGroup { name: String, known: String },
 }
 

@@ -30,11 +30,14 @@ pub enum TemplateError {
     Placeholder { message: &'static str },
     #[error("empty name in a field's path: expected `${{a.b.c}}`")]
     EmptySegment,
-    #[error("blank at the edge of a field's name: expected `${{field}}`")]
+    #[error("whitespace at the start or end of a field's name: expected `${{field}}`")]
     Blank,
-    #[error("only a variable has a default: expected `${{env:NAME:-default}}`, or `${{field}}` without one")]
+    #[error(
+        "only an environment variable can have a default: expected `${{env:NAME:-default}}`, or `${{field}}` without \
+         one"
+    )]
     FieldDefault,
-    #[error("`env:` and `file:` are filled in when a pipeline file is loaded, not in a template by itself")]
+    #[error("`env:` and `file:` can be used only in templates that are loaded from a pipeline file")]
     Environment,
 }
 
@@ -170,11 +173,11 @@ mod tests {
             ("${a..b}", "empty name"),
             ("${.a}", "empty name"),
             ("${a.}", "empty name"),
-            ("${ a}", "blank"),
-            ("${a. b}", "blank"),
-            ("${a:-b}", "only a variable has a default"),
-            ("${env:A}", "when a pipeline file is loaded"),
-            ("${file:/a}", "when a pipeline file is loaded"),
+            ("${ a}", "whitespace"),
+            ("${a. b}", "whitespace"),
+            ("${a:-b}", "only an environment variable can have a default"),
+            ("${env:A}", "loaded from a pipeline file"),
+            ("${file:/a}", "loaded from a pipeline file"),
         ] {
             let err = Template::parse(text).unwrap_err().to_string();
             assert!(err.contains(message), "{text}: {err}");

@@ -27,27 +27,29 @@ pub enum DsnError {
     #[error("expected {expected}")]
     Shape { expected: &'static str },
     #[error(
-        "the URL has another scheme: expected a URL that begins with {expected}, without a driver's name such as `jdbc:`"
+        "the URL has another scheme: expected a URL that begins with {expected}, without a driver's name such as \
+         `jdbc:`"
     )]
     Scheme { expected: &'static str },
-    #[error("value without its closing quote")]
+    #[error("a quoted value in the DSN has no closing quote")]
     Quote,
-    #[error("the {part} holds a % that is no percent-encoding: write %25 for the character itself")]
+    #[error("the {part} contains a % that is not valid percent-encoding: write %25 for a literal %")]
     Percent { part: &'static str },
     #[error(
-        "the {part} holds an unencoded `@`, `:` or `/`: percent-encode the password's special characters (@ is %40, : is %3A, / is %2F)"
+        "the {part} contains an unencoded `@`, `:` or `/`: percent-encode the password's special characters (@ is \
+         %40, : is %3A, / is %2F)"
     )]
     Unencoded { part: &'static str },
-    #[error("a zero byte, which {server} cannot take")]
+    #[error("the DSN contains a zero byte, which {server} does not accept")]
     Zero { server: &'static str },
-    #[error("option {number} is not known{}", suggest(*.suggestion))]
+    #[error("option number {number} of the DSN is not known{}", suggest(*.suggestion))]
     UnknownOption {
         number: usize,
         suggestion: Option<&'static str>,
     },
     #[error("option `{option}` is not supported: remove it")]
     Unsupported { option: &'static str },
-    #[error("option `{option}` is another client's: {remedy}")]
+    #[error("option `{option}` belongs to another MySQL client: {remedy}")]
     Foreign { option: &'static str, remedy: &'static str },
     #[error("option `{option}`: expected {expected}{}", suggest(*.suggestion))]
     Value {
@@ -61,9 +63,12 @@ pub enum DsnError {
     NoHost { socket: &'static str },
     #[error("expected a user before the host (`mysql://user:password@host`)")]
     NoUser,
-    #[error("`socket` beside a host: expected one of the two, or `localhost` as the host")]
+    #[error("the DSN has both `socket` and a host: remove one of them, or use `localhost` as the host")]
     HostAndSocket,
-    #[error("{what} for {hosts} hosts: expected one for all or one for each")]
+    #[error(
+        "the number of {what} does not match the {hosts} hosts: give one for each host (a single port also applies to \
+         all hosts)"
+    )]
     Uneven { what: &'static str, hosts: usize },
     #[error("the file of `{option}` cannot be read: {kind}{}", path.as_ref().map(|path| format!(" (`{path}`)")).unwrap_or_default())]
     File {
@@ -72,12 +77,12 @@ pub enum DsnError {
         /// `None` if the value does not look like the name of a certificate or key file.
         path: Option<String>,
     },
-    #[error("`{present}` without `{missing}`: expected both or none")]
+    #[error("`{present}` without `{missing}`: set both or neither")]
     Pair {
         present: &'static str,
         missing: &'static str,
     },
-    #[error("`{given}` needs `{needed}`: the system's authorities vouch for any host")]
+    #[error("`{given}` needs `{needed}`: otherwise any server with a publicly trusted certificate would be accepted")]
     WeakSystemRoots { given: &'static str, needed: &'static str },
     #[error("`{option}` has no effect with `ssl-mode={mode}`: expected {expected}")]
     NoEffect {
@@ -85,7 +90,7 @@ pub enum DsnError {
         mode: &'static str,
         expected: &'static str,
     },
-    #[error("`ssl-mode={mode}` over a unix socket, which has no TLS: expected disabled or preferred")]
+    #[error("`ssl-mode={mode}` cannot be used over a unix socket, which has no TLS: expected disabled or preferred")]
     SocketTls { mode: &'static str },
 }
 

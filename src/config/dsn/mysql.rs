@@ -59,7 +59,7 @@ const OPTIONS: [&str; 6] = ["ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "connec
 /// Option names of other MySQL clients, grouped under the advice on what to write instead.
 const FOREIGN: [(&str, &[&str]); 6] = [
     (
-        "say by `ssl-mode` what is verified: disabled, preferred, required, verify-ca or verify-identity",
+        "use `ssl-mode` instead: disabled, preferred, required, verify-ca or verify-identity",
         &[
             "require_ssl",
             "verify_ca",
@@ -74,18 +74,15 @@ const FOREIGN: [(&str, &[&str]); 6] = [
         ],
     ),
     (
-        "name the authorities' certificates, in PEM, by `ssl-ca`",
+        "use `ssl-ca` with a PEM file of CA certificates",
         &["trustCertificateKeyStoreUrl", "serverSslCert", "ssl-capath"],
     ),
     (
-        "name certificate and key, in PEM, by `ssl-cert` and `ssl-key`",
+        "use `ssl-cert` and `ssl-key` with PEM files",
         &["clientCertificateKeyStoreUrl", "keyStore"],
     ),
-    (
-        "say it by `connect-timeout`, in seconds",
-        &["connectTimeout", "timeout"],
-    ),
-    ("name the path by `socket`", &["unix_socket", "localSocket"]),
+    ("use `connect-timeout`, in seconds", &["connectTimeout", "timeout"]),
+    ("use `socket` with the path", &["unix_socket", "localSocket"]),
     (
         "write it before the options: `mysql://user:password@host:3306/database`",
         &["user", "username", "password", "host", "port", "database", "dbname"],

@@ -194,6 +194,7 @@ impl PostgresDsnBuilder {
         }
     }
 
+    /// Sets an option that selects the server or the session, and passes any other option on.
     fn set(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
         let wrong = |expected| DsnError::Value {
             option,
@@ -240,6 +241,44 @@ impl PostgresDsnBuilder {
                     self.config.port(number);
                 }
             }
+            "target_session_attrs" => {
+                let words = [
+                    ("any", TargetSessionAttrs::Any),
+                    ("read-write", TargetSessionAttrs::ReadWrite),
+                    ("read-only", TargetSessionAttrs::ReadOnly),
+                    ("primary", TargetSessionAttrs::ReadWrite),
+                    ("standby", TargetSessionAttrs::ReadOnly),
+                    ("prefer-standby", TargetSessionAttrs::Any),
+                ];
+                self.prefers_standby = value == "prefer-standby";
+                self.config.target_session_attrs(word(
+                    option,
+                    value,
+                    &words,
+                    "any, read-write, read-only, primary, standby or prefer-standby",
+                )?);
+            }
+            "load_balance_hosts" => {
+                let words = [
+                    ("disable", LoadBalanceHosts::Disable),
+                    ("random", LoadBalanceHosts::Random),
+                ];
+                self.config
+                    .load_balance_hosts(word(option, value, &words, "disable or random")?);
+            }
+            _ => return self.set_tcp(option, value),
+        }
+        Ok(())
+    }
+
+    /// Sets a timeout or keepalive option, and passes any other option on.
+    fn set_tcp(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
+        let wrong = |expected| DsnError::Value {
+            option,
+            expected,
+            suggestion: None,
+        };
+        match option {
             "connect_timeout" => {
                 // As in libpq, zero or a negative number sets no timeout here.
                 if let Some(limit) = seconds(value).ok_or_else(|| wrong("whole seconds"))? {
@@ -272,23 +311,14 @@ impl PostgresDsnBuilder {
                     self.config.keepalives_retries(count);
                 }
             }
-            "target_session_attrs" => {
-                let words = [
-                    ("any", TargetSessionAttrs::Any),
-                    ("read-write", TargetSessionAttrs::ReadWrite),
-                    ("read-only", TargetSessionAttrs::ReadOnly),
-                    ("primary", TargetSessionAttrs::ReadWrite),
-                    ("standby", TargetSessionAttrs::ReadOnly),
-                    ("prefer-standby", TargetSessionAttrs::Any),
-                ];
-                self.prefers_standby = value == "prefer-standby";
-                self.config.target_session_attrs(word(
-                    option,
-                    value,
-                    &words,
-                    "any, read-write, read-only, primary, standby or prefer-standby",
-                )?);
-            }
+            _ => return self.set_encryption(option, value),
+        }
+        Ok(())
+    }
+
+    /// Sets an option for TLS or GSSAPI.
+    fn set_encryption(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
+        match option {
             "channel_binding" => {
                 let words = [
                     ("disable", ChannelBinding::Disable),
@@ -297,14 +327,6 @@ impl PostgresDsnBuilder {
                 ];
                 self.config
                     .channel_binding(word(option, value, &words, "disable, prefer or require")?);
-            }
-            "load_balance_hosts" => {
-                let words = [
-                    ("disable", LoadBalanceHosts::Disable),
-                    ("random", LoadBalanceHosts::Random),
-                ];
-                self.config
-                    .load_balance_hosts(word(option, value, &words, "disable or random")?);
             }
             "sslmode" => {
                 let words = [
@@ -330,14 +352,14 @@ impl PostgresDsnBuilder {
                     option,
                     value,
                     &[("true", SslMode::Require)],
-                    "true, or `sslmode` in its place",
+                    "true; for other modes, use `sslmode`",
                 )?);
             }
             "gssencmode" => word(
                 option,
                 value,
                 &[("disable", ()), ("prefer", ())],
-                "disable or prefer: there is no GSSAPI",
+                "disable or prefer: tailpost does not support GSSAPI",
             )?,
             "sslrootcert" if value == "system" => self.system_roots = true,
             "sslrootcert" => self.root_cert = Some(readable(option, value)?),

@@ -54,7 +54,8 @@ mod tests {
         let cases = [
             (
                 "postgres://u:${file:/run/secrets/p@ss}@${H:-db}:${env:PORT},b/d?sslmode=${M}",
-                "scheme=postgres user=u password=${file:/run/secrets/p@ss} host=${H:-db},b port=${env:PORT}, dbname=d sslmode=${M}",
+                "scheme=postgres user=u password=${file:/run/secrets/p@ss} host=${H:-db},b port=${env:PORT}, dbname=d \
+                 sslmode=${M}",
             ),
             ("mysql://u@db", "scheme=mysql user=u host=db"),
             (

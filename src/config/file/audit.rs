@@ -21,7 +21,7 @@ keys! {
     struct AuditKeys -> Audit {
         /// The file that lines are appended to. A relative path starts at the state directory. tailpost creates the
         /// file and its folder if they are missing.
-        path: PathBuf = file_path().expecting("the file that lines are added to").required(),
+        path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
         /// Additional members of each line, filled from the event's columns or message members as in a processor's
         /// templates. A member is null if its field has no text.
         fields: Vec<(String, Template)> = pairs("`{name: template}`", change_template()).or_empty(),
@@ -63,7 +63,7 @@ keys! {
     struct DispatchFileKeys {
         /// The file that dispatch records are appended to. A relative path starts at the state directory. tailpost
         /// creates the file and its folder if they are missing.
-        path: PathBuf = file_path().expecting("the file that records are added to").required(),
+        path: PathBuf = file_path().expecting("the path of the file to append dispatch records to").required(),
     }
 }
 
@@ -88,8 +88,10 @@ fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &
     let names = keys.names.value.clone().unwrap_or_default();
     for (name, field) in whole.child("fields").iter().flat_map(FileField::entries) {
         if is_reserved(name) || names.all().contains(&name) {
-            let message =
-                format!("each line has a member `{name}` already: expected another name, or another one in `names`");
+            let message = format!(
+                "each line of the audit log already has a member `{name}`: choose another name, or rename that member \
+                 in `names`"
+            );
             keys.fields.value = Err(reader.refuse(&field, message));
         }
     }
@@ -104,7 +106,7 @@ fn member() -> ValueType<String> {
     filled().then(|reader, field, name| match is_reserved(&name) {
         true => Err(reader.refuse(
             field,
-            format!("`{name}` is of each line's end, the chain: expected another name"),
+            format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),
         )),
         false => Ok(name),
     })
@@ -114,7 +116,7 @@ fn names() -> ValueType<AuditNames> {
     mapping(AuditNameKeys::section().build()).then(|reader, field, names| {
         let mut seen = BTreeSet::new();
         if let Some(twice) = names.all().into_iter().find(|name| !seen.insert(*name)) {
-            let message = format!("two members are called `{twice}`: expected a name for each");
+            let message = format!("two members are called `{twice}`: give each member its own name");
             return Err(reader.refuse(field, message));
         }
         Ok(names)
@@ -134,7 +136,9 @@ pub(super) fn dispatches() -> ValueType<Dispatches> {
         .then(|_, _, keys| keys.endpoint.value.map(|endpoint| Dispatches::Otlp { endpoint }));
     let types = TypeKey {
         what: "type of dispatch records",
-        meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP logs](operate.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs a build with the cargo feature `otlp`.",
+        meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
+                  logs](operate.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs a build with \
+                  the cargo feature `otlp`.",
         choices: vec![
             Choice::new(&["file"], config(file, "a mapping with a path")),
             Choice::new(&["stdout"], fixed(Dispatches::Stdout)),
@@ -149,7 +153,8 @@ pub(super) fn dispatches() -> ValueType<Dispatches> {
 fn endpoint() -> ValueType<Url> {
     base_url(
         "an http or https URL, without query",
-        "it has a user in it: write `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never logged",
+        "the URL contains credentials: set `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never \
+         logged",
     )
 }
 

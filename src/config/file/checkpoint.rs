@@ -29,7 +29,9 @@ pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
         .named("config");
     let types = TypeKey {
         what: "checkpoint type",
-        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. `kafka` stores it in a compacted topic in the sink's cluster, so that any machine can continue the pipeline. `exactly_once` needs `kafka`. See [how to move a checkpoint](delivery.md#moving-a-position).",
+        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. `kafka` stores it in a compacted topic \
+                  in the sink's cluster, so that any machine can continue the pipeline. `exactly_once` needs `kafka`. \
+                  See [how to move a checkpoint](delivery.md#moving-a-position).",
         choices: vec![
             Choice::new(&["file"], fixed(Checkpoint::File)),
             Choice::new(&["kafka"], Section::of(config).map(Checkpoint::Kafka)),

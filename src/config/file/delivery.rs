@@ -73,7 +73,7 @@ fn jitter() -> ValueType<(f64, f64)> {
         [least, largest] if least <= largest => Ok((least, largest)),
         _ => {
             let found = factors.iter().map(f64::to_string).collect::<Vec<_>>().join(", ");
-            let expected = "two factors, the least and the largest, such as [0.5, 1.0]";
+            let expected = "two factors, the smaller one first, such as [0.5, 1.0]";
             Err(reader.unexpected(field, expected, format!("[{found}]")))
         }
     })

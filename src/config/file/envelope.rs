@@ -73,7 +73,8 @@ fn debezium_schema() -> ValueType<DebeziumSchema> {
     words([("omit", DebeziumSchema::Omit)]).or(null, |value| !is_text(value))
 }
 
-const TYPE_PREFIX: &str = "a text such as com.example.orders: without a blank, a control character, or a dot at an end";
+const TYPE_PREFIX: &str =
+    "a text such as com.example.orders, without whitespace, control characters, or a dot at either end";
 
 fn is_type_prefix(prefix: &str) -> bool {
     !prefix.is_empty()
@@ -82,7 +83,8 @@ fn is_type_prefix(prefix: &str) -> bool {
         && !prefix.contains(|character: char| character.is_control() || character.is_whitespace())
 }
 
-const SOURCE: &str = "a URI reference such as /orders or https://example.com/orders, other characters as %20";
+const SOURCE: &str =
+    "a URI reference such as /orders or https://example.com/orders, with special characters percent-encoded (%20)";
 
 /// Checks only the characters of a URI reference: each must be allowed by RFC 3986, and two hex digits must follow each
 /// `%`.

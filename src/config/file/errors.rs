@@ -51,14 +51,14 @@ keys! {
 keys! {
     struct DeadLetterTopicKeys {
         /// The topic for dead letters, in the sink's cluster. It must not be the checkpoint topic.
-        topic: String = fixed_topic().expecting("the topic that dead letters go to").required(),
+        topic: String = fixed_topic().expecting("the topic for dead letters").required(),
     }
 }
 
 keys! {
     struct DeadLetterFileKeys -> LetterFile {
         /// The SQLite file for dead letters. A relative path starts at the state directory.
-        path: PathBuf = file_path().expecting("the file that dead letters are kept in").required(),
+        path: PathBuf = file_path().expecting("the path of the SQLite file for dead letters").required(),
         /// Dead letters older than this are deleted. tailpost looks for them once an hour, while the pipeline is
         /// storing dead letters.
         retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().default_text("until you purge them"),
@@ -123,11 +123,12 @@ fn webhook() -> ValueType<SecretString> {
     secret(URL).then(|reader, field, url| match parse_url(&url) {
         Some(_) => Ok(SecretString::from(url)),
         // Do not show the invalid URL in the message, because it can contain a secret.
-        None => Err(reader.refuse(field, format!("no URL that can be asked: expected {URL}"))),
+        None => Err(reader.refuse(field, format!("the webhook URL is invalid: expected {URL}"))),
     })
 }
 
-const NO_PLACE: &str = "`dead_letter` has no place to go to: add `spec.dead_letter: {type: kafka, config: {topic: ...}}` or `{type: sqlite, config: {path: ...}}`";
+const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.dead_letter: {type: kafka, config: \
+                        {topic: ...}}` or `{type: sqlite, config: {path: ...}}`";
 
 /// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
 pub(super) fn resolve_policies(
@@ -151,7 +152,10 @@ pub(super) fn resolve_policies(
     };
     let is_used = [policies.invalid, policies.unroutable, policies.rejected].contains(&ErrorPolicy::DeadLetter);
     if let Some(at) = dead_letter.at().filter(|_| !is_used) {
-        reader.note(at, "no event goes there: no policy of `errors` is `dead_letter`");
+        reader.note(
+            at,
+            "no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`",
+        );
     }
     Ok(policies)
 }

@@ -25,7 +25,7 @@ keys! {
         /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
         ops: Option<Vec<Operation>> = operations().optional().default_text("all").only_tailpost(),
         /// The [tests](#filters) that a change must pass.
-        conditions: Vec<Condition> = conditions().or_empty().named("where").only_tailpost(),
+        conditions: Vec<Vec<Condition>> = conditions().or_empty().named("where").only_tailpost(),
         /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
         /// them. `tables` may then also name message prefixes.
         outboxes: bool = boolean().default(false).only_tailpost(),
@@ -99,20 +99,20 @@ pub(super) fn section() -> Section<Filter> {
 fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
     check_id(reader, &mut keys.id);
     let is_deltaforge = reader.is_deltaforge();
+    if !is_deltaforge && !keys.ops.is_set() && keys.conditions.value.as_ref().is_ok_and(Vec::is_empty) {
+        let message = "the filter has no condition and would keep every event: expected `ops`, `where` or both";
+        return Err(reader.refuse(whole, message));
+    }
     // The keys of the other format have their defaults here.
-    let filter = Filter {
+    Ok(Filter {
         id: keys.id.value?,
         tables: keys.tables.value?,
         outboxes: keys.outboxes.value? || is_deltaforge,
         kept_tables: keys.kept_tables.value?,
         operations: keys.ops.value?.or(keys.deltaforge_ops.value?),
-        conditions: [keys.conditions.value?, keys.fields.value?].concat(),
+        conditions: [keys.conditions.value?.concat(), keys.fields.value?].concat(),
         demand: keys.demand.value?,
-    };
-    if !is_deltaforge && filter.operations.is_none() && filter.conditions.is_empty() {
-        return Err(reader.refuse(whole, "it keeps everything: expected `ops`, `where` or both"));
-    }
-    Ok(filter)
+    })
 }
 
 fn operations() -> ValueType<Vec<Operation>> {
@@ -125,18 +125,17 @@ fn operations() -> ValueType<Vec<Operation>> {
     list("list of operations", operation).not_empty("one or more of insert, update, delete, truncate")
 }
 
-/// The `where` mapping, which lists the tests that each field must pass.
-fn conditions() -> ValueType<Vec<Condition>> {
-    let fields = entries("`{field: {test: value}}`", tests(), |reader, field, name, tests| {
+/// The `where` mapping, which lists the tests that each field must pass. Gives one list for each field.
+fn conditions() -> ValueType<Vec<Vec<Condition>>> {
+    entries("`{field: {test: value}}`", tests(), |reader, field, name, tests| {
         let (path, tests) = (read_path(reader, field, name), tests.read(reader, field));
         let path = path?;
         let condition = move |test| Condition {
             field: path.clone(),
             test,
         };
-        Ok(tests?.into_iter().map(condition).collect::<Vec<_>>())
-    });
-    fields.map(|fields| fields.concat())
+        Ok(tests?.into_iter().map(condition).collect())
+    })
 }
 
 /// Parses a dotted field name, such as `before.customer.id`, into a path.
@@ -149,16 +148,18 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
         }
         true => Err(reader.refuse_key(
             field,
-            "no field's name: expected one such as `status` or `before.customer.id`",
+            "invalid field name: expected a name such as `status` or `before.customer.id`",
         )),
     }
 }
 
 fn tests() -> ValueType<Vec<Test>> {
-    const TESTS: &str = "a test such as {eq: placed}, of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte";
+    const TESTS: &str = "a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte)";
     mapping(TestKeys::section()).wrap(|reader, field, tests| {
         let keys = match &field.node.value {
-            NodeValue::Mapping(pairs) if pairs.is_empty() => Err(reader.unexpected(field, TESTS, "none".to_owned())),
+            NodeValue::Mapping(pairs) if pairs.is_empty() => {
+                Err(reader.unexpected(field, TESTS, "an empty mapping".to_owned()))
+            }
             NodeValue::Mapping(_) => tests.read(reader, field),
             value => Err(reader.unexpected(field, TESTS, describe(value))),
         }?;
@@ -196,7 +197,7 @@ fn regex(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> Valu
 }
 
 fn literals() -> ValueType<Vec<Literal>> {
-    list("list of values", literal()).not_empty("one value or more")
+    list("list of values", literal()).not_empty("at least one value")
 }
 
 fn literal() -> ValueType<Literal> {
@@ -209,7 +210,7 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
         NodeValue::Integer(number) => return Ok(Literal::Integer(*number)),
         NodeValue::Bool(flag) => return Ok(Literal::Boolean(*flag)),
         NodeValue::Null => Some("write `exists: false` for fields that are null".to_owned()),
-        NodeValue::Float(_) => Some("quote it, with the digits that the field has".to_owned()),
+        NodeValue::Float(_) => Some("quote it, with exactly the same digits as in the field".to_owned()),
         NodeValue::List(_) | NodeValue::Mapping(_) | NodeValue::Tagged => None,
     };
     let (expected, found) = (
@@ -279,7 +280,7 @@ fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Pre
     keys.value.value?;
     let mut read = |test: ValueType<Test>| match whole.child("value") {
         Some(value) => test.read(reader, &value),
-        None => Err(reader.missing(whole, "value", "what the field is held against")),
+        None => Err(reader.missing(whole, "value", "the value to compare the field with")),
     };
     let test = match keys.op.value? {
         // DeltaForge ignores `value` for the existence tests.

@@ -73,7 +73,10 @@ fn token() -> ValueType<SecretString> {
         .expecting("the token")
         .then(|reader, field, token| match HeaderValue::from_str(&token) {
             Ok(_) if !token.is_empty() => Ok(SecretString::from(token)),
-            _ => Err(reader.refuse(field, "no token: expected visible text")),
+            _ => Err(reader.refuse(
+                field,
+                "the token is empty or not valid in an HTTP header: expected printable text",
+            )),
         })
 }
 
@@ -81,7 +84,7 @@ pub(super) fn tls() -> Key<Ssl> {
     let tls = mapping(TlsKeys::section().build()).then(|reader, field, ssl| {
         match ssl.client_cert.is_some() == ssl.client_key.is_some() {
             true => Ok(ssl),
-            false => Err(reader.refuse(field, "`cert` and `key` go together: expected both, or none")),
+            false => Err(reader.refuse(field, "only one of `cert` and `key` is set: set both or neither")),
         }
     });
     tls.or_defaults()
@@ -105,21 +108,24 @@ pub(crate) const RESERVED_HEADERS: [&str; 9] = [
 pub(super) fn headers() -> ValueType<Vec<(String, SecretString)>> {
     entries("`{header: text}`", secret("text"), |reader, field, name, values| {
         let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else {
-            return Err(reader.refuse(field, "its name is none of an HTTP header"));
+            return Err(reader.refuse(field, "the name is not a valid HTTP header name"));
         };
         if RESERVED_HEADERS.contains(&name.as_str()) {
-            return Err(reader.refuse(field, "a header that each request sets by itself: remove it"));
+            return Err(reader.refuse(field, "the HTTP client sets this header itself: remove it"));
         }
         let value = values.read(reader, field)?;
         match HeaderValue::from_str(&value) {
             Ok(_) => Ok((name.as_str().to_owned(), SecretString::from(value))),
-            Err(_) => Err(reader.refuse(field, "its value is none of an HTTP header: expected visible text")),
+            Err(_) => Err(reader.refuse(
+                field,
+                "the value is not valid in an HTTP header: expected printable text",
+            )),
         }
     })
 }
 
 /// The message for credentials in the URL of a client that has the key `auth`.
-pub(super) const USE_AUTH: &str = "it has a user in it: write `auth` instead, which is never logged";
+pub(super) const USE_AUTH: &str = "the URL contains credentials: use `auth` instead, which is never logged";
 
 /// A URL without credentials, query or fragment. `if_credentials` is the message for a URL that has credentials.
 pub(super) fn base_url(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {

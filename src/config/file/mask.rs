@@ -22,7 +22,7 @@ keys! {
         tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
         /// Which values are [masked](#masking), and how.
         rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().then(build_rule)))
-            .not_empty("one rule or more")
+            .not_empty("at least one rule")
             .then(check_overlaps)
             .expecting("a list of rules such as {path: payload.email, action: remove}")
             .required(),
@@ -87,7 +87,7 @@ fn check_overlaps(reader: &mut FileReader<'_>, field: &FileField<'_>, rules: Vec
             comes_first && (is_same || is_around)
         });
         if let Some((other, outer)) = takes_it {
-            let message = format!("without effect: rules[{other}] is of `{}` already", outer.path);
+            let message = format!("has no effect: rules[{other}] already masks `{}`", outer.path);
             result = Err(reader.refuse(item, message));
         }
     }
@@ -101,7 +101,7 @@ fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRule
         key.allow_if(
             kind == needed_by,
             reader,
-            &format!("without effect: expected `action: {word}` beside it"),
+            &format!("has no effect without `action: {word}`"),
         );
         key.value
     };
@@ -110,15 +110,12 @@ fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRule
     let digits = parameter(keys.digits, ActionKind::Round, "round");
     let action = match kind {
         ActionKind::Remove => MaskAction::Remove,
-        ActionKind::Replace => {
-            value?.ok_or_else(|| reader.missing(whole, "value", "what is to stand there instead"))?
-        }
+        ActionKind::Replace => value?.ok_or_else(|| reader.missing(whole, "value", "the replacement value"))?,
         ActionKind::Hash => {
             key?.ok_or_else(|| reader.missing(whole, "key", "the secret key, such as `${MASK_KEY}`"))?
         }
-        ActionKind::Round => {
-            digits?.ok_or_else(|| reader.missing(whole, "digits", "how many digits are kept behind the point"))?
-        }
+        ActionKind::Round => digits?
+            .ok_or_else(|| reader.missing(whole, "digits", "the number of digits to keep after the decimal point"))?,
     };
     let path = keys.path.value?;
     Ok(MaskRule { path, action })
@@ -133,7 +130,7 @@ pub(super) fn event_path() -> ValueType<EventPath> {
             let problem = FileProblem::Unexpected {
                 expected: PATH.to_owned(),
                 found: text.found(),
-                remedy: Some(format!("a path has {err}")),
+                remedy: Some(format!("{err}")),
             };
             reader.report(field, problem)
         })
@@ -175,7 +172,8 @@ fn hash_key() -> ValueType<SecretString> {
         }
         if key.len() < LEAST_KEY_BYTES {
             let message = format!(
-                "shorter than {LEAST_KEY_BYTES} bytes: such a key can be found by trying, and the values with it"
+                "the key is shorter than {LEAST_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
+                 guess the masked values"
             );
             reader.note(field, message);
         }

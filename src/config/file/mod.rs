@@ -126,7 +126,8 @@ fn api_version() -> ValueType<()> {
 }
 
 fn name() -> ValueType<String> {
-    const NAME: &str = "a name of a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit, 63 at most";
+    const NAME: &str =
+        "a name of at most 63 characters from a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit";
     let name = checked(like("name", "^[a-z0-9][a-z0-9._-]{0,62}$"), NAME, |name| {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         name.len() <= 63
@@ -149,7 +150,7 @@ fn config<T: 'static>(section: Section<T>, expected: &str) -> Section<T> {
     Section::of(mapping(section).expecting(expected).required().named("config"))
 }
 
-const IGNORED: &str = "accepted without effect";
+const IGNORED: &str = "accepted, but has no effect in tailpost";
 
 /// A DeltaForge key that has no effect in tailpost. It takes any value, and adds a note.
 fn ignored(name: &'static str) -> Key<()> {

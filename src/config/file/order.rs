@@ -36,12 +36,13 @@ pub(super) fn check(reader: &mut FileReader<'_>, source: &SourceConfig, inspecto
         });
         let taken: Vec<(usize, &str)> = taken.collect();
         let Some((index, outbox)) = taken.first() else { continue };
-        let taken_first = format!("processors[{index}] takes what is of `{outbox}` before this one can see it");
+        let taken_first =
+            format!("processors[{index}] takes the events of `{outbox}` before this processor can see them");
         let kind = inspector.kind;
         if taken.len() == wanted.len() {
             let message = format!(
-                "{taken_first}: put processors of type `{kind}` in front of those of type `outbox`, or name only ordinary tables \
-                 in `tables`"
+                "{taken_first}: put processors of type `{kind}` before those of type `outbox`, or name only \
+                 ordinary tables in `tables`"
             );
             reader.refuse(&inspector.at, message);
         } else {
@@ -61,7 +62,7 @@ pub(super) fn check_names(reader: &mut FileReader<'_>, source: &SourceConfig, na
         let is_other = |outbox: &Selected| can_tell(pattern, outbox) && !overlap(pattern, outbox);
         if !outboxes.is_empty() && outboxes.iter().all(is_other) {
             let message = format!(
-                "matches no outbox of the source, which has {}: what no processor takes is unroutable",
+                "matches no outbox of the source, which has {}: events that no processor takes are unroutable",
                 known.join(", ")
             );
             reader.note(field, message);

@@ -10,7 +10,8 @@ use crate::config::reader::{FileField, FileReader, Read};
 pub(super) fn processors() -> ValueType<Vec<Processor>> {
     let types = TypeKey {
         what: "processor type",
-        meaning: "`outbox` turns outbox events into records. `filter` drops events. `mask` hides sensitive values. `validate` checks events.",
+        meaning: "`outbox` turns outbox events into records. `filter` drops events. `mask` hides sensitive values. \
+                  `validate` checks events.",
         choices: vec![
             Choice::new(&["outbox"], outbox::section().map(Box::new).map(Processor::Outbox)),
             Choice::new(&["filter"], filter::section().map(Box::new).map(Processor::Filter)),
@@ -40,7 +41,7 @@ pub(super) fn check_id(reader: &mut FileReader<'_>, id: &mut KeyValue<String>) {
         id.allow_if(
             is_new,
             reader,
-            "another processor has this id: expected one of its own, or none",
+            "another processor has this id: choose another id, or remove the key",
         );
     }
 }
@@ -63,7 +64,9 @@ fn record_order(
                 if let Some(earlier) = takes_all {
                     reader.note(
                         &item,
-                        format!("never reached: processors[{earlier}] takes every outbox"),
+                        format!(
+                            "no event reaches this processor: processors[{earlier}] takes the events of every outbox"
+                        ),
                     );
                 }
                 if outbox.tables.iter().all(|pattern| pattern.as_str() == "*") {

@@ -114,7 +114,9 @@ fn commit_policy() -> ValueType<Mode> {
     mapping(CommitPolicyKeys::section()).wrap(|reader, field, policy| {
         match reader.facts.sink_count {
             None => {}
-            Some(0 | 1) if reader.is_deltaforge() => reader.note(field, "accepted without effect: there is one sink"),
+            Some(0 | 1) if reader.is_deltaforge() => {
+                reader.note(field, "accepted, but has no effect with only one sink")
+            }
             Some(0 | 1) => {
                 reader.refuse_key(field, "has no effect with one sink: remove it");
             }
@@ -137,11 +139,12 @@ fn resolve_quorum(
     match (keys.mode.value?, keys.quorum.value?.zip(keys.quorum.at())) {
         (Mode::Quorum(_), Some((size, _))) if size <= sinks => Ok(Mode::Quorum(size)),
         (Mode::Quorum(_), Some((size, at))) => {
-            let expected = format!("at most {sinks}, as many as there are sinks");
+            let expected = format!("at most {sinks}, the number of sinks");
             Err(reader.unexpected(at, expected, size.to_string()))
         }
         (Mode::Quorum(_), None) => {
-            let message = format!("`mode: quorum` needs `quorum: N`: how many of the {sinks} sinks must have an event");
+            let message =
+                format!("`mode: quorum` needs `quorum: N`: how many of the {sinks} sinks must acknowledge an event");
             Err(reader.refuse(whole, message))
         }
         (_, Some((_, at))) => Err(reader.refuse_key(at, "has no effect without `mode: quorum`: remove it")),
@@ -155,11 +158,11 @@ fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
         let Some(second_id) = id(second) else { continue };
         let before = &sinks[..index];
         if before.iter().any(|first| id(first).as_ref() == Some(&second_id)) {
-            let message = format!("the id `{second_id}` is also that of a sink before it: expected distinct ones");
+            let message = format!("an earlier sink also has the id `{second_id}`: give each sink its own id");
             reader.refuse(&second.at, message);
         }
         if let Some(place) = before.iter().find_map(|first| same_lines(first, second)) {
-            let message = format!("a sink before it writes to {place} too: expected one sink for it");
+            let message = format!("an earlier sink also writes to {place}: only one sink may write there");
             reader.refuse(&second.at, message);
         }
     }
@@ -184,11 +187,10 @@ fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]
             continue;
         };
         let message = match mode {
-            Mode::All if !required => {
-                "clashes with `commit_policy: {mode: all}`, by which the position waits for each sink"
-            }
+            Mode::All if !required => "clashes with `commit_policy: {mode: all}`, which makes every sink required",
             Mode::Quorum(_) => {
-                "has no effect with `commit_policy: {mode: quorum}`, by which any of the sinks count: remove it"
+                "has no effect with `commit_policy: {mode: quorum}`, where every sink counts toward the quorum: \
+                 remove it"
             }
             _ => continue,
         };
@@ -198,7 +200,8 @@ fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]
         && sinks.iter().all(|sink| !sink.is_required())
         && let Some(at) = sinks.iter().find_map(|sink| sink.required.at())
     {
-        let message = "no sink is required, so that nothing would make sure of any event: expected at least one without `required: false`, or `commit_policy: {mode: quorum, quorum: 1}`";
+        let message = "no sink is required, so any event could be lost: remove `required: false` from at least one \
+                       sink, or set `commit_policy: {mode: quorum, quorum: 1}`";
         reported = Some(reader.refuse_key(at, message));
     }
     match (reported, mode) {
@@ -213,11 +216,13 @@ fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]
 fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     for sink in &sinks.further {
         if matches!(sink.facts.exactly_once, Ok(true)) {
-            let message = "`exactly_once: true` of a sink that does not lead: the position is in the transactions of one sink, the first of type `kafka` that is required";
+            let message = "only the first required sink of type `kafka` can have `exactly_once: true`, because the \
+                           checkpoint is stored in that sink's transactions";
             reader.refuse(&sink.at, message);
         } else {
             for at in &sink.facts.transaction_keys {
-                let message = "has no effect: no record of this sink is sent in a transaction, and the position is kept by the first sink of type `kafka`: remove it";
+                let message = "has no effect: this sink uses no transactions, and only the first required sink of \
+                               type `kafka` can store the checkpoint; remove it";
                 reader.refuse_key(at, message);
             }
         }
@@ -226,12 +231,14 @@ fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
         return;
     }
     if let Ok(CommitPolicy::Quorum(_)) = sinks.policy {
-        let message = "`exactly_once: true` clashes with `commit_policy: {mode: quorum}`: the position is in the transactions of this sink, whatever the others have";
+        let message = "`exactly_once: true` clashes with `commit_policy: {mode: quorum}`: this sink's transactions \
+                       move the checkpoint without waiting for other sinks";
         reader.refuse(&sinks.leading.at, message);
         return;
     }
     for sink in sinks.further.iter().filter(|sink| sink.is_required()) {
-        let message = "clashes with `exactly_once: true` of another sink, whose transactions move the position without waiting for this one: write `required: false`, or give it a pipeline of its own";
+        let message = "this sink cannot be required, because another sink has `exactly_once: true` and moves the \
+                       checkpoint without waiting: write `required: false`, or move this sink to its own pipeline";
         reader.refuse(&sink.at, message);
     }
 }

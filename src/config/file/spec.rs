@@ -101,7 +101,8 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
         reader.note(
             &at,
-            "it selects outbox events, but no processor of type `outbox` takes them: each will be unroutable",
+            "the source selects outbox events, but there is no processor of type `outbox`: all these events will be \
+             unroutable",
         );
     }
     let (sink, further_sinks, commit_policy) = whole_sinks(keys.sinks.value?, &errors)?;
@@ -112,7 +113,8 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     {
         return Err(reader.refuse(
             &at,
-            "the sink writes its records to stdout: expected `{type: file, config: {path: ...}}`",
+            "dispatch records cannot go to stdout, because a sink writes its records there: write `{type: file, \
+             config: {path: ...}}`",
         ));
     }
     Ok(Spec {
@@ -143,7 +145,7 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
         for at in take(&mut reader.facts.json_column_keys) {
             reader.note(
                 &at,
-                "without effect on MariaDB, whose JSON columns are LONGTEXT, which stays as it is",
+                "has no effect on MariaDB: its JSON columns are LONGTEXT, and tailpost does not compact text",
             );
         }
     }
@@ -151,7 +153,7 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
         if !source.selects_outbox_tables() {
             return Err(reader.refuse(
                 &at,
-                "without effect: expected `outbox.tables` of the source, whose rows can be updated",
+                "has no effect, because only rows can be updated and the source has no `outbox.tables`: remove it",
             ));
         }
         source.set_on_update(on_update);
@@ -169,7 +171,7 @@ fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
         for at in take(&mut reader.facts.retry_keys) {
             reader.refuse_key(
                 &at,
-                "has no effect: only a sink of type `http` tries each event by itself",
+                "has no effect: only a sink of type `http` retries single events, and the pipeline has no such sink",
             );
         }
     }
@@ -177,7 +179,8 @@ fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
         for at in take(&mut reader.facts.topic_keys) {
             reader.refuse_key(
                 &at,
-                "has no effect: a sink of type `http` has no topics and partitions, and sends to its `url`, a template",
+                "has no effect: a sink of type `http` has no topics or partitions; use event fields in its `url` \
+                 instead",
             );
         }
     }
@@ -193,7 +196,11 @@ fn check_checkpoint_sink(
         && written.checkpoint != Checkpoint::File
         && sinks.leading.kind != SinkKind::Kafka
     {
-        reader.refuse(&written.type_at, "kept by the cluster of a sink of type `kafka` that the position waits for, which is none of the file's: write `file`");
+        reader.refuse(
+            &written.type_at,
+            "a checkpoint in Kafka needs a required sink of type `kafka`, and the \
+            pipeline has no such sink: write `file`",
+        );
     }
 }
 
@@ -206,15 +213,18 @@ fn check_dead_letter_sinks(
 ) {
     let message = match dead_letter.topic() {
         None if matches!(sinks.leading.facts.exactly_once, Ok(true)) => {
-            "a file is not part of the sink's transactions, which `exactly_once: true` asks for: write `{type: kafka, config: {topic: ...}}`"
+            "`exactly_once: true` needs dead letters in the sink's Kafka transactions, so they cannot go to a file: \
+             write `{type: kafka, config: {topic: ...}}`"
         }
         None => return,
         Some(_) if sinks.are_of_one_cluster() => return,
         Some(_) if sinks.further.is_empty() => {
-            "a topic of the sink's own cluster, and the sink has none: write `{type: sqlite, config: {path: ...}}`"
+            "a dead-letter topic needs a sink of type `kafka`, and the sink has another type: write `{type: sqlite, \
+             config: {path: ...}}`"
         }
         Some(_) => {
-            "a topic of the cluster of all sinks, and not all of them are of type `kafka` with the same `brokers`: write `{type: sqlite, config: {path: ...}}`"
+            "a dead-letter topic needs all sinks to be of type `kafka` with the same `brokers`: write `{type: sqlite, \
+             config: {path: ...}}`"
         }
     };
     reader.refuse(at, message);

@@ -45,7 +45,7 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
                         let example = if err == TemplateError::FieldDefault {
                             ""
                         } else {
-                            "; write `$${` for the characters themselves"
+                            "; write `$${` for a literal `${`"
                         };
                         result = Err(reader.refuse(field, format!("{err}{example}")));
                     }
@@ -96,14 +96,14 @@ pub(super) fn note_unknown_fact(reader: &mut FileReader<'_>, field: &FileField<'
     reader.note(
         field,
         format!(
-            "`{written}` is looked for in a field `source` of the event's own: of a change itself there are `source.name`, \
-             `source.db`, `source.schema` and `source.table`{meant}"
+            "`{written}` is read from the event's own field `source`, because the metadata of a change has only \
+             `source.name`, `source.db`, `source.schema` and `source.table`{meant}"
         ),
     );
 }
 
 /// Kafka's rule for topic names, in the words of an error message.
-const TOPIC: &str = "a topic of a-z, A-Z, 0-9, `.`, `_` and `-`, 1 to 249 characters, neither `.` nor `..`";
+const TOPIC: &str = "a topic name of 1 to 249 characters from a-z, A-Z, 0-9, `.`, `_` and `-`, other than `.` and `..`";
 
 fn is_topic(name: &str) -> bool {
     !name.is_empty() && is_topic_text(name) && name != "." && name != ".."

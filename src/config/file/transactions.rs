@@ -38,14 +38,16 @@ fn resolve_checkpoint(
         (true, None) => Checkpoint::Kafka(CheckpointTopic::default()),
         (false, None) => Checkpoint::File,
         (true, Some(written)) if written.checkpoint == Checkpoint::File => {
-            let message = "`file` clashes with `exactly_once: true` of the sink, which keeps the position in the transactions of its records: write `kafka`, or remove `spec.checkpoint`";
+            let message = "`file` clashes with the sink's `exactly_once: true`, which stores the checkpoint in Kafka \
+                           transactions: write `kafka`, or remove `spec.checkpoint`";
             return Err(reader.refuse(&written.type_at, message));
         }
         (_, Some(written)) => written.checkpoint.clone(),
     };
     if !exactly_once && checkpoint == Checkpoint::File {
         for at in &sink.transaction_keys {
-            let message = "has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`: remove it, or write one of them";
+            let message = "has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`: remove it, \
+                           or set one of these two";
             reader.refuse_key(at, message);
         }
     }
@@ -61,12 +63,13 @@ fn check_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Deli
     if !exactly_once {
         reader.refuse_key(
             &at,
-            "has no effect without `exactly_once: true`: remove it, or write that",
+            "has no effect without `exactly_once: true`: remove it, or set that key in the sink",
         );
     } else if interval * 2 > timeout {
         let (timeout, interval) = (show_duration(timeout), show_duration(interval));
         let message = format!(
-            "expected half of the sink's `transaction.timeout.ms` ({timeout}) at most, found {interval}: the broker aborts what is open for longer"
+            "expected at most half of the sink's `transaction.timeout.ms` ({timeout}), found {interval}: the broker \
+             aborts a transaction that stays open too long"
         );
         reader.refuse(&at, message);
     }
@@ -76,10 +79,7 @@ fn check_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Deli
 fn check_topics(reader: &mut FileReader<'_>, checkpoints: &CheckpointTopic) {
     for (name, at) in std::mem::take(&mut reader.facts.topics) {
         if name == checkpoints.name {
-            reader.refuse(
-                &at,
-                format!("`{name}` keeps the positions of pipelines: expected another topic"),
-            );
+            reader.refuse(&at, format!("`{name}` is the checkpoint topic: choose another topic"));
         }
     }
 }

@@ -79,7 +79,7 @@ keys! {
     struct RequirementKeys -> Requirement {
         /// The event types that the requirement applies to.
         event_types: Option<Vec<PrefixPattern>> = patterns(PrefixPattern::parse)
-            .not_empty("one pattern or more")
+            .not_empty("at least one pattern")
             .optional()
             .default_text("all events, including events without a type"),
         /// The [paths](#masking) of the values in the payload that must exist and must not be null. With `[*]`, each
@@ -92,7 +92,7 @@ keys! {
 keys! {
     struct SequenceKeys -> Sequence {
         /// The field with the event's sequence number.
-        field: Vec<String> = field().expecting("the field with an event's number").required(),
+        field: Vec<String> = field().expecting("the name of the field with the sequence number").required(),
         /// The fields that identify an aggregate. Each aggregate has its own sequence.
         per: Vec<Vec<String>> = fields().default(["aggregate_id"]),
         /// What to do if an event repeats the highest number so far.
@@ -119,7 +119,7 @@ keys! {
 
 /// The default schema version for schemas in a folder.
 const FOLDER_VERSION: &str = "1.0.0";
-const ITEMS: &str = "one item or more";
+const ITEMS: &str = "at least one item";
 
 pub(super) fn section() -> Section<Validate> {
     ValidateKeys::section().check(check_combinations).then(build)
@@ -127,7 +127,7 @@ pub(super) fn section() -> Section<Validate> {
 
 /// Rejects keys that have no effect without another key.
 fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
-    let needs = |other: &str| format!("without effect: expected {other} beside it");
+    let needs = |other: &str| format!("has no effect without {other}");
     check_id(reader, &mut keys.id);
     if let (Ok(Some(SchemaPlace::Registry(_))), Ok(Some(version)), Some(at)) = (
         &keys.schemas.value,
@@ -153,7 +153,8 @@ fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut
 fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys) -> Read<Validate> {
     let checks_payload = keys.schemas.is_set() || keys.require.is_set() || keys.unique.is_set();
     if !checks_payload && !keys.require_fields.is_set() && !keys.sequence.is_set() {
-        let message = "it takes everything: expected `schemas`, `require`, `require_fields`, `sequence` or `unique`";
+        let message = "the processor has no rule and would accept every event: expected `schemas`, `require`, \
+                       `require_fields`, `sequence` or `unique`";
         return Err(reader.refuse(whole, message));
     }
     let (version, default_version) = (keys.version.value?, keys.default_version.value?);
@@ -183,12 +184,15 @@ fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys)
 /// `schemas` must have exactly one of `folder` and `registry`.
 fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SchemaPlaceKeys) -> Read<SchemaPlace> {
     if let Some(at) = keys.registry.at().filter(|_| keys.folder.is_set()) {
-        return Err(reader.refuse(at, "clashes with `folder`: schemas have one place; remove one of them"));
+        return Err(reader.refuse(at, "clashes with `folder`: set only one of `folder` and `registry`"));
     }
     match (keys.folder.value?, keys.registry.value?) {
         (Some(folder), _) => Ok(SchemaPlace::Folder(folder)),
         (None, Some(registry)) => Ok(SchemaPlace::Registry(Arc::new(registry))),
-        (None, None) => Err(reader.refuse(whole, "schemas of no place: expected `folder` or `registry`")),
+        (None, None) => Err(reader.refuse(
+            whole,
+            "the location of the schemas is missing: expected `folder` or `registry`",
+        )),
     }
 }
 
@@ -199,7 +203,7 @@ fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: Strin
         for fault in faults {
             reported = Some(reader.refuse(field, fault.to_string()));
         }
-        reported.unwrap_or_else(|| reader.refuse(field, "no schemas"))
+        reported.unwrap_or_else(|| reader.refuse(field, "the folder contains no schemas"))
     })
 }
 
@@ -237,7 +241,7 @@ fn field() -> ValueType<Vec<String>> {
             false => Ok(path),
             true => Err(reader.refuse(
                 field,
-                "no field's name: expected one such as `event_type` or `meta.version`",
+                "invalid field name: expected a name such as `event_type` or `meta.version`",
             )),
         }
     })

@@ -39,7 +39,8 @@ macro_rules! keys {
             fn section($($($parameter: $Parameter),*)?) -> $crate::config::key::Section<Self> {
                 use $crate::config::key::{Section, SectionPart};
                 // One statement for all parts, so that a field's name cannot hide a function that a later part calls.
-                let ($($field,)*) = ($(SectionPart::<$Type>::declared($part, stringify!($field), concat!($($text),*)),)*);
+                let ($($field,)*) =
+                    ($(SectionPart::<$Type>::declared($part, stringify!($field), concat!($($text),*)),)*);
                 Section::new([$($field.descriptions()),*].concat(), move |reader, mapping| {
                     Ok(Self { $($field: $field.read(reader, mapping),)* })
                 })

@@ -135,7 +135,7 @@ pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusiv
 /// A number that may have a fraction. A range that starts at `f64::MIN_POSITIVE` means "above 0".
 pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ValueType<f64> {
     let expected = match *range.start() == f64::MIN_POSITIVE {
-        true => format!("a number above 0, {} at most", range.end()),
+        true => format!("a number above 0 and at most {}", range.end()),
         false => format!("a number from {} to {}", range.start(), range.end()),
     };
     ValueType::new(Takes::Number(range.clone()), move |reader, field| {

@@ -68,7 +68,7 @@ pub enum Dispatches {
 
 /// The remedy for a build that cannot export by OTLP.
 pub const WITHOUT_OTLP: &str =
-    "this tailpost was built without OTLP: build it by `cargo build --release --features otlp`";
+    "this tailpost was built without OTLP: build it with `cargo build --release --features otlp`";
 
 /// The names of the JSON fields that end each line of the audit log and link it into the hash chain.
 pub(crate) const LINK_NAMES: [&str; 3] = ["seq", "prev", "hash"];

@@ -15,10 +15,12 @@ pub fn json_schema() -> Value {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": "urn:tailpost:pipeline-file:v1",
         "title": "Pipeline file of tailpost",
-        "description": "Describes one pipeline, which relays events from the log of PostgreSQL, MySQL or MariaDB to its sinks.",
+        "description": "Describes one pipeline, which relays events from the log of PostgreSQL, MySQL or MariaDB to \
+                        its sinks.",
         "$defs": {
             "placeholder": {
-                "description": "A value from an environment variable or a file: ${NAME}, ${NAME:-default} or ${file:/path}.",
+                "description": "A value from an environment variable or a file: ${NAME}, ${NAME:-default} or \
+                    ${file:/path}.",
                 "type": "string",
                 "pattern": r"\$\{[^}]+\}",
             },

@@ -61,7 +61,7 @@ fn what_a_ledger_cannot_be_is_refused() {
         ),
         (
             "audit: {path: a, names: {status: hash}}",
-            "audit.names.status: `hash` is of each line's end",
+            "audit.names.status: `hash` is reserved for the hash chain",
         ),
         (
             "audit: {path: a, names: {status: sink}}",
@@ -73,11 +73,11 @@ fn what_a_ledger_cannot_be_is_refused() {
         ),
         (
             "audit: {path: a, fields: {status: '${a}'}}",
-            "audit.fields.status: each line has a member `status` already",
+            "audit.fields.status: each line of the audit log already has a member `status`",
         ),
         (
             "audit: {path: a, fields: {continues: '${a}'}}",
-            "audit.fields.continues: each line has a member",
+            "audit.fields.continues: each line of the audit log already has a member",
         ),
         (
             "audit: {path: a, fields: {x: '${a'}}",
@@ -105,7 +105,7 @@ fn what_a_ledger_cannot_be_is_refused() {
         ),
         (
             "dispatches: {type: otlp, config: {endpoint: 'http://u:p@h:4318'}}",
-            "dispatches.config.endpoint: it has a user in it",
+            "dispatches.config.endpoint: the URL contains credentials",
         ),
         ("dispatches: {type: file}", "dispatches.config: missing key"),
         (
@@ -146,7 +146,7 @@ fn dispatch_records_go_to_a_file_to_stdout_or_to_a_collector() {
     let sink = "  sinks: [{type: stdout, config: {id: x}}]\n  dispatches: {type: stdout}\n";
     let line = violation(&format!("{before}{sink}"));
     assert!(
-        line.contains("dispatches: the sink writes its records to stdout"),
+        line.contains("dispatches: dispatch records cannot go to stdout"),
         "{line}"
     );
 }

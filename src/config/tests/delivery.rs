@@ -30,7 +30,9 @@ fn with_a_place_for_dead_letters_they_are_the_default() {
     assert_eq!(policies(&text("{invalid: dead_letter}")), [ErrorPolicy::DeadLetter; 3]);
     assert_eq!(
         notes(&text("{invalid: halt, unroutable: skip, rejected: skip}")),
-        ["7:3: spec.dead_letter: no event goes there: no policy of `errors` is `dead_letter`"]
+        [
+            "7:3: spec.dead_letter: no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`"
+        ]
     );
 }
 
@@ -40,7 +42,7 @@ fn a_dead_letter_without_a_place_is_refused_with_the_remedy() {
         let line = violation(&spec_with(&format!("errors: {{{policy}: dead_letter}}")));
         assert!(
             line.contains(&format!(
-                "spec.errors.{policy}: `dead_letter` has no place to go to: add `spec.dead_letter:"
+                "spec.errors.{policy}: `dead_letter` needs a store for dead letters: add `spec.dead_letter:"
             )),
             "{line}"
         );
@@ -55,9 +57,12 @@ fn a_place_for_dead_letters_follows_its_rules() {
     for (dead_letter, expected) in [
         (
             "{type: kafka, config: {}}",
-            "topic: missing key: expected the topic that dead letters go to",
+            "topic: missing key: expected the topic for dead letters",
         ),
-        ("{type: kafka, config: {topic: 'a/b'}}", "topic: expected a topic of"),
+        (
+            "{type: kafka, config: {topic: 'a/b'}}",
+            "topic: expected a topic name of",
+        ),
         (
             "{type: kafka, config: {topic: a, oversized: skip}}",
             "oversized: expected `halt` or `stub`, found `skip`",
@@ -69,7 +74,7 @@ fn a_place_for_dead_letters_follows_its_rules() {
         ),
         (
             "{type: sqlite, config: {}}",
-            "path: missing key: expected the file that dead letters are kept in",
+            "path: missing key: expected the path of the SQLite file for dead letters",
         ),
         (
             "{type: sqlite, config: {path: a, retention: 5m}}",
@@ -111,9 +116,9 @@ fn whoever_is_told_of_dead_letters_is_named_by_a_url() {
         ("{}", "notify.webhook: missing key: expected an http or https URL"),
         (
             "{webhook: hooks.example}",
-            "webhook: no URL that can be asked: expected an http or https URL",
+            "webhook: the webhook URL is invalid: expected an http or https URL",
         ),
-        ("{webhook: 'ftp://h/secret'}", "webhook: no URL that can be asked"),
+        ("{webhook: 'ftp://h/secret'}", "webhook: the webhook URL is invalid"),
         ("{webhook: 7}", "webhook: expected an http or https URL, found"),
         (
             "{webhook: 'http://h', interval: 10ms}",
@@ -121,7 +126,7 @@ fn whoever_is_told_of_dead_letters_is_named_by_a_url() {
         ),
         (
             "{webhook: 'http://h', headers: {Host: h}}",
-            "headers.Host: a header that each request sets by itself",
+            "headers.Host: the HTTP client sets this header itself",
         ),
         ("{webhook: 'http://h', every: 1m}", "notify.every: unknown key"),
         ("'http://h'", "notify: expected a mapping, found"),
@@ -239,16 +244,16 @@ fn waits_between_tries_take_any_number_in_their_bounds() {
         ("{multiplier: true}", "expected a number from 1 to 100, found true"),
         (
             "{jitter: [0, 1]}",
-            "jitter[0]: expected a number above 0, 10 at most, found 0",
+            "jitter[0]: expected a number above 0 and at most 10, found 0",
         ),
         ("{jitter: [-0.5, 1]}", "jitter[0]: expected a number above 0"),
         (
             "{jitter: [0.5, 10.1]}",
-            "jitter[1]: expected a number above 0, 10 at most, found 10.1",
+            "jitter[1]: expected a number above 0 and at most 10, found 10.1",
         ),
         (
             "{jitter: [1, 0.5]}",
-            "jitter: expected two factors, the least and the largest, such as [0.5, 1.0], found [1, 0.5]",
+            "jitter: expected two factors, the smaller one first, such as [0.5, 1.0], found [1, 0.5]",
         ),
         ("{jitter: [1]}", "found [1]"),
         ("{jitter: [1, 2, 3]}", "found [1, 2, 3]"),

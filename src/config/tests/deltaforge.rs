@@ -20,18 +20,21 @@ fn keys_without_effect_are_accepted_and_noted_once() {
     for name in ["sharding", "connection_policy", "batch", "schema_sensing", "journal"] {
         let line = format!("  {name}: {{mode: all, deep: [1, {{x: y}}]}}\n");
         let text = theirs("spec:\n", &format!("spec:\n{line}"));
-        assert_eq!(notes(&text), [format!("7:3: spec.{name}: accepted without effect")]);
+        assert_eq!(
+            notes(&text),
+            [format!("7:3: spec.{name}: accepted, but has no effect in tailpost")]
+        );
         let ours = text.replace("deltaforge/v1", "tailpost/v1");
         assert!(violation(&ours).contains("unknown key"), "{name}");
     }
     let text = theirs("spec:\n", "spec:\n  sink_batch_deadline_secs: 5\n");
     assert_eq!(
         notes(&text),
-        ["7:3: spec.sink_batch_deadline_secs: accepted without effect"]
+        ["7:3: spec.sink_batch_deadline_secs: accepted, but has no effect in tailpost"]
     );
     assert_eq!(
         notes(&their_sink("send_timeout_secs: 5")),
-        ["26:9: spec.sinks[0].config.send_timeout_secs: accepted without effect"]
+        ["26:9: spec.sinks[0].config.send_timeout_secs: accepted, but has no effect in tailpost"]
     );
     for line in [
         "snapshot: {mode: never, chunk_size: 5}",
@@ -42,7 +45,9 @@ fn keys_without_effect_are_accepted_and_noted_once() {
         let key = line.split(':').next().unwrap();
         assert_eq!(
             notes(&their_source(line)),
-            [format!("11:7: spec.source.config.{key}: accepted without effect")]
+            [format!(
+                "11:7: spec.source.config.{key}: accepted, but has no effect in tailpost"
+            )]
         );
         assert!(!violations(&source_with(line)).is_empty(), "{line}");
     }
@@ -96,7 +101,7 @@ fn start_position_is_start() {
     ));
     assert!(violation(&source_with("start_position: latest")).contains("unknown key"));
     assert!(
-        violation(&their_source("start: latest\n      start_position: latest")).contains("expected one of the two")
+        violation(&their_source("start: latest\n      start_position: latest")).contains("set only one of the two")
     );
 }
 

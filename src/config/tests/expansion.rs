@@ -77,7 +77,7 @@ fn missing_variables_and_malformed_placeholders_are_violations() {
         ("${}", "empty placeholder"),
         ("${a", "without a closing"),
         ("${a..b}", "empty name in a field's path"),
-        ("${a:-b}", "only a variable has a default"),
+        ("${a:-b}", "only an environment variable can have a default"),
         ("${env:NONE}", "`NONE` is not set"),
         ("${file:/nowhere/x}", "cannot be read"),
         ("~", ""),

@@ -61,7 +61,7 @@ fn two_files_with_one_name_are_refused_and_both_named() {
     let second = file(folder.path(), "b.yaml", "same");
     let errors = load_all(&[folder.path().to_owned()], &environment()).unwrap_err();
     let expected = format!(
-        "{}:4:9: metadata.name: pipeline `same` is also in {}: expected one file for a name",
+        "{}:4:9: metadata.name: the pipeline name `same` is also used in {}: give each pipeline its own name",
         second.display(),
         first.display()
     );
@@ -89,7 +89,7 @@ fn two_files_with_one_server_id_for_one_server_are_refused() {
     let second = write("f", "mariadb://v:p@h:3306/y", "server_id: 5");
     let errors = load_all(&[folder.path().to_owned()], &environment()).unwrap_err();
     let expected = format!(
-        "{}: spec.source.config.server_id: server id 5 is also in {}, for the same server: expected distinct ones",
+        "{}: spec.source.config.server_id: server id 5 is also used in {}, for the same server: give each pipeline its own `server_id`",
         second.display(),
         first.display()
     );
@@ -118,7 +118,7 @@ fn two_files_with_one_transactional_id_for_one_kafka_are_refused() {
     let second = write("f", "k2:9092", &once("transactional_id: tx"));
     let errors = load_all(&[folder.path().to_owned()], &environment()).unwrap_err();
     let expected = format!(
-        "{}: spec.sinks[0].config.transactional_id: transactional id `tx` is also in {}, for the same brokers: expected distinct ones",
+        "{}: spec.sinks[0].config.transactional_id: transactional id `tx` is also used in {}, for the same brokers: give each pipeline its own `transactional_id`",
         second.display(),
         first.display()
     );
@@ -141,7 +141,7 @@ fn two_files_with_one_audit_ledger_are_refused() {
     let second = write("c", "a.jsonl");
     let errors = load_all(&[folder.path().to_owned()], &environment()).unwrap_err();
     let expected = format!(
-        "{}: spec.audit.path: `a.jsonl` is the ledger of the pipeline in `{}` too: expected a file of its own",
+        "{}: spec.audit.path: `a.jsonl` is also the audit log of the pipeline in `{}`: give each pipeline its own file",
         second.display(),
         first.display()
     );

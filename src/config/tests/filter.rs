@@ -113,9 +113,12 @@ fn what_a_filter_cannot_be_is_refused_in_its_place() {
     for (keys, expected) in [
         (
             "id: a",
-            "7:5: spec.processors[0]: it keeps everything: expected `ops`, `where` or both",
+            "7:5: spec.processors[0]: the filter has no condition and would keep every event: expected `ops`, `where` or both",
         ),
-        ("where: {}", "spec.processors[0]: it keeps everything"),
+        (
+            "where: {}",
+            "spec.processors[0]: the filter has no condition and would keep every event",
+        ),
         (
             "op: [insert]\nwhere: {a: {eq: b}}",
             "8:5: spec.processors[0].op: unknown key; did you mean `ops`?",
@@ -146,7 +149,7 @@ fn what_a_filter_cannot_be_is_refused_in_its_place() {
         ("where: [a]", "processors[0].where: expected a mapping"),
         (
             "where: {status: placed}",
-            "8:21: spec.processors[0].where.status: expected a test such as {eq: placed}, of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte, found `placed`",
+            "8:21: spec.processors[0].where.status: expected a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte), found `placed`",
         ),
         (
             "where: {status: {}}",
@@ -171,18 +174,15 @@ fn what_a_filter_cannot_be_is_refused_in_its_place() {
         ),
         (
             "where: {a: {in: []}}",
-            "where.a.in: expected one value or more, found an empty list",
+            "where.a.in: expected at least one value, found an empty list",
         ),
         ("where: {a: {in: b}}", "where.a.in: expected a list"),
         ("where: {a: {exists: 1}}", "where.a.exists: expected true or false"),
-        (
-            "where: {a: {regex: '('}}",
-            "where.a.regex: no regular expression that can be used",
-        ),
+        ("where: {a: {regex: '('}}", "where.a.regex: invalid regular expression"),
         ("where: {a: {regex: 5}}", "where.a.regex: expected text"),
         (
             "where: {a..b: {eq: x}}",
-            "no field's name: expected one such as `status`",
+            "invalid field name: expected a name such as `status`",
         ),
         (
             "ops: [insert]\nid: ''",
@@ -211,7 +211,7 @@ fn a_filter_takes_no_outbox() {
     let text = ours("ops: [insert]").replace("tables: [orders]", "tables: [orders], outbox: {prefixes: [a]}");
     let all = notes(&text);
     assert_eq!(all.len(), 1, "{all:#?}");
-    assert!(all[0].contains("no processor of type `outbox` takes them"), "{all:#?}");
+    assert!(all[0].contains("there is no processor of type `outbox`"), "{all:#?}");
     let behind = text.replace(
         "  sinks:",
         "  - {type: outbox}\n  - {type: filter, id: b, ops: [delete]}\n  sinks:",
@@ -279,7 +279,7 @@ fn what_a_deltaforge_filter_cannot_be_is_refused() {
         ),
         (
             "fields: [{path: a, op: regex, value: '('}]",
-            "fields[0].value: no regular expression",
+            "fields[0].value: invalid regular expression",
         ),
         (
             "fields: [{path: a, op: eq, value: 1, flags: i}]",

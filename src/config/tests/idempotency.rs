@@ -33,7 +33,7 @@ fn an_idempotency_key_is_a_field_or_what_it_is_a_hash_of() {
     for (keys, expected) in [
         (
             "idempotency_header: a",
-            ".idempotency_header: without effect: expected `idempotency_key` beside it",
+            ".idempotency_header: has no effect without `idempotency_key`",
         ),
         (
             "idempotency_key: ''",
@@ -42,7 +42,7 @@ fn an_idempotency_key_is_a_field_or_what_it_is_a_hash_of() {
         ("idempotency_key: {}", ".idempotency_key.sha256: missing key"),
         (
             "idempotency_key: {sha256: []}",
-            ".idempotency_key.sha256: expected one template or more",
+            ".idempotency_key.sha256: expected at least one template",
         ),
         (
             "idempotency_key: {sha256: ['${a']}",
@@ -54,7 +54,7 @@ fn an_idempotency_key_is_a_field_or_what_it_is_a_hash_of() {
         ),
         (
             "idempotency_key: a\nadditional_headers: {idempotency-key: b}",
-            ".idempotency_key: another header is called `idempotency-key`: expected `idempotency_header` with a name",
+            ".idempotency_key: another header is called `idempotency-key`: set `idempotency_header` to a different name",
         ),
     ] {
         let line = violation(&outbox_with(keys));

@@ -94,7 +94,7 @@ fn what_a_rule_cannot_be_is_refused_in_its_place() {
         ),
         (
             "path: a, action: replace",
-            ".value: missing key: expected what is to stand there instead",
+            ".value: missing key: expected the replacement value",
         ),
         (
             "path: a, action: hash",
@@ -103,15 +103,15 @@ fn what_a_rule_cannot_be_is_refused_in_its_place() {
         ("path: a, action: round", ".digits: missing key"),
         (
             "path: a, action: remove, value: x",
-            ".value: without effect: expected `action: replace` beside it",
+            ".value: has no effect without `action: replace`",
         ),
         (
             "path: a, action: replace, value: x, key: y234567890123456",
-            ".key: without effect: expected `action: hash`",
+            ".key: has no effect without `action: hash`",
         ),
         (
             "path: a, action: hash, key: y234567890123456, digits: 1",
-            ".digits: without effect: expected `action: round`",
+            ".digits: has no effect without `action: round`",
         ),
         (
             "path: a, action: replace, value: [x]",
@@ -147,9 +147,9 @@ fn what_a_rule_cannot_be_is_refused_in_its_place() {
         ),
         (
             "path: 'a..b', action: remove",
-            "found `a..b`; a path has a name behind each dot, and `..` is not supported",
+            "found `a..b`; a name must follow each dot, and `..` is not supported",
         ),
-        ("path: 'a.*', action: remove", "a path has a name in quotes"),
+        ("path: 'a.*', action: remove", "a name must be quoted"),
         ("path: a, action: remove, with: x", ".with: unknown key"),
     ] {
         let line = violation(&with_rules(&[rule]));
@@ -160,7 +160,7 @@ fn what_a_rule_cannot_be_is_refused_in_its_place() {
     }
     assert!(violation(&file("    - {type: mask}")).contains("processors[0].rules: missing key"));
     assert!(
-        violation(&file("    - {type: mask, rules: []}")).contains("expected one rule or more, found an empty list")
+        violation(&file("    - {type: mask, rules: []}")).contains("expected at least one rule, found an empty list")
     );
     let on_mismatch = file("    - {type: mask, rules: [{path: a, action: remove}], on_mismatch: halt}");
     assert!(violation(&on_mismatch).contains("expected `reject` or `ignore`, found `halt`"));
@@ -186,7 +186,7 @@ fn a_rule_that_another_leaves_nothing_for_is_refused() {
             None => assert_eq!(violations(&text), Vec::<String>::new(), "{text}"),
             Some(culprit) => {
                 let expected = format!(
-                    "processors[0].rules[{culprit}]: without effect: rules[{}] is of `a",
+                    "processors[0].rules[{culprit}]: has no effect: rules[{}] already masks `a",
                     1 - culprit
                 );
                 assert!(violation(&text).contains(&expected), "{text}");
@@ -200,7 +200,10 @@ fn a_short_key_is_noted_and_not_shown() {
     let text = with_rules(&["path: a, action: hash, key: hunter2"]);
     let notes = notes(&text);
     assert_eq!(notes.len(), 1);
-    assert!(notes[0].contains("rules[0].key: shorter than 16 bytes"), "{notes:?}");
+    assert!(
+        notes[0].contains("rules[0].key: the key is shorter than 16 bytes"),
+        "{notes:?}"
+    );
     assert!(!notes[0].contains("hunter2"));
 }
 
@@ -240,8 +243,8 @@ fn a_processor_that_never_sees_the_outbox_events_that_it_is_for_is_refused() {
             let text = in_order(&[("outbox", outbox), (kind, tables)]);
             let line = violation(&text);
             let expected = format!(
-                "spec.processors[1]: processors[0] takes what is of `{taken}` before this one can see it: put processors of type \
-                 `{kind}` in front of those of type `outbox`, or name only ordinary tables in `tables`"
+                "spec.processors[1]: processors[0] takes the events of `{taken}` before this processor can see them: put processors of type \
+                 `{kind}` before those of type `outbox`, or name only ordinary tables in `tables`"
             );
             assert!(line.contains(&expected), "{text}{line}");
         }
@@ -252,13 +255,13 @@ fn a_processor_that_never_sees_the_outbox_events_that_it_is_for_is_refused() {
         ] {
             let text = in_order(&[("outbox", outbox), (kind, tables), ("outbox", "")]);
             let notes = notes(&text);
-            assert!(!notes.iter().any(|note| note.contains("can see it")), "{notes:?}");
+            assert!(!notes.iter().any(|note| note.contains("can see them")), "{notes:?}");
         }
         let text = in_order(&[("outbox", "orders_outbox"), (kind, ""), ("outbox", "")]);
         let noted = notes(&text);
         assert!(
             noted[0].ends_with(
-                "spec.processors[1]: processors[0] takes what is of `shop.orders_outbox` before this one can see it"
+                "spec.processors[1]: processors[0] takes the events of `shop.orders_outbox` before this processor can see them"
             ),
             "{noted:?}"
         );

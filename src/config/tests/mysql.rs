@@ -153,12 +153,15 @@ fn values_out_of_their_rules_are_refused() {
         ("start: {gtid: 'a:1'}", "expected a GTID set such as"),
         ("start: {gtid: 0-1}", "expected a GTID set such as"),
         ("start: {gtid: 5}", "start.gtid: expected text, found the number 5"),
-        ("start: {pos: 4}", "`pos` without `file`: expected a binlog file's name"),
+        ("start: {pos: 4}", "`pos` without `file`: expected a binlog file name"),
         (
             "start: {gtid: 0-1-1, file: b.000001}",
-            "both a GTID and a place in a file",
+            "`gtid` cannot be combined with `file` or `pos`",
         ),
-        ("start: {gtid: 0-1-1, pos: 4}", "both a GTID and a place in a file"),
+        (
+            "start: {gtid: 0-1-1, pos: 4}",
+            "`gtid` cannot be combined with `file` or `pos`",
+        ),
         (
             "start: {file: binlog.000123, pos: 3}",
             "start.pos: expected a whole number from 4 to 4294967295, found 3",
@@ -169,15 +172,15 @@ fn values_out_of_their_rules_are_refused() {
         ),
         (
             "start: {file: binlog, pos: 4}",
-            "start.file: expected a binlog file's name such as binlog.000123, found `binlog`",
+            "start.file: expected a binlog file name such as binlog.000123, found `binlog`",
         ),
-        ("start: {file: binlog.123}", "expected a binlog file's name"),
-        ("start: {file: '.000123'}", "expected a binlog file's name"),
+        ("start: {file: binlog.123}", "expected a binlog file name"),
+        ("start: {file: '.000123'}", "expected a binlog file name"),
         (
             "start: {file: /var/lib/mysql/binlog.000123}",
-            "expected a binlog file's name",
+            "expected a binlog file name",
         ),
-        ("start: {file: binlog.000123x}", "expected a binlog file's name"),
+        ("start: {file: binlog.000123x}", "expected a binlog file name"),
         ("start: {file: b.000001, position: 4}", "unknown key"),
         ("server_di: 5", "unknown key; did you mean `server_id`?"),
     ] {
@@ -247,27 +250,31 @@ fn what_belongs_to_the_other_database_is_refused_by_name() {
         ("publication: p", "publication: `publication`"),
         ("create: false", "create: `create`"),
         ("failover: true", "failover: `failover`"),
-        ("start: {lsn: 0/10}", "start.lsn: `start` at an lsn"),
+        ("start: {lsn: 0/10}", "start.lsn: `start.lsn`"),
     ] {
         let line = violation(&mysql_source_with(line));
         assert!(
-            line.ends_with(&format!("spec.source.config.{what} belongs to PostgreSQL: remove it")),
+            line.ends_with(&format!(
+                "spec.source.config.{what} applies only to PostgreSQL sources: remove it"
+            )),
             "{line}"
         );
     }
     assert_eq!(
         violation(&mysql_with("{tables: [\"shop.*_outbox\"]}", "{prefixes: [outbox]}")),
-        "12:16: spec.source.config.outbox.prefixes: `outbox.prefixes` belongs to PostgreSQL: remove it"
+        "12:16: spec.source.config.outbox.prefixes: `outbox.prefixes` applies only to PostgreSQL sources: remove it"
     );
     for (line, what) in [
         ("server_id: 1", "server_id: `server_id`"),
-        ("start: {gtid: 0-1-1}", "start.gtid: `start` at a gtid"),
-        ("start: {file: b.000001}", "start.file: `start` at a file"),
-        ("start: {pos: 4}", "start.pos: `start` at a pos"),
+        ("start: {gtid: 0-1-1}", "start.gtid: `start.gtid`"),
+        ("start: {file: b.000001}", "start.file: `start.file`"),
+        ("start: {pos: 4}", "start.pos: `start.pos`"),
     ] {
         let line = violation(&source_with(line));
         assert!(
-            line.ends_with(&format!("spec.source.config.{what} belongs to MySQL: remove it")),
+            line.ends_with(&format!(
+                "spec.source.config.{what} applies only to MySQL sources: remove it"
+            )),
             "{line}"
         );
     }
@@ -285,7 +292,7 @@ fn a_source_with_nothing_to_publish_is_refused() {
         let line = violation(&mysql_with(none, left));
         assert_eq!(
             line,
-            "9:7: spec.source.config: nothing to publish: expected `outbox.tables` or `tables` to name something"
+            "9:7: spec.source.config: nothing to publish: add at least one entry to `outbox.tables` or `tables`"
         );
     }
     for left in ["      tables: [a.b]\n", "      outbox: {tables: [b]}\n"] {
@@ -303,7 +310,9 @@ fn deltaforge_keys_are_those_of_every_source() {
         let key = line.split(':').next().unwrap();
         assert_eq!(
             notes(&theirs(line)),
-            [format!("10:7: spec.source.config.{key}: accepted without effect")]
+            [format!(
+                "10:7: spec.source.config.{key}: accepted, but has no effect in tailpost"
+            )]
         );
     }
     for (line, expected) in [
@@ -377,7 +386,7 @@ fn outboxes_without_a_processor_are_noted() {
     let text = ours_mysql();
     let (processors, sinks) = (text.find("  processors:").unwrap(), text.find("  sinks:").unwrap());
     let text = format!("{}{}", &text[..processors], &text[sinks..]);
-    assert!(notes(&text)[0].contains("it selects outbox events"));
+    assert!(notes(&text)[0].contains("the source selects outbox events"));
     let text = text.replace("      outbox: {tables: [\"shop.*_outbox\"]}\n", "");
     assert_eq!(notes(&text), Vec::<String>::new());
 }

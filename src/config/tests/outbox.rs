@@ -50,7 +50,7 @@ fn a_route_that_cannot_work_is_refused() {
     for (keys, expected) in [
         (
             "topic: a\nroute: {by: a, regex: b, replacement: c}",
-            "processors[0].route: `topic` is there too",
+            "processors[0].route: `route` cannot be combined with `topic`",
         ),
         ("route: {regex: b, replacement: c}", "processors[0].route.by: missing"),
         ("route: {by: a, replacement: c}", "processors[0].route.regex: missing"),
@@ -62,11 +62,11 @@ fn a_route_that_cannot_work_is_refused() {
         ("route: {by: a, regex: '(?!a)b', replacement: c}", "look-around"),
         (
             "route: {by: a, regex: '(a)', replacement: '${2}'}",
-            "`2` is no group of the regular expression: it has `1`",
+            "`2` is not a group of the regular expression; its groups are: `1`",
         ),
         (
             "route: {by: a, regex: '(b)', replacement: 'x.$1'}",
-            "processors[0].route.replacement: `$1` is no group here: write `${1}`",
+            "processors[0].route.replacement: `$1` does not refer to a regex group: write `${1}`",
         ),
         (
             "route: {by: a, regex: b, replacement: 'x$$1'}",
@@ -184,7 +184,7 @@ fn a_compact_payload_is_noted_where_no_column_is_json() {
     };
     let told = notes("mariadb", "compact");
     assert!(
-        told.len() == 1 && told[0].contains("payload_as: without effect on MariaDB"),
+        told.len() == 1 && told[0].contains("payload_as: has no effect on MariaDB"),
         "{told:?}"
     );
     for (database, form) in [("mysql", "compact"), ("mariadb", "expanded")] {
@@ -221,7 +221,9 @@ fn the_gravest_word_on_updates_is_the_source_s() {
     }
     let line = violation(&outbox_with("on_update: warn"));
     assert!(
-        line.contains("on_update: without effect: expected `outbox.tables`"),
+        line.contains(
+            "on_update: has no effect, because only rows can be updated and the source has no `outbox.tables`"
+        ),
         "{line}"
     );
     loaded(&outbox_with("on_update: skip"));
@@ -234,7 +236,7 @@ fn what_would_have_no_effect_is_refused() {
     for (keys, expected) in [
         (
             "key_schema: '{\"type\": \"string\"}'",
-            "key_schema: without effect: expected `key_as: json` beside it",
+            "key_schema: has no effect without `key_as: json`",
         ),
         (
             "key_as: json\nkey_schema: '[1]'",
@@ -247,41 +249,44 @@ fn what_would_have_no_effect_is_refused() {
         ("key_as: json\nkey_schema: {type: string}", "key_schema: expected text"),
         (
             "raw_payload: true\npayload_as: expanded\npayload_schema: '{\"type\": \"string\"}'",
-            "payload_schema: without effect: expected `payload_as: json_string` beside it",
+            "payload_schema: has no effect without `payload_as: json_string`",
         ),
         (
             "payload_schema: '{\"type\": \"string\"}'",
-            "payload_schema: without effect: expected `payload_as: json_string` beside it",
+            "payload_schema: has no effect without `payload_as: json_string`",
         ),
         (
             "raw_payload: true\ndrop_null_members: true",
-            "drop_null_members: without effect: expected `payload_as: compact` or `payload_as: expanded` beside it",
+            "drop_null_members: has no effect without `payload_as: compact` or `payload_as: expanded`",
         ),
         (
             "raw_payload: true\npayload_as: json_string\ndrop_empty_arrays: false",
-            "drop_empty_arrays: without effect: expected `payload_as: compact` or `payload_as: expanded` beside it",
+            "drop_empty_arrays: has no effect without `payload_as: compact` or `payload_as: expanded`",
         ),
         (
             "payload_as: compact\ndrop_null_members: true",
-            "payload_as: without effect in an envelope",
+            "payload_as: has no effect without `raw_payload: true`",
         ),
         ("headers_as: avro", "headers_as: expected `text` or `json`"),
-        ("payload_as: text", "payload_as: without effect in an envelope"),
+        (
+            "payload_as: text",
+            "payload_as: has no effect without `raw_payload: true`",
+        ),
         (
             "raw_payload: false\ntombstone_on_empty: true",
-            "tombstone_on_empty: without effect in an envelope",
+            "tombstone_on_empty: has no effect without `raw_payload: true`",
         ),
         (
             "key: '${a}'\nkeep_empty_key: true",
-            "keep_empty_key: without effect beside `key`",
+            "keep_empty_key: has no effect together with `key`",
         ),
         (
             "header_names: {event_id: a, event_type: a}",
-            "header_names: two headers have one name",
+            "header_names: two headers have the same name",
         ),
         (
             "header_names: {event_id: df-event-type}",
-            "header_names: two headers have one name",
+            "header_names: two headers have the same name",
         ),
         ("header_names: {event_id: ''}", "header_names.event_id: "),
         ("header_names: {event: a}", "header_names.event: unknown key"),
@@ -303,19 +308,19 @@ fn what_would_have_no_effect_is_refused() {
         ),
         (
             "additional_headers: {tailpost-dlq-reason: a}",
-            "additional_headers.tailpost-dlq-reason: a dead letter's own headers are called so",
+            "additional_headers.tailpost-dlq-reason: header names that begin with `tailpost-dlq-` are reserved",
         ),
         (
             "header_names: {event_id: tailpost-dlq-event-id}",
-            "header_names.event_id: a dead letter's own headers are called so",
+            "header_names.event_id: header names that begin with `tailpost-dlq-` are reserved",
         ),
         (
             "envelope_fields: {a: b}",
-            "envelope_fields: without effect in an envelope",
+            "envelope_fields: has no effect without `raw_payload: true`",
         ),
         (
             "envelope_fields: {payload: b}\nraw_payload: true",
-            "envelope_fields.payload: the payload itself is there",
+            "envelope_fields.payload: the name `payload` is reserved",
         ),
         ("envelope_fields: {a: ''}\nraw_payload: true", "envelope_fields.a: "),
         ("payload_as: json\nraw_payload: true", "payload_as: "),

@@ -269,7 +269,7 @@ fn values_out_of_their_rules_are_refused() {
         (with("slot: orders_slot", "slot: a-b"), "slot: expected a slot name"),
         (
             with("publication: orders_pub", "publication: ''"),
-            "publication: expected a publication's name",
+            "publication: expected a publication name",
         ),
         (
             with("publication: orders_pub", &format!("publication: {}", "é".repeat(32))),
@@ -278,28 +278,34 @@ fn values_out_of_their_rules_are_refused() {
         (with("id: k1", "id: ''"), "id: expected text that is not empty"),
         (
             with("default_topic: \"events.unrouted\"", "default_topic: ''"),
-            "expected a topic of",
+            "expected a topic name of",
         ),
         (
             with("default_topic: \"events.unrouted\"", "default_topic: a b"),
-            "expected a topic of",
+            "expected a topic name of",
         ),
         (
             with("default_topic: \"events.unrouted\"", "default_topic: ."),
-            "expected a topic of",
+            "expected a topic name of",
         ),
         (
             with(
                 "default_topic: \"events.unrouted\"",
                 &format!("default_topic: {too_long_topic}"),
             ),
-            "expected a topic of",
+            "expected a topic name of",
         ),
-        (with("topic: \"events.fallback\"", "topic: .."), "expected a topic of"),
-        (with("topic: \"events.fallback\"", "topic: ''"), "expected a topic of"),
+        (
+            with("topic: \"events.fallback\"", "topic: .."),
+            "expected a topic name of",
+        ),
+        (
+            with("topic: \"events.fallback\"", "topic: ''"),
+            "expected a topic name of",
+        ),
         (
             with("topic: \"events.fallback\"", "topic: \"a ${b}\""),
-            "expected a topic of",
+            "expected a topic name of",
         ),
         (with("brokers: ${KAFKA_BROKERS}", "brokers: ''"), "expected `host:port`"),
         (
@@ -459,8 +465,8 @@ fn client_conf_clashes_name_both_sides() {
         ("queue.buffering.max.kbytes", "`spec.delivery.max_in_flight_bytes`"),
         ("delivery.report.only.error", "delivery reports"),
         ("dr_msg_cb", "delivery reports"),
-        ("isolation.level", "topic is read"),
-        ("group.id", "topic is read"),
+        ("isolation.level", "reads the checkpoint topic"),
+        ("group.id", "reads the checkpoint topic"),
     ] {
         let line = violation(&sink_with(&format!("client_conf: {{{property}: 1}}")));
         assert!(
@@ -501,7 +507,7 @@ fn processors_may_be_none_and_share_only_the_default_id() {
     assert_eq!(
         notes(&without),
         [
-            "7:3: spec.source: it selects outbox events, but no processor of type `outbox` takes them: each will be unroutable"
+            "7:3: spec.source: the source selects outbox events, but there is no processor of type `outbox`: all these events will be unroutable"
         ]
     );
     let two = with(
@@ -521,6 +527,6 @@ fn a_processor_behind_one_that_takes_all_is_noted() {
     let text = with("    - type: outbox\n", "    - {type: outbox}\n    - type: outbox\n");
     assert_eq!(
         notes(&text),
-        ["19:7: spec.processors[1]: never reached: processors[0] takes every outbox"]
+        ["19:7: spec.processors[1]: no event reaches this processor: processors[0] takes the events of every outbox"]
     );
 }

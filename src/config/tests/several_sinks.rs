@@ -82,22 +82,22 @@ fn what_would_lose_events_or_mean_nothing_is_refused() {
         (
             &[("stdout", "id: a"), ("http", "id: a")][..],
             "",
-            "spec.sinks[1]: the id `a` is also that of a sink before it: expected distinct ones",
+            "spec.sinks[1]: an earlier sink also has the id `a`: give each sink its own id",
         ),
         (
             &[("file", "id: a"), ("file", "id: b")],
             "",
-            "spec.sinks[1]: a sink before it writes to file `events.jsonl` too: expected one sink for it",
+            "spec.sinks[1]: an earlier sink also writes to file `events.jsonl`: only one sink may write there",
         ),
         (
             &[("stdout", "id: a"), ("stdout", "id: b")],
             "",
-            "spec.sinks[1]: a sink before it writes to standard output too: expected one sink for it",
+            "spec.sinks[1]: an earlier sink also writes to standard output: only one sink may write there",
         ),
         (
             &[("kafka", "id: k"), ("stdout", "id: b")],
             "  dispatches: {type: stdout}\n",
-            "spec.dispatches: the sink writes its records to stdout",
+            "spec.dispatches: dispatch records cannot go to stdout",
         ),
         (
             &[("stdout", "id: a, required: false")],
@@ -117,12 +117,12 @@ fn what_would_lose_events_or_mean_nothing_is_refused() {
         (
             &[("stdout", "id: a"), ("http", "id: b")],
             "  commit_policy: {mode: quorum, quorum: 3}\n",
-            "spec.commit_policy.quorum: expected at most 2, as many as there are sinks, found 3",
+            "spec.commit_policy.quorum: expected at most 2, the number of sinks, found 3",
         ),
         (
             &[("stdout", "id: a"), ("http", "id: b")],
             "  commit_policy: {mode: quorum}\n",
-            "spec.commit_policy: `mode: quorum` needs `quorum: N`: how many of the 2 sinks must have an event",
+            "spec.commit_policy: `mode: quorum` needs `quorum: N`: how many of the 2 sinks must acknowledge an event",
         ),
         (
             &[("stdout", "id: a"), ("http", "id: b")],
@@ -137,12 +137,12 @@ fn what_would_lose_events_or_mean_nothing_is_refused() {
         (
             &[kafka, ("http", "id: b")],
             "",
-            "spec.sinks[1]: clashes with `exactly_once: true` of another sink",
+            "spec.sinks[1]: this sink cannot be required, because another sink has `exactly_once: true`",
         ),
         (
             &[kafka, ("kafka", "id: l, exactly_once: true, required: false")],
             "",
-            "spec.sinks[1]: `exactly_once: true` of a sink that does not lead",
+            "spec.sinks[1]: only the first required sink of type `kafka` can have `exactly_once: true`",
         ),
         (
             &[kafka, ("http", "id: b")],
@@ -157,12 +157,12 @@ fn what_would_lose_events_or_mean_nothing_is_refused() {
         (
             &[("kafka", "id: k"), ("http", "id: b")],
             letters,
-            "spec.dead_letter: a topic of the cluster of all sinks, and not all of them are of type `kafka`",
+            "spec.dead_letter: a dead-letter topic needs all sinks to be of type `kafka`",
         ),
         (
             &[("kafka", "id: k, required: false"), ("http", "id: b")],
             "  checkpoint: {type: kafka}\n",
-            "spec.checkpoint.type: kept by the cluster of a sink of type `kafka` that the position waits for",
+            "spec.checkpoint.type: a checkpoint in Kafka needs a required sink of type `kafka`",
         ),
     ] {
         let text = file(sinks, more);
@@ -192,6 +192,6 @@ fn a_file_of_deltaforge_may_say_the_policy_of_its_one_sink() {
     assert!(
         noted
             .iter()
-            .any(|note| note.ends_with("spec.commit_policy: accepted without effect: there is one sink"))
+            .any(|note| note.ends_with("spec.commit_policy: accepted, but has no effect with only one sink"))
     );
 }

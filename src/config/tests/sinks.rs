@@ -84,7 +84,7 @@ fn an_events_fields_never_say_which_host_it_goes_to() {
     }
     let line = violation(&url("http://ann:secret@h/"));
     assert!(
-        line.contains("write `auth` instead") && !line.contains("secret"),
+        line.contains("use `auth` instead") && !line.contains("secret"),
         "{line}"
     );
 }
@@ -95,32 +95,32 @@ fn values_out_of_their_rules_are_refused() {
         ("method: GET", "method: expected `POST`, `PUT` or `PATCH`, found `GET`"),
         (
             "headers: {host: a}",
-            "headers.host: a header that each request sets by itself: remove it",
+            "headers.host: the HTTP client sets this header itself: remove it",
         ),
-        ("headers: {'a b': a}", "its name is none of an HTTP header"),
-        ("headers: {a: \"x\\ny\"}", "its value is none of an HTTP header"),
+        ("headers: {'a b': a}", "the name is not a valid HTTP header name"),
+        ("headers: {a: \"x\\ny\"}", "the value is not valid in an HTTP header"),
         ("auth: {type: digest}", "authentication `digest` is not supported"),
         ("auth: {type: basic, username: a}", "password: missing key"),
         (
             "auth: {type: basic, username: 'a:b', password: c}",
             "username: expected text without a colon",
         ),
-        ("tls: {cert: a.pem}", "`cert` and `key` go together"),
+        ("tls: {cert: a.pem}", "only one of `cert` and `key` is set"),
         ("batch: {max_bytes: 1MiB}", "max_events: missing key"),
         (
             "concurrency: 0",
             "concurrency: expected a whole number from 1 to 1000, found 0",
         ),
-        ("retry_on: [204]", "retry_on: 204 is also in `success`"),
-        ("halt_on: [500]", "halt_on: 500 is also in `retry_on`"),
+        ("retry_on: [204]", "retry_on: status 204 is also in `success`"),
+        ("halt_on: [500]", "halt_on: status 500 is also in `retry_on`"),
         (
             "success: [99]",
             "success[0]: expected a whole number from 100 to 599, found 99",
         ),
         ("success: [6xx]", "success[0]: expected a status from 100 to 599"),
         ("signature: {secrets: []}", "expected at least one secret"),
-        ("signature: {secrets: [short]}", "too short for a secret"),
-        ("signature: {secrets: ['whsec_!']}", "is not base64"),
+        ("signature: {secrets: [short]}", "the secret is too short"),
+        ("signature: {secrets: ['whsec_!']}", "is not valid base64"),
         (
             "batch: {max_events: 5}, signature: {secrets: [sixteen-bytes-and-more]}",
             "clashes with `batch`",
@@ -170,11 +170,11 @@ fn what_only_a_cluster_has_is_refused_without_one() {
         for (more, expected) in [
             (
                 "  checkpoint: {type: kafka}\n",
-                "checkpoint.type: kept by the cluster of a sink of type `kafka`",
+                "checkpoint.type: a checkpoint in Kafka needs a required sink of type `kafka`",
             ),
             (
                 "  dead_letter: {type: kafka, config: {topic: dead}}\n",
-                "dead_letter: a topic of the sink's own cluster, and the sink has none",
+                "dead_letter: a dead-letter topic needs a sink of type `kafka`, and the sink has another type",
             ),
             (
                 "  delivery: {transaction_interval: 1s}\n",
@@ -196,7 +196,7 @@ fn a_file_of_dead_letters_is_no_part_of_a_transaction() {
     loaded(&file(false));
     let line = violation(&file(true));
     assert!(
-        line.contains("dead_letter: a file is not part of the sink's transactions"),
+        line.contains("dead_letter: `exactly_once: true` needs dead letters in the sink's Kafka transactions"),
         "{line}"
     );
 }
@@ -250,7 +250,7 @@ fn a_member_of_source_that_no_change_has_is_noted() {
         assert_eq!(notes.len(), count, "{notes:?}");
         for note in notes {
             assert!(
-                note.contains("`source.lsn` is looked for in a field `source`"),
+                note.contains("`source.lsn` is read from the event's own field `source`"),
                 "{note}"
             );
         }

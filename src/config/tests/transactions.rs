@@ -35,7 +35,7 @@ fn exactly_once_keeps_the_position_in_kafka() {
     }
     let line = violation(&joined("exactly_once: true", "checkpoint: {type: file}"));
     assert!(
-        line.starts_with("7:22: spec.checkpoint.type: `file` clashes with `exactly_once: true`")
+        line.starts_with("7:22: spec.checkpoint.type: `file` clashes with the sink's `exactly_once: true`")
             && line.contains("write `kafka`"),
         "{line}"
     );
@@ -67,9 +67,12 @@ fn a_checkpoint_in_kafka_takes_its_topic() {
         assert_eq!(loaded.pipeline.transactional_id(), Some("tailpost-order-events"));
     }
     for (checkpoint, expected) in [
-        ("{type: kafka, config: {topic: 'a b'}}", "topic: expected a topic of"),
-        ("{type: kafka, config: {topic: ..}}", "topic: expected a topic of"),
-        ("{type: kafka, config: {topic: ''}}", "topic: expected a topic of"),
+        (
+            "{type: kafka, config: {topic: 'a b'}}",
+            "topic: expected a topic name of",
+        ),
+        ("{type: kafka, config: {topic: ..}}", "topic: expected a topic name of"),
+        ("{type: kafka, config: {topic: ''}}", "topic: expected a topic name of"),
         (
             "{type: kafka, config: {topic: 5}}",
             "topic: expected text, found the number 5",
@@ -188,10 +191,10 @@ fn a_transaction_ends_well_before_its_timeout() {
         (
             "31s",
             "",
-            "half of the sink's `transaction.timeout.ms` (1m) at most, found 31s",
+            "at most half of the sink's `transaction.timeout.ms` (1m), found 31s",
         ),
         ("100ms", "transaction.timeout.ms: 999", "from 1000 to 2147483647"),
-        ("501ms", "transaction.timeout.ms: 1000", "(1s) at most, found 501ms"),
+        ("501ms", "transaction.timeout.ms: 1000", "(1s), found 501ms"),
         ("100ms", "transaction.timeout.ms: 1m", "from 1000 to 2147483647"),
         ("0s", "", "expected 1ms to 1m"),
         ("61s", "transaction.timeout.ms: 600000", "expected 1ms to 1m"),
@@ -207,12 +210,12 @@ fn nothing_else_goes_into_the_topic_of_the_positions() {
     let named = "checkpoint: {type: kafka, config: {topic: events.unrouted}}";
     let line = violation(&spec_with(named));
     assert!(
-        line.contains("spec.processors[0].default_topic: `events.unrouted` keeps the positions"),
+        line.contains("spec.processors[0].default_topic: `events.unrouted` is the checkpoint topic"),
         "{line}"
     );
     let line = violation(&spec_with(&named.replace("unrouted", "fallback")));
     assert!(
-        line.contains("spec.sinks[0].config.topic: `events.fallback` keeps"),
+        line.contains("spec.sinks[0].config.topic: `events.fallback` is the checkpoint topic"),
         "{line}"
     );
     let line = violation(&joined(
@@ -220,11 +223,11 @@ fn nothing_else_goes_into_the_topic_of_the_positions() {
         "dead_letter: {type: kafka, config: {topic: tailpost-checkpoints}}",
     ));
     assert!(
-        line.starts_with("7:46: spec.dead_letter.config.topic: `tailpost-checkpoints` keeps"),
+        line.starts_with("7:46: spec.dead_letter.config.topic: `tailpost-checkpoints` is the checkpoint topic"),
         "{line}"
     );
     let text = sink_with("exactly_once: true").replace("\"${aggregate_type}.${event_type}\"", "tailpost-checkpoints");
-    assert!(violation(&text).contains("spec.processors[0].topic: `tailpost-checkpoints` keeps"));
+    assert!(violation(&text).contains("spec.processors[0].topic: `tailpost-checkpoints` is the checkpoint topic"));
     // Without a checkpoint in Kafka it is a topic like any other.
     loaded(&with("events.fallback", "tailpost-checkpoints"));
 }

@@ -141,39 +141,39 @@ fn what_a_validate_cannot_be_is_refused_in_its_place() {
     for (keys, expected) in [
         (
             "id: a",
-            "processors[0]: it takes everything: expected `schemas`, `require`, `require_fields`, `sequence` or `unique`",
+            "processors[0]: the processor has no rule and would accept every event: expected `schemas`, `require`, `require_fields`, `sequence` or `unique`",
         ),
         (
             "require_fields: []",
-            ".require_fields: expected one item or more, found an empty list",
+            ".require_fields: expected at least one item, found an empty list",
         ),
-        ("require_fields: ['a..b']", ".require_fields[0]: no field's name"),
-        ("require: []", ".require: expected one item or more"),
+        ("require_fields: ['a..b']", ".require_fields[0]: invalid field name"),
+        ("require: []", ".require: expected at least one item"),
         ("require: [{event_types: [a]}]", ".require[0].paths: missing key"),
         (
             "require: [{event_types: [], paths: [a]}]",
-            ".require[0].event_types: expected one pattern or more",
+            ".require[0].event_types: expected at least one pattern",
         ),
         ("require: [{paths: ['a[x]']}]", ".require[0].paths[0]: expected a path"),
         (
             "require_fields: [a]\nversion: b",
-            ".version: without effect: expected `schemas` beside it",
+            ".version: has no effect without `schemas`",
         ),
         (
             "require_fields: [a]\nevent_type: b",
-            ".event_type: without effect: expected `schemas` or `require` beside it",
+            ".event_type: has no effect without `schemas` or `require`",
         ),
         (
             "require: [{paths: [a]}]\ndefault_version: b",
-            ".default_version: without effect: expected `schemas`",
+            ".default_version: has no effect without `schemas`",
         ),
         (
             "require: [{paths: [a]}]\non_missing_schema: allow",
-            ".on_missing_schema: without effect",
+            ".on_missing_schema: has no effect",
         ),
         (
             "schemas: {}",
-            ".schemas: schemas of no place: expected `folder` or `registry`",
+            ".schemas: the location of the schemas is missing: expected `folder` or `registry`",
         ),
         (
             "schemas: {folder: none}",
@@ -181,21 +181,24 @@ fn what_a_validate_cannot_be_is_refused_in_its_place() {
         ),
         (
             "schemas: {folder: src/config/key}",
-            ".schemas.folder: `src/config/key` has no schema in it",
+            ".schemas.folder: `src/config/key` contains no schema",
         ),
         (
             "schemas: {folder: src/config/schema/tests/schemas, registry: {url: 'http://r:8081'}}",
-            ".schemas.registry: clashes with `folder`: schemas have one place",
+            ".schemas.registry: clashes with `folder`: set only one of",
         ),
         ("unique: {}", ".unique.key: missing key: expected a list of the fields"),
         (
             "unique: {key: [k], on_conflict: dead_letter}",
-            ".unique.on_conflict: `dead_letter` has no place to go to",
+            ".unique.on_conflict: `dead_letter` needs a store for dead letters",
         ),
-        ("sequence: {}", ".sequence.field: missing key: expected the field with"),
+        (
+            "sequence: {}",
+            ".sequence.field: missing key: expected the name of the field with",
+        ),
         (
             "sequence: {field: a, per: []}",
-            ".sequence.per: expected one item or more, found an empty list",
+            ".sequence.per: expected at least one item, found an empty list",
         ),
         (
             "sequence: {field: a, on_gap: skip}",
@@ -203,7 +206,7 @@ fn what_a_validate_cannot_be_is_refused_in_its_place() {
         ),
         (
             "sequence: {field: a, on_repeat: dead_letter}",
-            ".sequence.on_repeat: `dead_letter` has no place to go to",
+            ".sequence.on_repeat: `dead_letter` needs a store for dead letters",
         ),
         (
             "sequence: {field: a, max_aggregates: 0}",
@@ -219,7 +222,7 @@ fn what_a_validate_cannot_be_is_refused_in_its_place() {
         ),
         (
             "schemas: {registry: {url: 'http://u:p@registry'}}",
-            ".registry.url: it has a user in it: write `auth` instead",
+            ".registry.url: the URL contains credentials: use `auth` instead",
         ),
         (
             "schemas: {registry: {url: 'http://r', auth: {type: digest}}}",
@@ -256,11 +259,11 @@ fn each_schema_that_is_wrong_is_a_violation_and_the_folder_is_beside_the_file() 
     for (line, parts) in lines.iter().zip([
         [
             "a.yaml:8:23: spec.processors[0].schemas.folder: `",
-            "order.created/1.0.1.json` is no JSON: ",
+            "order.created/1.0.1.json` is not valid JSON: ",
         ],
         [
             "a.yaml:8:23: spec.processors[0].schemas.folder: `",
-            "order.created/1.0.2.json` is no JSON Schema, at `/type`: ",
+            "order.created/1.0.2.json` is not a valid JSON Schema, at `/type`: ",
         ],
     ]) {
         assert!(parts.iter().all(|part| line.contains(part)), "{line}");

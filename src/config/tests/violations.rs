@@ -135,11 +135,11 @@ fn each_line_of_a_file_with_many_violations_says_what_was_expected() {
         ),
         (
             with("kind: Pipeline", "kind: Pipeline\nkind: Pipeline"),
-            "3:1: kind: duplicate key: expected it once",
+            "3:1: kind: duplicate key: write each key only once",
         ),
         (
             with("kind: Pipeline", "kind: Pipeline\n<<: {a: 1}"),
-            "3:1: merge keys are not supported: write the keys out",
+            "3:1: YAML merge keys (`<<`) are not supported: write each key explicitly",
         ),
         (
             with("kind: Pipeline", "kind: Pipeline\n1: 2"),
@@ -164,8 +164,8 @@ fn each_further_occurrence_of_a_key_is_a_violation() {
     assert_eq!(
         violations(&text),
         [
-            "12:7: spec.source.config.slot: duplicate key: expected it once",
-            "15:7: spec.source.config.slot: duplicate key: expected it once"
+            "12:7: spec.source.config.slot: duplicate key: write each key only once",
+            "15:7: spec.source.config.slot: duplicate key: write each key only once"
         ]
     );
 }
@@ -220,9 +220,9 @@ fn an_aliased_value_is_complained_about_where_it_is_written() {
 #[test]
 fn what_is_no_single_mapping_is_refused() {
     for (text, expected) in [
-        ("", "no pipeline in it"),
-        ("\n# nothing\n", "no pipeline in it"),
-        ("~", "no pipeline in it"),
+        ("", "contains no pipeline"),
+        ("\n# nothing\n", "contains no pipeline"),
+        ("~", "contains no pipeline"),
         ("- a\n", "1:1: expected a mapping, found a list"),
         ("text", "1:1: expected a mapping, found `text`"),
         ("a: [1\nb: 2\n", "not valid YAML"),
@@ -235,7 +235,7 @@ fn what_is_no_single_mapping_is_refused() {
     let two = format!("{}---\na: 1\n", ours());
     assert_eq!(
         violation(&two),
-        "29:1: a second document: expected one pipeline in a file"
+        "29:1: the file contains a second YAML document: expected one pipeline per file"
     );
     let line = violation(&with("slot: orders_slot", "slot: [a"));
     assert!(line.contains("not valid YAML") && line.starts_with("14:"), "{line}");

@@ -79,7 +79,7 @@ fn a_socket_is_an_option_or_a_host_that_begins_with_a_slash() {
     }
     assert_eq!(parse("mysql://u@localhost").hosts, [tcp("localhost", 3306)]);
     for text in ["mysql://u@h?socket=/s", "mysql://u@%2Fa?socket=/b"] {
-        assert!(message(text).contains("`socket` beside a host"), "{text}");
+        assert!(message(text).contains("the DSN has both `socket` and a host"), "{text}");
     }
     assert!(message("mysql://u@localhost?socket=run/s").contains("a path that begins with `/`"));
 }
@@ -141,7 +141,7 @@ fn a_mode_that_cannot_do_what_is_asked_is_refused() {
     for (options, expected) in [
         (
             "ssl-mode=verify-ca".to_owned(),
-            "`ssl-mode=verify-ca` needs `ssl-ca`: the system's authorities vouch for any host",
+            "`ssl-mode=verify-ca` needs `ssl-ca`: otherwise any server with a publicly trusted certificate would be accepted",
         ),
         (
             format!("ssl-mode=required&ssl-ca={path}"),
@@ -170,7 +170,7 @@ fn a_mode_that_cannot_do_what_is_asked_is_refused() {
     for mode in ["required", "verify-identity"] {
         let found = message(&format!("mysql://u@localhost?socket=/s&ssl-mode={mode}"));
         assert!(
-            found.starts_with(&format!("`ssl-mode={mode}` over a unix socket")),
+            found.starts_with(&format!("`ssl-mode={mode}` cannot be used over a unix socket")),
             "{found}"
         );
     }
@@ -209,7 +209,7 @@ fn what_is_wrong_is_said_by_option() {
             "option `host`: expected a name or an address between two commas",
         ),
         ("mysql://u@h1,%2Fs/d", "option `host`: expected a name or an address"),
-        ("mysql://u@h1,h2/d?socket=/s", "`socket` beside a host"),
+        ("mysql://u@h1,h2/d?socket=/s", "the DSN has both `socket` and a host"),
         (
             "mysql://u@h?connect-timeout=0",
             "option `connect-timeout`: expected whole seconds, 1 or more",
@@ -222,23 +222,29 @@ fn what_is_wrong_is_said_by_option() {
             "mysql://u@h?ssl-mode=preferred&ssl_mode=required",
             "option `ssl-mode` is given more than once",
         ),
-        ("mysql://u:100%@h", "the password holds a %"),
-        ("mysql://u:%zz@h", "the password holds a %"),
-        ("mysql://u:p%00@h", "a zero byte, which MySQL cannot take"),
+        ("mysql://u:100%@h", "the password contains a %"),
+        ("mysql://u:%zz@h", "the password contains a %"),
+        (
+            "mysql://u:p%00@h",
+            "the DSN contains a zero byte, which MySQL does not accept",
+        ),
         ("mysql://u:%ff@h", "option `password`: expected UTF-8 text"),
         ("mysql://u@h/%ff", "option `database`: expected UTF-8 text"),
         ("mysql://u:p@x@h/d", "percent-encode"),
         ("mysql://u:p/x@h/d", "percent-encode"),
-        ("mysql://u@h?whatever=1", "option 1 is not known"),
+        ("mysql://u@h?whatever=1", "option number 1 of the DSN is not known"),
         (
             "mysql://u@h?a=&ssl-mod=required",
-            "option 2 is not known; did you mean `ssl-mode`?",
+            "option number 2 of the DSN is not known; did you mean `ssl-mode`?",
         ),
         (
             "mysql://u@h?sslMode=REQUIRED",
-            "option 1 is not known; did you mean `ssl-mode`?",
+            "option number 1 of the DSN is not known; did you mean `ssl-mode`?",
         ),
-        ("mysql://u@h?Socket=/s", "option 1 is not known; did you mean `socket`?"),
+        (
+            "mysql://u@h?Socket=/s",
+            "option number 1 of the DSN is not known; did you mean `socket`?",
+        ),
     ] {
         let found = messages(text).join("\n");
         assert!(found.contains(expected), "{text}: {found}");
@@ -249,7 +255,7 @@ fn what_is_wrong_is_said_by_option() {
 
 #[test]
 fn options_of_other_clients_are_refused_with_what_to_write() {
-    let by_mode = "say by `ssl-mode` what is verified";
+    let by_mode = "use `ssl-mode` instead";
     for (option, remedy) in [
         ("require_ssl=true", by_mode),
         ("verify_ca=false", by_mode),
@@ -257,18 +263,18 @@ fn options_of_other_clients_are_refused_with_what_to_write() {
         ("useSSL=false", by_mode),
         ("requireSSL=true", by_mode),
         ("tls=skip-verify", by_mode),
-        ("trustCertificateKeyStoreUrl=file:x", "by `ssl-ca`"),
-        ("clientCertificateKeyStoreUrl=file:x", "by `ssl-cert` and `ssl-key`"),
-        ("connectTimeout=5000", "by `connect-timeout`, in seconds"),
-        ("timeout=5s", "by `connect-timeout`, in seconds"),
-        ("unix_socket=/s", "by `socket`"),
+        ("trustCertificateKeyStoreUrl=file:x", "use `ssl-ca`"),
+        ("clientCertificateKeyStoreUrl=file:x", "use `ssl-cert` and `ssl-key`"),
+        ("connectTimeout=5000", "use `connect-timeout`, in seconds"),
+        ("timeout=5s", "use `connect-timeout`, in seconds"),
+        ("unix_socket=/s", "use `socket`"),
         ("user=u", "before the options"),
         ("password=hunter2", "before the options"),
     ] {
         let name = option.split_once('=').unwrap().0;
         let found = message(&format!("mysql://u@h?{option}"));
         assert!(
-            found.starts_with(&format!("option `{name}` is another client's: ")) && found.contains(remedy),
+            found.starts_with(&format!("option `{name}` belongs to another MySQL client: ")) && found.contains(remedy),
             "{found}"
         );
     }

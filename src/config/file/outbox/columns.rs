@@ -54,7 +54,7 @@ keys! {
 keys! {
     struct TimestampKeys -> TimestampColumn {
         /// The field with the event's time.
-        name: String = filled().expecting("the field that has the time").required().named("column"),
+        name: String = filled().expecting("the name of the field with the event's time").required().named("column"),
         /// The unit, if the field is a number that counts from 1970.
         unit: Option<TimeUnit> = words([
             ("s", TimeUnit::Seconds),

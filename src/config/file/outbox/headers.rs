@@ -36,14 +36,15 @@ keys! {
 keys! {
     struct HashKeys {
         /// The texts to hash. The header's value is their SHA-256, in hexadecimal digits.
-        sha256: Vec<Template> = list("list of templates", template()).not_empty("one template or more").required(),
+        sha256: Vec<Template> = list("list of templates", template()).not_empty("at least one template").required(),
         /// The separator that is put between the texts before hashing.
         separator: String = text().default("|"),
     }
 }
 
 const OF_TRACE: &str = "`columns.trace` sets this header: expected another name";
-const OF_DEAD_LETTER: &str = "a dead letter's own headers are called so: expected another name";
+const OF_DEAD_LETTER: &str =
+    "header names that begin with `tailpost-dlq-` are reserved for dead letters: choose another name";
 const OF_PROCESSOR: &str = "tailpost sets this header itself: expected another name";
 
 pub(super) fn reserve_trace_headers(facts: &mut FileFacts) {
@@ -73,7 +74,7 @@ pub(super) fn header_names() -> ValueType<HeaderNames> {
         if distinct.len() < names.iter().count() {
             return Err(reader.refuse(
                 field,
-                "two headers have one name: expected a name of its own for each, or null",
+                "two headers have the same name: give each header its own name, or null",
             ));
         }
         reserve(&mut reader.facts, field, names.iter());
@@ -122,18 +123,13 @@ fn build_idempotency(
     keys: IdempotencyKeys,
 ) -> Read<Option<Idempotency>> {
     let (key, mut header) = (keys.idempotency_key, keys.idempotency_header);
-    header.allow_if(
-        key.is_set(),
-        reader,
-        "without effect: expected `idempotency_key` beside it",
-    );
+    header.allow_if(key.is_set(), reader, "has no effect without `idempotency_key`");
     let at = header.at().or(key.at()).cloned();
     let (Some(key), header, Some(at)) = (key.value?, header.value?, at) else {
         return Ok(None);
     };
     if conflict(&reader.facts, &header).is_some() {
-        let message =
-            format!("another header is called `{header}`: expected `idempotency_header` with a name of its own");
+        let message = format!("another header is called `{header}`: set `idempotency_header` to a different name");
         return Err(reader.refuse(&at, message));
     }
     reserve(&mut reader.facts, &at, [header.as_str()]);

@@ -110,12 +110,12 @@ pub(super) fn section() -> Section<Outbox> {
 
 /// Rejects keys that have no effect with the values of the other keys.
 fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
-    const NEEDS_RAW: &str = "without effect in an envelope: expected `raw_payload: true` beside it";
+    const NEEDS_RAW: &str = "has no effect without `raw_payload: true`";
     check_id(reader, &mut keys.id);
     let is_json = matches!(keys.key_as.value, Ok(KeyAs::Json) | Err(_));
     keys.key_schema
-        .allow_if(is_json, reader, "without effect: expected `key_as: json` beside it");
-    let message = "without effect beside `key`, which is none where a field of it is empty";
+        .allow_if(is_json, reader, "has no effect without `key_as: json`");
+    let message = "has no effect together with `key`: that template gives no key if one of its fields is empty";
     keys.keep_empty_key.allow_if(!keys.key.is_set(), reader, message);
 
     let is_raw = keys.raw_payload.value.unwrap_or(true);
@@ -127,10 +127,10 @@ fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut
         keys.payload_as.value,
         Ok(PayloadAs::Compact | PayloadAs::Expanded) | Err(_)
     );
-    let message = "without effect: expected `payload_as: compact` or `payload_as: expanded` beside it";
+    let message = "has no effect without `payload_as: compact` or `payload_as: expanded`";
     keys.left_out.allow_if(is_rewritten, reader, message);
     let is_string = matches!(keys.payload_as.value, Ok(PayloadAs::JsonString) | Err(_));
-    let message = "without effect: expected `payload_as: json_string` beside it";
+    let message = "has no effect without `payload_as: json_string`";
     keys.payload_schema.allow_if(is_string, reader, message);
 }
 
@@ -180,7 +180,10 @@ fn envelope_fields() -> ValueType<Vec<(String, String)>> {
     entries("`{name: column}`", filled(), |reader, field, name, values| {
         let column = values.read(reader, field);
         match name {
-            "payload" => Err(reader.refuse_key(field, "the payload itself is there by this name: expected another")),
+            "payload" => Err(reader.refuse_key(
+                field,
+                "the name `payload` is reserved for the payload itself: choose another name",
+            )),
             name => Ok((name.to_owned(), column?)),
         }
     })

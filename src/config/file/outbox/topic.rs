@@ -19,7 +19,7 @@ keys! {
 keys! {
     struct RouteKeys {
         /// The field that the expression is matched against.
-        by: String = filled().expecting("the field to look at").required(),
+        by: String = filled().expecting("the name of the field to match").required(),
         /// The regular expression. It must match the field's whole text. Placeholders in it are not expanded.
         regex: String =
             as_written().documented_as(like("regular expression", "")).expecting("a regular expression").required(),
@@ -31,7 +31,7 @@ keys! {
 pub(super) fn section() -> Section<Option<TopicRule>> {
     TopicKeys::section().then(|reader, _, keys| {
         if let Some(at) = keys.route.at().filter(|_| keys.topic.is_set()) {
-            return Err(reader.refuse(at, "`topic` is there too: expected one of the two"));
+            return Err(reader.refuse(at, "`route` cannot be combined with `topic`: set only one of the two"));
         }
         let (topic, route) = (keys.topic.value?, keys.route.value?);
         Ok(topic.map(TopicRule::Template).or(route.map(TopicRule::Route)))
@@ -49,7 +49,10 @@ fn build_route(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: RouteKe
 /// A topic template with regex groups. Java's `$1` syntax is rejected, because it would be taken as literal text.
 fn replacement() -> ValueType<Template> {
     let replacement = topic_template().wrap(|reader, field, template| match java_group(reader.as_written(field)?) {
-        Some(digit) => Err(reader.refuse(field, format!("`${digit}` is no group here: write `${{{digit}}}`"))),
+        Some(digit) => Err(reader.refuse(
+            field,
+            format!("`${digit}` does not refer to a regex group: write `${{{digit}}}`"),
+        )),
         None => template.read(reader, field),
     });
     replacement.expecting("a topic, with groups as `${name}` or `${1}`")

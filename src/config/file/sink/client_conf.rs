@@ -12,9 +12,9 @@ use crate::config::key::{SectionPart, Takes, ValueType, like, open, scalar};
 use crate::config::reader::{FileField, FileReader, Read};
 
 const IDEMPOTENCE: &str = "the sink's own idempotent producer";
-const RETRIES: &str = "the sink's own retries, which end only with the pipeline";
+const RETRIES: &str = "the sink's own retries, which continue until the pipeline stops";
 const REPORTS: &str = "the sink's own delivery reports";
-const READING: &str = "the way in which the checkpoint's topic is read";
+const READING: &str = "the settings with which tailpost reads the checkpoint topic";
 
 /// The librdkafka properties that the user may not set, each with the tailpost setting or behavior that it would clash
 /// with.
@@ -29,7 +29,10 @@ const OURS: [(&str, &str); 32] = [
     ("delivery.timeout.ms", RETRIES),
     ("retries", RETRIES),
     ("message.send.max.retries", RETRIES),
-    ("partitioner", "the sink's own partitioner, which is Java's"),
+    (
+        "partitioner",
+        "the sink's own partitioner, which matches the Java client's",
+    ),
     ("transactional.id", "`transactional_id`"),
     ("queue.buffering.max.messages", "`spec.delivery.max_in_flight_events`"),
     ("queue.buffering.max.kbytes", "`spec.delivery.max_in_flight_bytes`"),
@@ -75,7 +78,10 @@ pub(super) fn client_conf() -> ValueType<Vec<(String, SecretString)>> {
     let timeout = transaction_timeout()
         .default(TRANSACTION_TIMEOUT_MS)
         .named(TRANSACTION_TIMEOUT)
-        .meaning("How long the broker lets a transaction stay open. It must not exceed the broker's `transaction.max.timeout.ms`, which is 15 minutes by default.");
+        .meaning(
+            "How long the broker lets a transaction stay open. It must not exceed the broker's \
+             `transaction.max.timeout.ms`, which is 15 minutes by default.",
+        );
     let known = [linger.descriptions(), timeout.descriptions()].concat();
     ValueType::new(open("`{property: value}`", scalar(), known), read_properties)
 }
@@ -121,7 +127,10 @@ fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<V
     match missing_mechanism(&properties).zip(mechanism_field) {
         Some((mechanism, field)) => Err(reader.refuse(
             &field,
-            format!("this build cannot log in by {mechanism}: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"),
+            format!(
+                "this build does not support the SASL mechanism {mechanism}: expected PLAIN, SCRAM-SHA-256 or \
+                 SCRAM-SHA-512"
+            ),
         )),
         None => properties.into_iter().collect(),
     }
@@ -148,7 +157,7 @@ fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Str
     match &field.node.value {
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),
-        NodeValue::Float(_) => Err(reader.refuse(field, "a number with a point: quote it")),
+        NodeValue::Float(_) => Err(reader.refuse(field, "a decimal number could lose digits: quote it")),
         _ => reader.secret(field, "text, a whole number, true or false"),
     }
 }

@@ -55,7 +55,8 @@ keys! {
         halt_on: StatusSet = statuses_or(json!([401, 403, 407])),
         /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
         /// combined with `batch`.
-        signature: Vec<SecretString> = mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
+        signature: Vec<SecretString> =
+            mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
         ordering: Ordering = OrderingKeys::section().then(resolve_ordering),
         /// [How often and when](#http) a failed delivery is retried.
         retry: Retry = mapping(retry()).or_defaults(),
@@ -123,7 +124,8 @@ pub(super) fn section() -> Section<SinkConfig> {
 
 fn check_signature(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
     if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.at()) {
-        let message = "clashes with `batch`: a signature is over one event and its id; remove one of them";
+        let message =
+            "clashes with `batch`: a signature covers only one event and its id; remove `signature` or `batch`";
         keys.signature.value = Err(reader.refuse(at, message));
     }
 }
@@ -139,7 +141,7 @@ fn check_statuses(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Htt
         let status = first.value.as_ref().ok()?.common(second.value.as_ref().ok()?)?;
         Some(reader.refuse(
             second.at()?,
-            format!("{status} is also in `{name}`: expected it in one of them"),
+            format!("status {status} is also in `{name}`: put each status in only one list"),
         ))
     });
     if let Some(reported) = reported {
@@ -181,7 +183,7 @@ fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Templ
 
 /// A list of HTTP statuses and status classes, such as `[200, 2xx]`.
 fn statuses() -> ValueType<StatusSet> {
-    const STATUS: &str = "a status from 100 to 599, or a hundred of them such as 2xx";
+    const STATUS: &str = "a status from 100 to 599, or a status class such as 2xx";
     let text = parsed(like("text", "^([1-5]xx|[1-5][0-9][0-9])$"), STATUS, |text| {
         let hundred = text.strip_suffix("xx").and_then(|digit| digit.parse::<u16>().ok());
         match (hundred, text.parse::<u16>()) {
@@ -207,14 +209,14 @@ fn signing_secret() -> ValueType<SecretString> {
         let bytes = match secret.strip_prefix("whsec_") {
             Some(encoded) => match STANDARD.decode(encoded) {
                 Ok(bytes) => bytes.len(),
-                Err(_) => return Err(reader.refuse(field, "what follows `whsec_` is not base64")),
+                Err(_) => return Err(reader.refuse(field, "the text after `whsec_` is not valid base64")),
             },
             None => secret.len(),
         };
         if bytes < 16 {
             return Err(reader.refuse(
                 field,
-                "too short for a secret: expected 16 bytes or more, better 24 to 64",
+                "the secret is too short: expected at least 16 bytes; 24 to 64 are recommended",
             ));
         }
         Ok(SecretString::from(secret))

@@ -19,7 +19,7 @@ keys! {
 keys! {
     struct FileSinkKeys -> File {
         /// The file that lines are appended to. tailpost creates it if it is missing.
-        path: PathBuf = file_path().expecting("the file that lines are added to").required(),
+        path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
         lines: Stdout = LinesKeys::section().build(),
     }
 }

@@ -15,10 +15,11 @@ use crate::config::pipeline::SourceConfig;
 use crate::config::reader::{FileField, FileReader, Read, Reported};
 
 pub(super) fn source() -> ValueType<SourceConfig> {
-    const CONFIG: &str = "a mapping with id, dsn and what to publish";
+    const CONFIG: &str = "a mapping with id, dsn, and outbox or tables";
     let types = TypeKey {
         what: "source type",
-        meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which of the two it is.",
+        meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which \
+                  of the two it is.",
         choices: vec![
             Choice::new(&["postgres"], config(postgres::section(), CONFIG)),
             Choice::new(&["mysql", "mariadb"], config(mysql::section(), CONFIG)),
@@ -62,35 +63,53 @@ fn dsn<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnE
             reported.unwrap_or_else(|| reader.refuse(field, format!("expected {expected}")))
         })
     });
-    dsn.required().meaning("The connection string. See its format for [PostgreSQL](#dsn-of-postgresql) and for [MySQL and MariaDB](#dsn-of-mysql-and-mariadb).")
+    dsn.required().meaning(
+        "The connection string. See its format for [PostgreSQL](#dsn-of-postgresql) and for [MySQL and \
+         MariaDB](#dsn-of-mysql-and-mariadb).",
+    )
 }
 
 /// The key `outbox.tables`.
 fn outbox_tables() -> Key<Vec<NamePattern>> {
-    patterns(NamePattern::parse).or_empty().named("tables").meaning("The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).")
+    patterns(NamePattern::parse).or_empty().named("tables").meaning(
+        "The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in \
+         MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).",
+    )
 }
 
 fn tables() -> Key<Vec<NamePattern>> {
     let tables = patterns(NamePattern::parse).then(|reader, field, tables| {
         if tables.is_empty() && reader.is_deltaforge() {
-            reader.note(field, "an empty list is all tables in deltaforge/v1; write [\"*\"]");
+            reader.note(
+                field,
+                "an empty list means all tables in deltaforge/v1; write [\"*\"] to make that explicit",
+            );
             return NamePattern::parse("*")
                 .map(|all| vec![all])
                 .map_err(|err| reader.refuse(field, err.to_string()));
         }
         Ok(tables)
     });
-    tables.or_empty().meaning("The ordinary tables whose changes are published. The changes go to the sink's `topic`, in the sink's envelope.")
+    tables.or_empty().meaning(
+        "The ordinary tables whose changes are published. The changes go to the sink's `topic`, in the sink's \
+         envelope.",
+    )
 }
 
 fn max_message_bytes() -> Key<u64> {
     // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
-    size(1024..=1 << 30).default("64MiB").meaning("The maximum size of a message or row. tailpost discards the content of a larger event, and the event is `rejected`.")
+    size(1024..=1 << 30).default("64MiB").meaning(
+        "The maximum size of a message or row. tailpost discards the content of a larger event, and the event is \
+         `rejected`.",
+    )
 }
 
 /// The key `start`, and its DeltaForge equivalent `start_position`.
 fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
-    let start = value().default("earliest").named("start").meaning("Where to start if there is no checkpoint, or with `--from-slot`. `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log. A mapping gives an exact position.");
+    let start = value().default("earliest").named("start").meaning(
+        "Where to start if there is no checkpoint, or with `--from-slot`. `earliest` is the oldest change that the \
+         slot or the binlog still has. `latest` is the current end of the log. A mapping gives an exact position.",
+    );
     let synonym = value()
         .documented_as(Takes::Anything)
         .optional()
@@ -104,7 +123,7 @@ fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
             if let Some(at) = synonym.at().filter(|_| start.is_set()) {
                 return Err(reader.refuse_key(
                     at,
-                    "`start_position` is DeltaForge's word for `start`: expected one of the two",
+                    "`start_position` is DeltaForge's name for `start`: set only one of the two",
                 ));
             }
             synonym.value?.map_or(start.value, Ok)
@@ -124,7 +143,7 @@ fn word_or_position<T: 'static>(word: ValueType<T>, position: ValueType<T>, expe
 
 /// Reports a source that selects nothing. `keys` lists the keys that could select something.
 fn nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>, keys: &str) -> Reported {
-    reader.refuse(config, format!("nothing to publish: expected {keys} to name something"))
+    reader.refuse(config, format!("nothing to publish: add at least one entry to {keys}"))
 }
 
 /// Rejects a key that only the sources of another database have. `what` names the key in the error message.
@@ -157,7 +176,7 @@ fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> R
         return Ok(());
     }
     let what = "`on_schema_drift: halt`".to_owned();
-    let remedy = Some("tables are followed as they change (`adapt`)".to_owned());
+    let remedy = Some("tailpost always adapts to table changes: write `adapt`".to_owned());
     Err(reader.report(field, FileProblem::NotSupported { what, remedy }))
 }
 

@@ -85,7 +85,7 @@ fn outbox() -> ValueType<Vec<NamePattern>> {
 
 fn start() -> ValueType<MysqlStart> {
     let position = BinlogPositionKeys::section()
-        .also([belongs_to("PostgreSQL", "lsn", "`start` at an lsn".to_owned())])
+        .also([belongs_to("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
         .then(choose_position);
     let word = words([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
     word_or_position(word, one_mapping_of(&["gtid", "file"], position), START)
@@ -103,14 +103,14 @@ fn choose_position(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Bin
             let (file, position) = (file?, keys.pos.value?);
             return Ok(MysqlStart::File { file, position });
         }
-        (Some(_), _, _) => "both a GTID and a place in a file: expected one of the two".to_owned(),
+        (Some(_), _, _) => "`gtid` cannot be combined with `file` or `pos`: set only one kind of position".to_owned(),
         (None, None, true) => format!("`pos` without `file`: expected {BINLOG_FILE}"),
         (None, None, false) => format!("expected {START}, found neither `gtid` nor `file`"),
     };
     Err(reader.refuse(whole, message))
 }
 
-const BINLOG_FILE: &str = "a binlog file's name such as binlog.000123";
+const BINLOG_FILE: &str = "a binlog file name such as binlog.000123";
 
 /// Whether a name has the server's format: a base name without a folder, a dot, and 6 to 10 digits.
 fn is_binlog_file(name: &str) -> bool {

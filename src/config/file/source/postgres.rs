@@ -84,7 +84,7 @@ fn slot() -> ValueType<String> {
 }
 
 fn publication() -> ValueType<String> {
-    const PUBLICATION: &str = "a publication's name of 1 to 63 bytes";
+    const PUBLICATION: &str = "a publication name of 1 to 63 bytes";
     checked(like("name", r"^[\s\S]{1,63}$"), PUBLICATION, |name| {
         (1..=63).contains(&name.len()) && !name.contains('\0')
     })
@@ -93,7 +93,7 @@ fn publication() -> ValueType<String> {
 fn start() -> ValueType<Start> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
-        .also(["gtid", "file", "pos"].map(|name| belongs_to("MySQL", name, format!("`start` at a {name}"))))
+        .also(["gtid", "file", "pos"].map(|name| belongs_to("MySQL", name, format!("`start.{name}`"))))
         .then(|reader, whole, keys| {
             let lsn = keys.lsn.value?.ok_or_else(|| reader.missing(whole, "lsn", LSN))?;
             Ok(Start::Lsn(lsn))

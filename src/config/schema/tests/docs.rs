@@ -1,4 +1,4 @@
-//! The tables of docs/pipeline-file.md, which are written by the test below: `TAILPOST_TEST_ACCEPT=1`.
+//! Generates the tables of docs/pipeline-file.md. With `TAILPOST_TEST_ACCEPT=1`, the test below writes them.
 
 use std::fmt::Write as _;
 
@@ -82,7 +82,7 @@ fn section(takes: &Takes) -> String {
             }
             text
         }
-        takes => panic!("a part of `spec` that is no mapping: {takes:?}"),
+        takes => panic!("a part of `spec` is not a mapping: {takes:?}"),
     }
 }
 
@@ -153,10 +153,10 @@ fn with_tables(document: &str) -> String {
     for (name, table) in sections() {
         let begin = begin(&name);
         let Some((before, rest)) = text.split_once(&begin) else {
-            panic!("{FILE} has no place for the keys of {name}: write two lines there, `{begin}` and `{END}`");
+            panic!("{FILE} has no markers for the keys of {name}: add the two lines `{begin}` and `{END}`");
         };
         let Some((_, after)) = rest.split_once(END) else {
-            panic!("{FILE} has no `{END}` behind `{begin}`");
+            panic!("{FILE} has no `{END}` after `{begin}`");
         };
         text = format!("{before}{begin}\n\n{table}\n{END}{after}");
     }
