@@ -39,7 +39,7 @@ fn every_command_and_flag_is_still_there() {
 fn is_kept(old: &Value, new: &Value) -> bool {
     match (old, new) {
         (Value::Object(old), Value::Object(_)) => old.iter().all(|(key, value)| match key.as_str() {
-            "description" | "markdownDescription" if value.is_string() => true,
+            "description" | "markdownDescription" | "deprecationMessage" if value.is_string() => true,
             "required" if value.is_array() => is_kept(&new[key], value),
             _ => is_kept(value, &new[key]),
         }),

@@ -258,8 +258,8 @@ mod tests {
             "refers to `a/1`, which is of type AVRO: expected JSON"
         );
         let unnamed = registered(&json!({"$ref": "a.json"}), &[]);
-        assert!(fault(&[("root", unnamed)]).contains("is no JSON Schema"));
+        assert!(fault(&[("root", unnamed)]).contains("is not a valid JSON Schema"));
         let wrong = registered(&json!({"type": "objekt"}), &[]);
-        assert!(fault(&[("root", wrong)]).starts_with("is no JSON Schema, at `/type`"));
+        assert!(fault(&[("root", wrong)]).starts_with("is not a valid JSON Schema, at `/type`"));
     }
 }
