@@ -48,11 +48,11 @@ pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
     Audit, AuditNames, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic, CloudEvents, CloudEventsMode,
-    Columns, CommitPolicy, CreateTopics, DeadLetter, DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope,
-    ErrorPolicies, ErrorPolicy, File, Filter, FurtherSink, GtidStart, HeaderNames, Http, HttpAuth, HttpBatch, Kafka,
-    KeyAs, LetterFile, Method, Mysql, MysqlStart, Notify, OnFenced, OnMissing, OnNull, OnUpdate, Ordering, Outbox,
-    OutboxSelection, OversizedDeadLetter, PayloadAs, Pipeline, Postgres, Processor, Restart, Retry, SchemaRegistry,
-    SinkConfig, SourceConfig, Ssl, SslMode, Start, StatusSet, Stdout, TopicRule,
+    Columns, CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile, DeadLetterPlace, DebeziumSchema, Delivery,
+    Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File, Filter, FurtherSink, GtidStart, HeaderNames, Http,
+    HttpAuth, HttpBatch, Kafka, KeyAs, Method, Mysql, MysqlStart, Notify, OnFenced, OnMissing, OnNull, OnUpdate,
+    Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PayloadAs, Pipeline, Postgres, Processor, Restart, Retry,
+    SchemaRegistry, SinkConfig, SourceConfig, Ssl, SslMode, Start, StatusSet, Stdout, TopicRule,
 };
 pub use route::{Rewrite, Route};
 pub use schema::json_schema;

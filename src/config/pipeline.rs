@@ -63,7 +63,7 @@ pub struct Pipeline {
     pub errors: ErrorPolicies,
     /// Where dead letters (undeliverable events) are stored. `None` if no policy in `errors` is
     /// [`ErrorPolicy::DeadLetter`].
-    pub dead_letter: Option<DeadLetter>,
+    pub dead_letter: Option<DeadLetterConfig>,
     pub audit: Option<Audit>,
     pub dispatches: Option<Dispatches>,
     pub checkpoint: Checkpoint,
@@ -327,7 +327,7 @@ pub enum ErrorPolicy {
 
 /// The settings for dead letters (`spec.dead_letter`).
 #[derive(Debug, Clone)]
-pub struct DeadLetter {
+pub struct DeadLetterConfig {
     pub place: DeadLetterPlace,
     pub oversized: OversizedDeadLetter,
     /// The webhook to notify about dead letters. `None` disables notifications.
@@ -351,18 +351,18 @@ pub enum DeadLetterPlace {
     /// A Kafka topic in the same cluster as the sink.
     Topic(String),
     /// A local SQLite file.
-    File(LetterFile),
+    File(DeadLetterFile),
 }
 
 /// `spec.dead_letter` of type `sqlite`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LetterFile {
+pub struct DeadLetterFile {
     pub path: PathBuf,
     /// How long dead letters are kept. `None` keeps them until they are purged by hand.
     pub retention: Option<Duration>,
 }
 
-impl LetterFile {
+impl DeadLetterFile {
     /// Returns a copy in which a relative path is resolved against `folder`.
     pub fn in_folder(&self, folder: &Path) -> Self {
         Self {
@@ -372,7 +372,7 @@ impl LetterFile {
     }
 }
 
-impl DeadLetter {
+impl DeadLetterConfig {
     /// Returns the dead letter topic, or `None` if dead letters are stored in a file.
     pub fn topic(&self) -> Option<&str> {
         match &self.place {

@@ -151,7 +151,11 @@ enum SinkTarget<'a> {
 }
 
 impl<'a> SinkWishes<'a> {
-    fn new(source_id: &'a str, sink: &'a pipeline::SinkConfig, dead_letter: Option<&pipeline::DeadLetter>) -> Self {
+    fn new(
+        source_id: &'a str,
+        sink: &'a pipeline::SinkConfig,
+        dead_letter: Option<&pipeline::DeadLetterConfig>,
+    ) -> Self {
         let target = match sink {
             pipeline::SinkConfig::Kafka(kafka) => SinkTarget::Topic(kafka.topic.as_ref()),
             pipeline::SinkConfig::File(pipeline::File { lines, .. }) | pipeline::SinkConfig::Stdout(lines) => {

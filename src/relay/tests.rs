@@ -18,7 +18,7 @@ mod transactions;
 
 use super::window::WindowLimits;
 use super::*;
-use crate::config::{self, DeadLetter, DeadLetterPlace, ErrorPolicy, OversizedDeadLetter, Pipeline};
+use crate::config::{self, DeadLetterConfig, DeadLetterPlace, ErrorPolicy, OversizedDeadLetter, Pipeline};
 use crate::model::acks::{Acks, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -200,7 +200,7 @@ fn start_parking(
 }
 
 fn parking(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> Pipeline {
-    let dead_letter = DeadLetter {
+    let dead_letter = DeadLetterConfig {
         place: DeadLetterPlace::Topic("dead".to_owned()),
         oversized,
         notify: None,

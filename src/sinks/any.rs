@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{self, DeadLetterPlace, LetterFile, Pipeline};
+use crate::config::{self, DeadLetterFile, DeadLetterPlace, Pipeline};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::outgoing::Outgoing;
@@ -23,7 +23,7 @@ use super::{ExactlyOnce, GivenBack, Sink, SinkError};
 /// The settings from which a pipeline's sink is created for each session.
 pub(crate) struct SinkParts {
     target: TargetParts,
-    letters: Option<LetterFile>,
+    letters: Option<DeadLetterFile>,
 }
 
 enum TargetParts {

@@ -1,6 +1,6 @@
 //! Writes dead letters to an SQLite file.
 
-use crate::config::LetterFile;
+use crate::config::DeadLetterFile;
 use crate::model::dead_letter::DeadLetter;
 use crate::model::error_text::error_chain;
 use crate::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, StoredDeadLetter};
@@ -12,7 +12,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 pub(super) struct DeadLetterMedium(DeadLetterStore);
 
 impl DeadLetterMedium {
-    pub(super) fn open(file: &LetterFile) -> Result<Self, DeadLetterStoreError> {
+    pub(super) fn open(file: &DeadLetterFile) -> Result<Self, DeadLetterStoreError> {
         Ok(Self(DeadLetterStore::open(file)?))
     }
 }

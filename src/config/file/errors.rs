@@ -12,7 +12,7 @@ use crate::config::key::{
     words,
 };
 use crate::config::pipeline::{
-    DeadLetter, DeadLetterPlace, ErrorPolicies, ErrorPolicy, LetterFile, Notify, OversizedDeadLetter,
+    DeadLetterConfig, DeadLetterFile, DeadLetterPlace, ErrorPolicies, ErrorPolicy, Notify, OversizedDeadLetter,
 };
 use crate::config::reader::{FileReader, Read};
 use crate::config::url::parse_url;
@@ -56,7 +56,7 @@ keys! {
 }
 
 keys! {
-    struct DeadLetterFileKeys -> LetterFile {
+    struct DeadLetterFileKeys -> DeadLetterFile {
         /// The SQLite file for dead letters. A relative path starts at the state directory.
         path: PathBuf = file_path().expecting("the path of the SQLite file for dead letters").required(),
         /// Dead letters older than this are deleted. tailpost looks for them once an hour, while the pipeline is
@@ -92,11 +92,11 @@ fn policy() -> Key<Option<ErrorPolicy>> {
         .default_text("`dead_letter` if `spec.dead_letter` is set, else `halt`")
 }
 
-pub(super) fn dead_letter() -> ValueType<DeadLetter> {
+pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
     let stored_in = |place| {
         DeadLetterKeys::section(place).then(|_, _, keys| {
             let config = keys.config.value?;
-            Ok(DeadLetter {
+            Ok(DeadLetterConfig {
                 place: config.place.value?,
                 oversized: config.oversized.value?,
                 notify: keys.notify.value?,
@@ -134,7 +134,7 @@ const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.
 pub(super) fn resolve_policies(
     reader: &mut FileReader<'_>,
     keys: PolicyKeys,
-    dead_letter: &KeyValue<Option<DeadLetter>>,
+    dead_letter: &KeyValue<Option<DeadLetterConfig>>,
 ) -> Read<ErrorPolicies> {
     let default = match dead_letter.is_set() {
         true => ErrorPolicy::DeadLetter,
@@ -161,7 +161,7 @@ pub(super) fn resolve_policies(
 }
 
 /// Rejects each `dead_letter` action of a processor if `spec.dead_letter` is not set.
-pub(super) fn check_actions(reader: &mut FileReader<'_>, dead_letter: &KeyValue<Option<DeadLetter>>) {
+pub(super) fn check_actions(reader: &mut FileReader<'_>, dead_letter: &KeyValue<Option<DeadLetterConfig>>) {
     if !dead_letter.is_set() {
         for at in std::mem::take(&mut reader.facts.dead_letter_actions) {
             reader.refuse(&at, format!("{NO_PLACE}, or write `halt` or `warn`"));

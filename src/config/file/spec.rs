@@ -10,7 +10,7 @@ use super::{audit, delivery, envelope, ignored, order, processors, source, trans
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
-    Audit, Checkpoint, CommitPolicy, DeadLetter, Delivery, Dispatches, ErrorPolicies, ErrorPolicy, FurtherSink,
+    Audit, Checkpoint, CommitPolicy, DeadLetterConfig, Delivery, Dispatches, ErrorPolicies, ErrorPolicy, FurtherSink,
     Processor, Restart, SinkConfig, SourceConfig,
 };
 use crate::config::reader::{FileReader, KeyLocation, Read};
@@ -26,7 +26,7 @@ keys! {
         /// [What to do](#specerrors) with an event that cannot be delivered.
         errors: PolicyKeys = errors::policies().or_defaults(),
         /// [Where dead letters are stored](#specdead_letter).
-        dead_letter: Option<DeadLetter> = errors::dead_letter().optional(),
+        dead_letter: Option<DeadLetterConfig> = errors::dead_letter().optional(),
         /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
         audit: Option<Audit> = audit::audit().optional(),
         /// Where to write [dispatch records](#specdispatches), which describe each delivery.
@@ -60,7 +60,7 @@ pub(super) struct Spec {
     pub(super) further_sinks: Vec<FurtherSink>,
     pub(super) commit_policy: CommitPolicy,
     pub(super) errors: ErrorPolicies,
-    pub(super) dead_letter: Option<DeadLetter>,
+    pub(super) dead_letter: Option<DeadLetterConfig>,
     pub(super) audit: Option<Audit>,
     pub(super) dispatches: Option<Dispatches>,
     pub(super) checkpoint: Checkpoint,
@@ -208,7 +208,7 @@ fn check_checkpoint_sink(
 fn check_dead_letter_sinks(
     reader: &mut FileReader<'_>,
     sinks: &SinksReading,
-    dead_letter: &DeadLetter,
+    dead_letter: &DeadLetterConfig,
     at: &KeyLocation,
 ) {
     let message = match dead_letter.topic() {

@@ -15,7 +15,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, Row, params};
 use serde::{Deserialize, Serialize};
 
 use super::{PUBLISHED, StoredDeadLetter};
-use crate::config::LetterFile;
+use crate::config::DeadLetterFile;
 use crate::model::calendar::rfc3339;
 use crate::model::record::Header;
 use crate::model::status::DeadLetterCounts;
@@ -124,7 +124,7 @@ impl DeadLetterStore {
     ///
     /// # Errors
     /// The file cannot be opened, or it is not a dead-letter file.
-    pub fn open(file: &LetterFile) -> Result<Self, DeadLetterStoreError> {
+    pub fn open(file: &DeadLetterFile) -> Result<Self, DeadLetterStoreError> {
         if let Some(folder) = file.path.parent() {
             std::fs::create_dir_all(folder).map_err(|source| DeadLetterStoreError::Folder {
                 path: folder.to_owned(),
@@ -434,8 +434,8 @@ fn notes_text(notes: &[(String, String)]) -> String {
 mod tests {
     use super::*;
 
-    fn file(folder: &Path) -> LetterFile {
-        LetterFile {
+    fn file(folder: &Path) -> DeadLetterFile {
+        DeadLetterFile {
             path: folder.join("letters/dead.sqlite"),
             retention: None,
         }
@@ -507,7 +507,7 @@ mod tests {
     #[test]
     fn letters_past_their_time_are_taken_away() {
         let folder = tempfile::tempdir().unwrap();
-        let file = LetterFile {
+        let file = DeadLetterFile {
             retention: Some(Duration::from_secs(24 * 60 * 60)),
             ..file(folder.path())
         };
