@@ -79,8 +79,8 @@ enum CommandError {
     )]
     Occupied { file: String },
     #[error(
-        "{file} is larger than {MAX_BYTES} bytes: expected the configuration of one connector or of its Kafka \
-         Connect worker"
+        "the file {file} has more than {MAX_BYTES} bytes: expected the configuration of one connector or of its \
+         Kafka Connect worker"
     )]
     TooLarge { file: String },
     #[error("cannot write {file}")]

@@ -24,8 +24,8 @@ const MAX_ITERATIONS: u64 = 10_000_000;
 #[derive(Debug, thiserror::Error)]
 pub enum ScramError {
     #[error(
-        "the server asks for {found} SCRAM iterations, expected at most {MAX_ITERATIONS}: lower scram_iterations, \
-         then set the role's password again"
+        "the server's SCRAM challenge asks for {found} iterations, expected at most {MAX_ITERATIONS}: lower \
+         scram_iterations, then set the role's password again"
     )]
     TooManyIterations { found: u64 },
     #[error("the server's SCRAM challenge has no valid {field}: check that the DSN points to a PostgreSQL server")]

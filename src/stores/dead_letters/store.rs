@@ -2,7 +2,7 @@
 //!
 //! Several pipelines and operator commands may have the file open at once. SQLite's write-ahead log lets them read
 //! during a write, and a writer waits some seconds for another writer. A dead letter is on disk when
-//! [`DeadLetterStore::park`] returns (`synchronous=FULL`).
+//! [`DeadLetterStore::insert`] returns (`synchronous=FULL`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -180,7 +180,10 @@ fn strict_wants_a_topic_of_the_first_two_steps_and_all_fields() {
         text.contains("`strict` found no topic: the processor's `topic` finds no text in `x`"),
         "{text}"
     );
-    assert!(text.ends_with("for `default_topic` and the sink's `topic`"), "{text}");
+    assert!(
+        text.ends_with("to fall back to `default_topic` and the sink's `topic`"),
+        "{text}"
+    );
     assert_eq!(error(strict(None), ORDER).0, ErrorKind::Invalid);
 
     for field in ["aggregate_type", "aggregate_id", "event_type", "payload"] {
