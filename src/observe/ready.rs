@@ -68,12 +68,15 @@ impl MaxLag {
         match self {
             Self::Bytes(max) => {
                 let bytes = snapshot.lag_bytes.filter(|bytes| *bytes > max)?;
-                Some(format!("{bytes} bytes behind, more than --ready-max-lag of {max}"))
+                Some(format!(
+                    "the pipeline is {bytes} bytes behind, more than --ready-max-lag of {max}"
+                ))
             }
             Self::Seconds(max) => {
                 let seconds = snapshot.oldest_unpublished_seconds;
                 let is_over = seconds > max;
-                is_over.then(|| format!("{seconds:.0} s behind, more than --ready-max-lag of {max:.0} s"))
+                is_over
+                    .then(|| format!("the pipeline is {seconds:.0} s behind, more than --ready-max-lag of {max:.0} s"))
             }
         }
     }
@@ -180,7 +183,7 @@ mod tests {
         assert_eq!(of(MaxLag::Seconds(f64::MAX)), None);
         assert_eq!(
             of(MaxLag::Bytes(28_671)).as_deref(),
-            Some("28672 bytes behind, more than --ready-max-lag of 28671")
+            Some("the pipeline is 28672 bytes behind, more than --ready-max-lag of 28671")
         );
         let late = of(MaxLag::Seconds(60.0)).unwrap();
         assert!(late.ends_with("s behind, more than --ready-max-lag of 60 s"), "{late}");

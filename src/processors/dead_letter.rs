@@ -63,12 +63,12 @@ pub struct DeadLetters {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeadLetterError {
     #[error(
-        "its bytes were discarded while it was read, so only a stub without the payload can be dead-lettered: set \
-         `dead_letter.config.oversized: stub` to allow that"
+        "the event is too large, and its bytes were discarded while it was read, so only a stub without the payload \
+         can be dead-lettered: set `dead_letter.config.oversized: stub` to allow that"
     )]
     Discarded,
     #[error(
-        "its dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`: raise \
+        "the event's dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`: raise \
          max.message.bytes of that topic (and message.max.bytes, if client_conf sets it), or set \
          `dead_letter.config.oversized: stub`"
     )]

@@ -228,7 +228,7 @@ pub enum Problem {
 
     #[error("there is no schema of version `{version}` for {event}: add the schema, or set `on_missing_schema: allow`")]
     NoSchema { event: String, version: String },
-    #[error("its schema `{schema}` in the registry cannot be used: it {fault}")]
+    #[error("the event's schema `{schema}` in the registry cannot be used: it {fault}")]
     SchemaUnusable { schema: String, fault: String },
     #[error("the payload does not match its schema `{schema}`: {faults}")]
     SchemaViolated { schema: String, faults: String },
@@ -262,8 +262,8 @@ pub enum Problem {
     KeyConflict { fields: String, action: OnFault },
 
     #[error(
-        "it was updated, but only an INSERT is an event, so the update is not published; insert a new row for each \
-         event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
+        "the outbox row was updated, but only an INSERT is an event, so the update is not published; insert a new row \
+         for each event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
     )]
     Updated { on_update: OnUpdate },
 
@@ -272,23 +272,25 @@ pub enum Problem {
          without `tables`"
     )]
     NotTaken,
-    #[error("it has no topic: {tried}; set `default_topic` of the outbox processor or `topic` of the sink")]
+    #[error("the event has no topic: {tried}; set `default_topic` of the outbox processor or `topic` of the sink")]
     NoTopic { tried: String },
-    #[error("it has no topic: {tried}; set `default_topic` of the outbox processor, or change its `route` to match")]
+    #[error(
+        "the event has no topic: {tried}; set `default_topic` of the outbox processor, or change its `route` to match"
+    )]
     NotRouted { tried: String },
-    #[error("it has no topic: {tried}; {remedy}")]
+    #[error("the event has no topic: {tried}; {remedy}")]
     NoTableTopic { tried: String, remedy: Remedy },
-    #[error("it has no URL: the sink's `url` finds no text in `{field}`; {remedy}")]
+    #[error("the event has no URL: the sink's `url` finds no text in `{field}`; {remedy}")]
     NoTableUrl { field: String, remedy: Remedy },
-    #[error("it has no key: the sink's `{key}` needs the field `{field}`; {remedy}")]
+    #[error("the event has no key: the sink's `{key}` needs the field `{field}`; {remedy}")]
     KeyNotLogged {
         key: &'static str,
         field: String,
         remedy: Remedy,
     },
     #[error(
-        "it has no URL: the sink's `url` finds no text in `{field}`; expected a text, a number or a boolean in that \
-         field"
+        "the event has no URL: the sink's `url` finds no text in `{field}`; expected a text, a number or a boolean in \
+         that field"
     )]
     NoUrl { field: String },
     #[error(

@@ -165,7 +165,7 @@ fn a_message_is_parked_whole_with_all_that_could_be_told() {
         kept.map(|name| header(&letter, name)),
         [Some("7f"), Some("42"), Some("Created"), Some("t")]
     );
-    let error = "outbox message with prefix `outbox` at 00000016B374D848-00000016B374D800-2: it has no topic: the processor's \
+    let error = "outbox message with prefix `outbox` at 00000016B374D848-00000016B374D800-2: the event has no topic: the processor's \
                  `topic` finds no text in `aggregate_type`, the field `topic` holds no topic, and the sink has no `topic`; set \
                  `default_topic` of the outbox processor or `topic` of the sink";
     assert_eq!(

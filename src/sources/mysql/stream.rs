@@ -135,7 +135,11 @@ impl BinlogStreamOptions {
             "streaming"
         );
         if let Some(gap) = &self.gap {
-            tracing::warn!(gap, position = %self.from, "a gap was accepted by the operator");
+            tracing::warn!(
+                gap,
+                position = %self.from,
+                "a gap was accepted by the operator; events before this position may be missing"
+            );
             log.view.gap_accepted();
         }
         log.view.streaming();

@@ -31,7 +31,7 @@ pub enum PostgresError {
     #[error("cannot set up TLS for the connection to PostgreSQL")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
-        "the server at {address} does not support TLS, but sslmode={mode} requires it: set ssl = on on the server, \
+        "the server at {address} does not support TLS, but sslmode={mode} requires it: set ssl = on for the server, \
          or sslmode=prefer in the DSN"
     )]
     TlsRefused { address: String, mode: &'static str },

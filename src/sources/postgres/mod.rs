@@ -131,7 +131,11 @@ impl PostgresSource {
             "streaming"
         );
         if let Some(gap) = gap {
-            tracing::warn!(gap, position = %position, "a gap was accepted by the operator");
+            tracing::warn!(
+                gap,
+                position = %position,
+                "a gap was accepted by the operator; events before this position may be missing"
+            );
             log.view.gap_accepted();
         }
         log.view.streaming();

@@ -84,7 +84,7 @@ async fn switch_conversion_off(client: &mut ReplicationClient, command: &str) ->
     let cell = rows.into_iter().flatten().flatten().next();
     let bytes = cell.and_then(|text| bytea::parse(text.into()).ok());
     bytes.map(Vec::from).ok_or_else(|| PostgresError::Unexpected {
-        found: "another answer to convert_to".to_owned(),
+        found: "an invalid reply to convert_to()".to_owned(),
         expected: "a bytea",
     })
 }

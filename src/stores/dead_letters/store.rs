@@ -68,7 +68,7 @@ pub enum DeadLetterStoreError {
     Folder { path: PathBuf, source: std::io::Error },
     #[error("there is no file `{}` with dead letters: check that `--state-dir` is the pipeline's state folder", path.display())]
     Missing { path: PathBuf },
-    #[error("cannot {what} of dead letters `{}`", path.display())]
+    #[error("cannot {what} `{}`, which stores the dead letters", path.display())]
     Sqlite {
         what: &'static str,
         path: PathBuf,

@@ -58,7 +58,7 @@ fn the_topic_s_steps_come_in_order() {
     assert_eq!(kind, ErrorKind::Unroutable);
     assert!(
         text.ends_with(
-            "it has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, and the sink's \
+            "the event has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, and the sink's \
          `topic` finds no text in `source.schema`; set `default_topic` of the outbox processor or `topic` of the sink"
         ),
         "{text}"

@@ -152,7 +152,7 @@ fn a_schema_that_is_none_of_json_is_said_with_what_it_is() {
         RegistryAnswer::Unusable("is of type AVRO: expected JSON".to_owned()),
     )];
     let refused = process(&mut validate, "1", 7, avro).unwrap_err();
-    let expected = "its schema `paid/1` in the registry cannot be used: it is of type AVRO: expected JSON";
+    let expected = "the event's schema `paid/1` in the registry cannot be used: it is of type AVRO: expected JSON";
     assert_eq!(refused, expected);
 }
 
