@@ -103,7 +103,7 @@ fn by_warn_updates_are_counted_and_the_log_says_so_once(db: Db) {
     let reasons = ["outbox_update", "outbox_delete", "invalid"];
     assert_eq!(reasons.map(|reason| relay.skipped(reason)), [3, deleted, 0]);
     assert_eq!(bed.values(4), ["1", "2", "3", "4"]);
-    let line = relay.wait_log("it was updated");
+    let line = relay.wait_log("the outbox row was updated");
     for text in [
         "WARN",
         ".outbox`",
@@ -113,7 +113,7 @@ fn by_warn_updates_are_counted_and_the_log_says_so_once(db: Db) {
     ] {
         assert!(line.contains(text), "`{text}` is not in {line}");
     }
-    assert_eq!(relay.count_log("it was updated"), 1);
+    assert_eq!(relay.count_log("the outbox row was updated"), 1);
 }
 
 over_each!(by_halt_an_update_ends_it_exactly_there);
@@ -125,7 +125,7 @@ fn by_halt_an_update_ends_it_exactly_there(db: Db) {
     bed.run(&[THREE, UPDATE, FOURTH]);
     let texts = [
         ".outbox`",
-        "it was updated",
+        "the outbox row was updated",
         "`on_update: warn`",
         "policy on_update: halt",
     ];
@@ -158,7 +158,7 @@ fn an_update_over_the_source_s_limit_and_one_in_statement_form_halt_too() {
         for statement in statements.split("; ") {
             admin.query_drop(statement).unwrap();
         }
-        relay.wait_halted(&[".outbox`", "it was updated"]);
+        relay.wait_halted(&[".outbox`", "the outbox row was updated"]);
     }
 }
 

@@ -477,7 +477,10 @@ fn what_a_collector_of_logs_refuses_is_lost_and_counted() {
     let mut app = bed.app();
     app.emit(&Event::of("1").id("a").key("7"));
     let line = relay.wait_log("dispatch records are lost");
-    assert!(line.contains("records=1 ") && line.contains("answers 400"), "{line}");
+    assert!(
+        line.contains("records=1 ") && line.contains("answers with HTTP status 400"),
+        "{line}"
+    );
     assert_eq!(relay.metric("tailpost_dispatch_records_dropped_total", &[]), 1.0);
     app.emit(&Event::of("2").id("b").key("7"));
     collector.wait(2);

@@ -146,7 +146,7 @@ fn by_skip_the_others_arrive_in_order_and_each_is_counted_by_its_reason(db: Db) 
         lines.filter(|line| line.contains(text)).count()
     };
     for text in [
-        "it has no topic",
+        "the event has no topic",
         "no field `payload`",
         "over its max.message.bytes",
         "over the limit of 262144",
