@@ -1,9 +1,9 @@
-//! Rights on a broker that has an authorizer, which the client's library has no call for.
+//! Creates ACLs on a broker that has an authorizer. The client library has no call for this.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// Broker settings by which everybody may do everything, but on what somebody was given a right to: there only they may.
+/// Broker settings that allow everything to everybody, except on a resource that has an ACL.
 pub const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
                               allow.everyone.if.no.acl.found=true";
 
@@ -22,7 +22,7 @@ pub fn allow_read_and_write(brokers: &str, topic: &str, principal: &str) {
     }
 }
 
-/// Kafka's protocol, `CreateAcls` version 1.
+/// Sends a `CreateAcls` request, version 1.
 fn allow_operation(brokers: &str, topic: &str, principal: &str, operation: u8) {
     const CREATE_ACLS: i16 = 30;
     const TOPIC: u8 = 2;
@@ -55,6 +55,6 @@ fn allow_operation(brokers: &str, topic: &str, principal: &str, operation: u8) {
     stream.read_exact(&mut length).expect("an answer");
     let mut answer = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut answer).expect("an answer");
-    // Correlation id, throttle time, number of results, then the first one's error.
+    // Correlation id, throttle time, number of results, then the error code of the first result.
     assert_eq!(answer.get(12..14), Some(&[0, 0][..]), "the broker refuses: {answer:?}");
 }

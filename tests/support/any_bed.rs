@@ -1,4 +1,4 @@
-//! A test's own place on a server of any of the databases, for behaviour that is the same over all of them.
+//! A test bed on any of the databases, for behaviour that is the same on all of them.
 
 use std::ops::Deref;
 
@@ -11,8 +11,8 @@ use super::relay::Relay;
 use super::server::{OwnServer, Postgres};
 use super::{DEADLINE, Db, TestBed, eventually, mysql_bed, variable};
 
-/// The bed's outbox events ([`App::emit`]), as they are, to the bed's topic. `<source>` and `<outbox>` are what differs
-/// between databases; more options can be added to both.
+/// A pipeline that sends the bed's outbox events ([`App::emit`]) unchanged to the bed's topic. `<source>` and
+/// `<outbox>` stand for the options that differ between databases; more options can follow both.
 pub const ANY_OUTBOX: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -42,7 +42,7 @@ spec:
     )
 }
 
-/// See the module's text.
+/// A test's own database and topics, on PostgreSQL, MySQL or MariaDB.
 pub enum Bed {
     Postgres(TestBed),
     Mysql(MysqlBed),
@@ -59,7 +59,7 @@ impl Deref for Bed {
     }
 }
 
-/// An end of a server's log, as it was once.
+/// The end of a server's log at some moment.
 #[derive(Debug, Clone)]
 pub enum LogEnd {
     Lsn(Lsn),
@@ -72,12 +72,12 @@ impl Bed {
         Self::with(db, None, None)
     }
 
-    /// On a database server of the test's own, of this kind, and the shared broker.
+    /// Uses the test's own database server, which must be of kind `db`, and the shared broker.
     pub fn on(db: Db, server: &OwnServer) -> Self {
         Self::with(db, Some(server), None)
     }
 
-    /// On servers of the test's own where given.
+    /// Uses the test's own servers where they are given, and otherwise the shared ones.
     pub fn with(db: Db, server: Option<&OwnServer>, broker: Option<&OwnServer>) -> Self {
         let brokers = broker.map_or_else(|| variable("TAILPOST_TEST_KAFKA"), OwnServer::brokers);
         match db.flavor() {
@@ -93,7 +93,7 @@ impl Bed {
         self.door.db
     }
 
-    /// Puts the bed's own names into a text.
+    /// Replaces the placeholders in a text with the bed's names.
     pub fn fill(&self, template: &str) -> String {
         match self {
             Self::Postgres(bed) => bed.fill(template),
@@ -101,7 +101,7 @@ impl Bed {
         }
     }
 
-    /// The connector with a pipeline file of this text (`fill`ed), not started yet. Each call gives one with its own state.
+    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state folder.
     pub fn relay(&self, pipeline: &str) -> Relay {
         match self {
             Self::Postgres(bed) => bed.relay(pipeline),
@@ -122,7 +122,8 @@ impl Bed {
         }
     }
 
-    /// Whether the log before this is done with: confirmed to PostgreSQL; saved, with the others, which are told nothing.
+    /// Whether the relay is done with the log up to `end`: confirmed on PostgreSQL; saved on MySQL and MariaDB, which
+    /// take no confirmations.
     pub fn is_done(&self, relay: &Relay, end: &LogEnd) -> bool {
         match (self, end) {
             (Self::Postgres(bed), LogEnd::Lsn(end)) => bed.confirmed() >= Some(*end),
@@ -131,7 +132,7 @@ impl Bed {
         }
     }
 
-    /// How far the log is done with.
+    /// The confirmed position on PostgreSQL; the saved position on MySQL and MariaDB.
     pub fn done(&self, relay: &Relay) -> Option<LogPlace> {
         match self {
             Self::Postgres(bed) => bed.confirmed().map(|confirmed| LogPlace {
@@ -142,13 +143,13 @@ impl Bed {
         }
     }
 
-    /// Waits until all that was written up to now is done with.
+    /// Waits until the relay is done with everything that was written so far.
     pub fn wait_done_to_the_end(&self, relay: &Relay) {
         let end = self.log_end();
         eventually(DEADLINE, &format!("done up to {end:?}"), || self.is_done(relay, &end));
     }
 
-    /// The number that the server has for the connection which sends the log to this relay: a pid, or a connection's id.
+    /// The server's pid or connection id for the connection that sends the log to this relay.
     pub fn reader_of(&self, relay: &Relay) -> Option<u64> {
         match self {
             Self::Postgres(bed) => bed.active_pid().map(|pid| u64::try_from(pid).expect("a pid")),

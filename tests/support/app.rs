@@ -1,4 +1,4 @@
-//! The application's side, whatever its database: a connection, and outbox events in transactions.
+//! The application's side, for any database: a connection that writes outbox events in transactions.
 //!
 //! An event is a message in the log of PostgreSQL, and a row of the table `outbox` in MySQL and MariaDB.
 
@@ -11,7 +11,7 @@ use super::mysql::Script;
 use super::mysql_conn::Conn;
 use super::{Db, Emit};
 
-/// An outbox event by its fields. What is None is absent: no member of the message, NULL in the row.
+/// The fields of an outbox event. A field that is `None` is left out of the message, and is NULL in the row.
 #[derive(Debug, Clone, Default)]
 pub struct Event {
     pub id: Option<String>,
@@ -19,12 +19,12 @@ pub struct Event {
     pub aggregate_id: Option<String>,
     pub event_type: Option<String>,
     pub topic: Option<String>,
-    /// JSON, put in as it is.
+    /// JSON, inserted unchanged.
     pub payload: Option<String>,
 }
 
 impl Event {
-    /// Only a payload.
+    /// An event that has only a payload.
     pub fn of(payload: impl Into<String>) -> Self {
         Self {
             payload: Some(payload.into()),
@@ -52,7 +52,7 @@ impl Event {
         self
     }
 
-    /// The columns that are texts, with their names.
+    /// The names and values of the text columns.
     fn texts(&self) -> [(&'static str, Option<&str>); 5] {
         [
             ("id", self.id.as_deref()),
@@ -63,7 +63,7 @@ impl Event {
         ]
     }
 
-    /// What a message of it contains.
+    /// The event as the content of a PostgreSQL log message.
     pub fn message(&self) -> String {
         let texts = self.texts().into_iter();
         let texts = texts.filter_map(|(name, text)| Some(format!("\"{name}\": {}", serde_json::json!(text?))));
@@ -87,15 +87,15 @@ fn postgres_literal(text: Option<&str>) -> String {
     text.map_or("NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")))
 }
 
-/// Whatever a database's client says went wrong.
+/// An error of any database client.
 pub type AppError = Box<dyn Error + Send + Sync>;
 
-/// A way to a database, for any number of connections.
+/// The address and settings for opening connections to a database.
 #[derive(Debug, Clone)]
 pub struct Door {
     pub db: Db,
     pub url: String,
-    /// What each connection begins with.
+    /// Statements that each new connection runs first.
     pub settings: String,
 }
 
@@ -109,7 +109,7 @@ impl Door {
     }
 
     /// # Errors
-    /// The server does not let it in.
+    /// If the connection or one of the `settings` fails.
     pub fn open(&self) -> Result<App, AppError> {
         let mut app = match self.db {
             Db::Postgres => App::Postgres(Box::new(Client::connect(&self.url, NoTls)?)),
@@ -138,10 +138,10 @@ impl App {
             .unwrap_or_else(|error| panic!("{statements}: {error:?}"));
     }
 
-    /// The same.
+    /// Like `run`, but returns the error.
     ///
     /// # Errors
-    /// The first statement that fails; those behind it are not run.
+    /// The error of the first statement that fails. Later statements are not run.
     pub fn try_run(&mut self, statements: &str) -> Result<(), AppError> {
         match self {
             Self::Postgres(client) => client.batch_execute(statements)?,
@@ -150,7 +150,7 @@ impl App {
         Ok(())
     }
 
-    /// The text that is all a query gives.
+    /// Runs a query that returns a single text value.
     pub fn text(&mut self, query: &str) -> String {
         match self {
             Self::Postgres(client) => client.query_one(query, &[]).expect("a row").get(0),
@@ -170,7 +170,7 @@ impl App {
         self.run("ROLLBACK");
     }
 
-    /// Makes the log longer by about this many MB, by a table that is of no pipeline.
+    /// Adds about this many MB to the log, by writing to a table that no pipeline selects.
     pub fn write_elsewhere(&mut self, megabytes: u32) {
         let rows = match self {
             Self::Postgres(_) => "SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, 1000) n",
@@ -190,10 +190,10 @@ impl App {
         self.emit_all(std::slice::from_ref(event)).expect("write an event");
     }
 
-    /// Writes events by one statement.
+    /// Writes events in one statement.
     ///
     /// # Errors
-    /// None was written, or nobody knows.
+    /// If no event was written, or the outcome is unknown.
     pub fn emit_all(&mut self, events: &[Event]) -> Result<(), AppError> {
         match self {
             Self::Postgres(client) => {
@@ -205,10 +205,10 @@ impl App {
         Ok(())
     }
 
-    /// The same as rows of the table `outbox`, which a test with PostgreSQL must have made.
+    /// Writes events as rows of the table `outbox`. On PostgreSQL, the test must have created that table.
     ///
     /// # Errors
-    /// As above.
+    /// If no event was written, or the outcome is unknown.
     pub fn insert_all(&mut self, events: &[Event]) -> Result<(), AppError> {
         let literal = match self {
             Self::Postgres(_) => postgres_literal,

@@ -1,4 +1,4 @@
-//! A test's own place on the shared servers: database, slot, publication and topics, gone at the end.
+//! A test bed on PostgreSQL: the test's own database, slot, publication and topics, which are deleted at the end.
 
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -14,7 +14,7 @@ use super::relay::Relay;
 use super::server::Postgres;
 use super::{DEADLINE, Db, eventually, found, unique_name, variable};
 
-/// Messages with the prefix `outbox`, as they are, to the bed's topic.
+/// A pipeline that sends messages with the prefix `outbox` unchanged to the bed's topic.
 pub const OUTBOX: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -29,9 +29,9 @@ spec:
     - {type: kafka, config: {id: k1, brokers: '<brokers>'}}
 ";
 
-/// See the module's text.
+/// A test's own database, slot, publication and topics.
 pub struct TestBed {
-    /// The server, in the bed's own database.
+    /// The server's addresses, with the bed's database.
     pub postgres: Postgres,
     pub slot: String,
     pub publication: String,
@@ -86,7 +86,7 @@ impl TestBed {
         }
     }
 
-    /// Puts the bed's own names into a text.
+    /// Replaces the placeholders in a text with the bed's names.
     pub fn fill(&self, template: &str) -> String {
         let template = template
             .replace("<type>", "postgres")
@@ -102,14 +102,14 @@ impl TestBed {
         self.plot.fill(&template)
     }
 
-    /// The connector with a pipeline file of this text (`fill`ed), not started yet. Each call gives one with its own state.
+    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state folder.
     pub fn relay(&self, pipeline: &str) -> Relay {
         let mut relay = Relay::new(&self.name, &self.fill(pipeline));
         relay.keep_secret(&self.password());
         relay
     }
 
-    /// The password in the connector's DSN.
+    /// The password in the relay's DSN.
     pub fn password(&self) -> String {
         let config: postgres::Config = self.postgres.url.parse().expect("a PostgreSQL URL");
         let password = config.get_password().expect("a URL with a password");
@@ -126,12 +126,12 @@ impl TestBed {
         self.app().batch_execute(statements).unwrap();
     }
 
-    /// A pipeline of outbox tables.
+    /// A relay for these outbox tables.
     pub fn outboxes(&self, tables: &str) -> Relay {
         self.relay(&OUTBOX.replace("prefixes: [outbox]", &format!("tables: [{tables}]")))
     }
 
-    /// A pipeline of ordinary tables.
+    /// A relay for these ordinary tables.
     pub fn ordinary(&self, tables: &str) -> Relay {
         self.relay(&super::ordinary_tables(tables))
     }
@@ -141,7 +141,7 @@ impl TestBed {
         connect(&self.postgres.admin_url)
     }
 
-    /// What the slot has confirmed.
+    /// The slot's confirmed position.
     pub fn confirmed(&self) -> Option<Lsn> {
         let statement = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1";
         let row = self
@@ -179,7 +179,7 @@ impl TestBed {
         row.get(0)
     }
 
-    /// The pid of the server's process that has the slot.
+    /// The pid of the server process that uses the slot.
     pub fn active_pid(&self) -> Option<i32> {
         let statement = "SELECT active_pid FROM pg_replication_slots WHERE slot_name = $1";
         let row = self
@@ -194,11 +194,11 @@ impl TestBed {
         let slots = "SELECT slot_name::text FROM pg_replication_slots WHERE database = $1";
         for row in admin.query(slots, &[&self.name])? {
             let slot: &str = row.get(0);
-            // The walsender first; it takes a moment to let go.
+            // Terminate the walsender first. It takes a moment to release the slot.
             found(DEADLINE, &format!("slot {slot} dropped"), || {
                 let end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1";
                 admin.query(end, &[&slot]).ok()?;
-                // A temporary slot can have gone by itself meanwhile.
+                // A temporary slot may have disappeared in the meantime.
                 let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1";
                 admin.query(drop, &[&slot]).ok()
             });
@@ -209,7 +209,7 @@ impl TestBed {
 
 impl Drop for TestBed {
     fn drop(&mut self) {
-        // A server of the test's own may be gone by now, and is wiped anyway. A panic on top of the test's own would end
+        // The test's own server may be gone by now, and is wiped anyway. A second panic in a failed test would abort
         // the other tests too.
         match catch_unwind(AssertUnwindSafe(|| self.clean())) {
             Ok(Ok(())) => {}

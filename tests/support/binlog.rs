@@ -1,4 +1,4 @@
-//! The kinds of binlog, by how a place in them is named, and a server of a test's own for each.
+//! The kinds of binlog, which differ in how they name a position, and a test's own server for each kind.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use super::relay::Relay;
 use super::server::OwnServer;
 use super::{DEADLINE, eventually};
 
-/// By what a position names transactions.
+/// How a position identifies transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Binlog {
     /// MySQL with GTIDs.
@@ -35,12 +35,12 @@ impl Binlog {
         }
     }
 
-    /// A server that nobody else writes to, and a bed on it whose payloads are numbers.
+    /// Starts a server that no other test writes to, and creates a bed on it whose payloads are numbers.
     pub fn own(self) -> (MysqlBed, OwnServer) {
         self.own_with("")
     }
 
-    /// The same with more options.
+    /// Like `own`, with more server options.
     pub fn own_with(self, options: &str) -> (MysqlBed, OwnServer) {
         let server = OwnServer::mysql(self.flavor(), &format!("{} {options}", self.options()));
         let bed = MysqlBed::on(self.flavor(), &server);
@@ -48,7 +48,7 @@ impl Binlog {
         (bed, server)
     }
 
-    /// The folder that the server has its binlog in.
+    /// The folder that holds the server's binlog.
     pub fn folder(self, server: &OwnServer) -> PathBuf {
         let variable = format!("TAILPOST_TEST_{}_SOCKET", self.flavor().name().to_uppercase());
         let socket = PathBuf::from(server.variable(&variable));
@@ -56,7 +56,8 @@ impl Binlog {
     }
 }
 
-/// Makes tests of a function of a [`Binlog`], one of each kind. `make test` runs the first one, and `make test-all` the rest.
+/// Generates one test for each kind of [`Binlog`] from a function. `make test` runs the first, and `make test-all` the
+/// rest.
 macro_rules! over_each_binlog {
     ($sentence:ident) => {
         $crate::support::binlog::over_each_binlog!($sentence: mariadb, gtids, files);
@@ -108,7 +109,7 @@ pub fn log_end(bed: &MysqlBed) -> BinlogPlace {
     }
 }
 
-/// Waits until everything that the binlog has now is saved as done.
+/// Waits until the saved position has reached the current end of the binlog.
 pub fn wait_saved_to_the_end(bed: &MysqlBed, relay: &Relay) {
     let end = log_end(bed);
     eventually(DEADLINE, &format!("saved up to {end}"), || {
@@ -118,7 +119,7 @@ pub fn wait_saved_to_the_end(bed: &MysqlBed, relay: &Relay) {
     });
 }
 
-/// The values of the bed's topic, of which there must be so many.
+/// The values in the bed's topic, which must have exactly `count` records.
 pub fn values(bed: &MysqlBed, count: usize) -> Vec<String> {
     let mut reader = bed.reader(&["events"]);
     let records = reader.exactly(count).iter();
@@ -127,7 +128,7 @@ pub fn values(bed: &MysqlBed, count: usize) -> Vec<String> {
         .collect()
 }
 
-/// Waits until the server's clock shows another second.
+/// Waits until the server's clock reaches the next second.
 pub fn wait_for_the_next_second(bed: &MysqlBed) {
     let mut admin = bed.admin();
     let now: String = admin.query_first("SELECT UNIX_TIMESTAMP()").unwrap().unwrap();

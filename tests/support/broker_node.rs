@@ -100,7 +100,7 @@ impl BrokerNode {
         self.address.to_string()
     }
 
-    /// Starts it, and waits until it lets clients in.
+    /// Starts the broker, and waits until it accepts clients.
     pub fn start(&mut self) {
         let child = self
             .java(&["-cp", &self.class_path, "kafka.Kafka", "server.properties"])
@@ -111,7 +111,7 @@ impl BrokerNode {
         });
     }
 
-    /// Stops it in order: it hands its partitions over first.
+    /// Stops the broker cleanly, so that it hands its partitions over first.
     pub fn stop(&mut self) {
         let child = self.child.as_mut().expect("a running broker");
         kill_process(Pid::from_child(child), Signal::TERM).expect("signal the broker");

@@ -1,11 +1,16 @@
-//! A proxy in front of a broker that changes some answers to what brokers do say at times, and a test cannot make them say:
-//! no broker is named, as when all of a cluster has just come back; no partition has a leader, as while one is being chosen;
-//! a partition ends early, as a new leader believes until its followers have asked; a batch is refused and the one behind it
-//! is taken, as by a leader that opens the partition in between. It can also close connections on large requests.
+//! A proxy in front of a broker. It produces responses that real brokers sometimes give, but that a test cannot
+//! provoke:
 //!
-//! Kafka documentation, "Protocol": of each frame the length, in a request then the API's key and version and the correlation
-//! id, in an answer that id; from the first flexible version on it goes on with tagged fields, the throttle time, and the
-//! API's own fields.
+//! - The metadata lists no broker, as just after a whole cluster has restarted.
+//! - No partition has a leader, as during an election.
+//! - A partition ends early, as on a new leader until its followers have fetched.
+//! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
+//!
+//! The proxy can also close connections on large requests.
+//!
+//! The frame layout is from the Kafka documentation, "Protocol". Each frame begins with its length. A request continues
+//! with the API key, the API version and the correlation id. A response continues with the correlation id and, from the
+//! first flexible version on, with tagged fields, the throttle time and the API's own fields.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -21,13 +26,13 @@ const METADATA: i16 = 3;
 const FLEXIBLE_PRODUCE: i16 = 9;
 const FLEXIBLE_FETCH: i16 = 12;
 const FLEXIBLE_METADATA: i16 = 9;
-/// Topics are named by an id, in place of their name and beside it.
+/// From these versions on, topics have an id: in Fetch instead of the name, in Metadata beside it.
 const FETCH_BY_ID: i16 = 13;
 const METADATA_WITH_ID: i16 = 10;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
-/// Lasts as long as the process: its threads end with their connections.
+/// The proxy lives as long as the process. Its threads end with their connections.
 pub struct BrokerProxy {
     address: String,
     shared: Arc<Shared>,
@@ -41,16 +46,16 @@ struct Shared {
     ends_early: AtomicBool,
     /// The topic whose next batch is refused.
     refuses_first: Mutex<Option<String>>,
-    /// The correlation id of that batch, which is answered with the one behind it.
+    /// The topic and correlation id of the withheld batch. Its refusal is sent with the response to the next batch.
     refused: Mutex<Option<(String, [u8; 4])>>,
     request_limit: Mutex<Option<usize>>,
-    /// Answers that were changed.
+    /// Number of responses that were changed.
     changed: AtomicUsize,
     near: Mutex<Vec<TcpStream>>,
 }
 
 impl BrokerProxy {
-    /// To a server that is not up yet.
+    /// A proxy for a broker that is not running yet.
     pub fn new() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
         let address = listener.local_addr().expect("an address").to_string();
@@ -60,7 +65,7 @@ impl BrokerProxy {
             move || {
                 for near in listener.incoming().flatten() {
                     let shared = Arc::clone(&shared);
-                    // A connection that fails is the client's to see.
+                    // Ignore the error: the client notices a failed connection itself.
                     thread::spawn(move || join(&near, &shared).ok());
                 }
             }
@@ -72,12 +77,12 @@ impl BrokerProxy {
         *lock(&self.shared.target) = Some(target.to_owned());
     }
 
-    /// Where clients connect to.
+    /// The address for clients.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// From now on no broker is named; who is connected has to connect again.
+    /// From now on the metadata lists no broker. Connected clients have to reconnect.
     pub fn name_none(&self) {
         self.shared.names_none.store(true, Ordering::SeqCst);
         for near in lock(&self.shared.near).drain(..) {
@@ -85,40 +90,40 @@ impl BrokerProxy {
         }
     }
 
-    /// The brokers are named again.
+    /// The metadata lists the brokers again.
     pub fn name_all(&self) {
         self.shared.names_none.store(false, Ordering::SeqCst);
     }
 
-    /// Whether no partition has a leader.
+    /// Sets whether the metadata shows all partitions without a leader.
     pub fn lead_none(&self, leads_none: bool) {
         self.shared.leads_none.store(leads_none, Ordering::SeqCst);
     }
 
-    /// The next partition that is read from where it begins ends there.
+    /// The next fetch response that has records shows its partition as empty: the partition ends at its start offset.
     pub fn end_early(&self) {
         self.shared.ends_early.store(true, Ordering::SeqCst);
     }
 
-    /// The next batch for this topic, of one partition, does not reach the broker, and is refused once the one behind it is
-    /// written.
+    /// Withholds the next batch for this topic from the broker, and refuses it once the following batch is written. The
+    /// topic must have one partition.
     pub fn refuse_first(&self, topic: &str) {
         *lock(&self.shared.refuses_first) = Some(topic.to_owned());
     }
 
-    /// Closes a connection that brings a larger request, as a gateway with a limit of its own does.
+    /// Closes a connection that sends a larger request, like a gateway with its own size limit.
     pub fn close_on_requests_over(&self, bytes: usize) {
         *lock(&self.shared.request_limit) = Some(bytes);
     }
 
-    /// How many answers were changed.
+    /// Number of responses that were changed.
     pub fn changed(&self) -> usize {
         self.shared.changed.load(Ordering::SeqCst)
     }
 }
 
 impl Shared {
-    /// The answers in another one's place.
+    /// Returns the responses to send instead of this one.
     fn change(&self, api: i16, version: i16, frame: &[u8]) -> Vec<Vec<u8>> {
         let mut refusal = None;
         let mut answer = Answer {
@@ -147,7 +152,7 @@ impl Shared {
         refusal.into_iter().chain([answer.bytes]).collect()
     }
 
-    /// Whether this request is kept from the broker.
+    /// Whether this request is withheld from the broker.
     fn withholds(&self, api: i16, correlation: [u8; 4], frame: &[u8]) -> bool {
         let topic = match api {
             PRODUCE => lock(&self.refuses_first).take_if(|topic| names(frame, topic)),
@@ -175,7 +180,7 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     lock(&shared.near).push(near.try_clone()?);
-    // API and version by correlation id, of requests that are not answered yet.
+    // The API key and version of each unanswered request, by correlation id.
     let asked = Arc::new(Mutex::new(HashMap::new()));
     let back = thread::spawn({
         let (asked, shared) = (Arc::clone(&asked), Arc::clone(shared));
@@ -208,7 +213,7 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     Ok(())
 }
 
-/// Carries frames until one side ends; `change` may give others in place of one, or none.
+/// Forwards frames until one side closes. `change` may replace a frame with any number of frames.
 fn carry(
     mut from: &TcpStream,
     mut to: &TcpStream,
@@ -242,14 +247,14 @@ fn correlation(frame: &[u8], at: usize) -> Option<[u8; 4]> {
     frame.get(at..at + 4)?.try_into().ok()
 }
 
-/// An answer, and how far it is read.
+/// A response and the read offset in it.
 struct Answer {
     bytes: Vec<u8>,
     at: usize,
 }
 
 impl Answer {
-    /// Names no broker. Whether it speaks of topics: a client asks for brokers alone, too.
+    /// Removes all brokers. Returns whether the response lists topics, since a client may also ask for brokers only.
     fn without_brokers(&mut self) -> bool {
         self.head();
         let begin = self.at;
@@ -260,7 +265,7 @@ impl Answer {
         self.varint() > 1
     }
 
-    /// Takes each partition's leader away.
+    /// Removes the leader of each partition.
     fn leaderless(&mut self, version: i16) -> bool {
         self.at = 0;
         self.head();
@@ -282,13 +287,13 @@ impl Answer {
                 }
                 self.tags();
             }
-            self.at += 4; // what is allowed
+            self.at += 4; // authorized operations
             self.tags();
         }
         topics > 0
     }
 
-    /// Lets the first partition that has records end where it begins.
+    /// Changes the first partition that has records so that it ends at its start offset.
     fn ends_early(&mut self, version: i16) -> bool {
         self.head();
         self.at += 2 + 4; // error, session
@@ -300,14 +305,14 @@ impl Answer {
             for _ in 0..self.count() {
                 self.at += 4 + 2; // index, error
                 let ends = self.at;
-                self.at += 8 + 8; // the end, and the end for readers of what is committed
+                self.at += 8 + 8; // high watermark, last stable offset
                 let begin: [u8; 8] = self.bytes[self.at..self.at + 8].try_into().expect("8 bytes");
                 self.at += 8;
                 for _ in 0..self.count() {
                     self.at += 8 + 8; // an aborted transaction
                     self.tags();
                 }
-                self.at += 4; // another replica
+                self.at += 4; // preferred read replica
                 let records = self.at;
                 let length = self.count();
                 self.at += length;
@@ -325,7 +330,7 @@ impl Answer {
         false
     }
 
-    /// As an answer to another batch of the same partition, which is refused.
+    /// Turns a copy of this response into the refusal of another batch for the same partition.
     fn refusing(&self, correlation: [u8; 4]) -> Vec<u8> {
         let mut refusal = Self {
             bytes: self.bytes.clone(),
@@ -338,11 +343,11 @@ impl Answer {
         assert_eq!(refusal.count(), 1, "partitions");
         refusal.at += 4; // index
         refusal.put(&NOT_LEADER_OR_FOLLOWER.to_be_bytes());
-        refusal.put(&(-1_i64).to_be_bytes()); // where it begins
+        refusal.put(&(-1_i64).to_be_bytes()); // base offset
         refusal.bytes
     }
 
-    /// Correlation id, tagged fields, throttle time.
+    /// Skips the correlation id, the tagged fields and the throttle time.
     fn head(&mut self) {
         self.at += 4;
         self.tags();
@@ -359,7 +364,7 @@ impl Answer {
         }
     }
 
-    /// The cluster's id, and its controller's.
+    /// Skips the cluster id and the controller id.
     fn cluster(&mut self) {
         self.text();
         self.at += 4;
@@ -370,7 +375,7 @@ impl Answer {
         self.at += bytes.len();
     }
 
-    /// A compact text, or none.
+    /// Skips a nullable compact string.
     fn text(&mut self) {
         self.at += self.count();
     }
@@ -382,7 +387,7 @@ impl Answer {
         }
     }
 
-    /// Of a compact array, text or bytes: one less than is written, where that is not 0 for none.
+    /// Reads the length of a compact array, string or bytes. The wire has the length plus one, or 0 for null.
     fn count(&mut self) -> usize {
         self.varint().saturating_sub(1)
     }

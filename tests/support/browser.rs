@@ -166,7 +166,7 @@ impl Browser {
         if let Some(session) = &self.session {
             command["sessionId"] = session.clone();
         }
-        // If the browser is gone, the missing answer tells so, together with its log.
+        // If the browser is gone, the wait for its answer fails and shows its log.
         let _ = self.commands.write_all(format!("{command}\0").as_bytes());
     }
 }

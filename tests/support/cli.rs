@@ -1,10 +1,10 @@
-//! Commands of the binary that end by themselves.
+//! Runs commands of the binary that exit by themselves.
 
 use std::ffi::OsStr;
 
 use super::DEADLINE;
 
-/// What a command left.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub struct Ended {
     pub code: i32,
@@ -20,7 +20,7 @@ pub fn tailpost<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Ende
     tailpost_reading("", arguments)
 }
 
-/// The same, with this text on its stdin.
+/// Like `tailpost`, with this text on standard input.
 pub fn tailpost_reading<S: AsRef<OsStr>>(stdin: &str, arguments: impl IntoIterator<Item = S>) -> Ended {
     run(stdin, &[], arguments)
 }

@@ -1,4 +1,4 @@
-//! Kafka Connect with Debezium, as a team has it that changes over: a standalone worker in a process of its own.
+//! Kafka Connect with Debezium, as a team runs it before a migration: a standalone worker in its own process.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// Starts a worker, and on it this connector. Its jars are in the folder that `TAILPOST_TEST_DEBEZIUM` names.
+    /// Starts a worker with this connector. The jars are in the folder that `TAILPOST_TEST_DEBEZIUM` names.
     pub fn start(brokers: &str, connector: &str, config: &Value) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let rest = free_address();
@@ -66,14 +66,14 @@ impl Connect {
         self.folder.path().join("worker.properties")
     }
 
-    /// What the worker answers about the connector: what a team has in hand.
+    /// Writes the worker's description of the connector to a file. A migrating team starts with such a file.
     pub fn connector_file(&self) -> PathBuf {
         let path = self.folder.path().join("connector.json");
         fs::write(&path, self.ask("")).expect("write the connector's file");
         path
     }
 
-    /// Stops the connector. Gives its saved offsets.
+    /// Stops the connector, and returns its saved offsets.
     pub fn stop(&self) -> String {
         let path = format!("/connectors/{}/stop", self.connector);
         let answer = http::request(self.rest, "PUT", &path, "").expect("the worker answers");
@@ -88,7 +88,7 @@ impl Connect {
         })
     }
 
-    /// Ends the worker as a crash does.
+    /// Kills the worker, as in a crash.
     pub fn kill(&mut self) {
         self.child.kill().expect("kill the worker");
         self.child.wait().expect("its end");

@@ -1,8 +1,8 @@
-//! The databases that one behaviour is shown on.
+//! Runs one test on several databases.
 
 use super::mysql::Flavor;
 
-/// One of them.
+/// A kind of database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Db {
     Postgres,
@@ -11,7 +11,7 @@ pub enum Db {
 }
 
 impl Db {
-    /// None: it has no binlog.
+    /// `None` for PostgreSQL.
     pub fn flavor(self) -> Option<Flavor> {
         match self {
             Self::Postgres => None,
@@ -21,8 +21,8 @@ impl Db {
     }
 }
 
-/// Makes tests of a function of a [`Db`]: `sentence::postgres`, `sentence::mysql` and `sentence::mariadb`, or those that are
-/// listed.
+/// Generates tests from a function that takes a [`Db`]: `sentence::postgres`, `sentence::mysql` and
+/// `sentence::mariadb`, or only the listed databases.
 ///
 /// `make test` runs the first one, and those joined to it by `+`: `postgres + mariadb, mysql`. Join databases for which the
 /// behaviour has separate code. `make test-all` runs the rest.

@@ -1,4 +1,4 @@
-//! A server in Java that is a target of the HTTP sink: a process of the test's own, which can be killed and started again.
+//! Java servers as targets of the HTTP sink. Each is the test's own process, which can be killed and restarted.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use super::http::{self, Answer};
 use super::relay::free_address;
 use super::{DEADLINE, eventually, variable};
 
-/// Where this repository keeps what Solr is started with.
+/// The folder with Solr's configuration.
 const SOLR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/servers/solr");
 
 /// An in-memory store that is written to disk with each transaction.
@@ -31,13 +31,13 @@ const REPOSITORY: &str = r#"
    ] .
 "#;
 
-/// It takes some seconds of both cores, of which a busy machine has few.
+/// A start keeps two cores busy for some seconds, and takes much longer on a busy machine.
 const START: Duration = DEADLINE.saturating_mul(3);
 
-/// See the module's text. Killed at the end.
+/// A Solr or RDF4J process, which is killed at the end.
 pub struct JavaServer {
     arguments: Vec<OsString>,
-    /// Answered by 200 when it can be worked with.
+    /// A path that answers 200 once the server is ready.
     ready: &'static str,
     pub address: SocketAddr,
     folder: TempDir,
@@ -45,7 +45,7 @@ pub struct JavaServer {
 }
 
 impl JavaServer {
-    /// Solr with one core, `records`, of `tools/servers/solr`.
+    /// Solr with one core, `records`, configured by `tools/servers/solr`.
     pub fn solr() -> Self {
         let (folder, address) = place();
         let (home, core) = (folder.path().join("home"), Path::new("records"));
@@ -105,7 +105,7 @@ impl JavaServer {
         server
     }
 
-    /// Starts it where it was before, and waits until it can be worked with.
+    /// Starts the server with the same address and data as before, and waits until it is ready.
     pub fn start(&mut self) {
         let log = File::options()
             .create(true)
@@ -113,7 +113,7 @@ impl JavaServer {
             .open(self.log())
             .expect("a log");
         let child = Command::new("java")
-            // The cheap compiler: starting is most of what it does.
+            // Use only the quick JIT compiler: most of this server's work is its start.
             .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m"])
             .args(&self.arguments)
             .current_dir(self.folder.path())
@@ -128,7 +128,7 @@ impl JavaServer {
         });
     }
 
-    /// Ends it as a crash does.
+    /// Kills the server, as in a crash.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("kill the server");
@@ -141,7 +141,7 @@ impl JavaServer {
         http::send(self.address, method, path, content_type, body).expect("the server answers")
     }
 
-    /// Asks for JSON.
+    /// Sends a GET request and parses the response as JSON.
     pub fn json(&self, path: &str) -> Value {
         let answer = http::get(self.address, path).expect("the server answers");
         serde_json::from_str(&answer.body).unwrap_or_else(|error| panic!("{error}: {}", answer.body))
@@ -156,7 +156,7 @@ fn place() -> (TempDir, SocketAddr) {
     (tempfile::tempdir().expect("a folder"), free_address())
 }
 
-/// The file in a folder whose name begins so.
+/// The file in `folder` whose name begins with `name`.
 fn jar(folder: &Path, name: &str) -> OsString {
     let mut files = fs::read_dir(folder).expect("the folder of the server's files");
     let file = files.find_map(|file| {

@@ -1,4 +1,4 @@
-//! Kafka's side: topics, and all that is in them.
+//! The Kafka side of a test: creates topics and reads their records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::DEADLINE;
 
-/// Records that are taken before the condition is looked at.
+/// Maximum number of records to read between two checks of a condition.
 const AT_ONCE: usize = 1000;
 pub const ANSWER: Duration = Duration::from_secs(20);
 const COMMITTED: &str = "read_committed";
@@ -28,7 +28,7 @@ pub struct Record {
     pub offset: i64,
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
-    /// In their order; a name can come more than once.
+    /// In their original order. A name can occur more than once.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
     pub timestamp_ms: i64,
 }
@@ -93,7 +93,7 @@ impl Kafka {
         self.config().create().expect("an admin client")
     }
 
-    /// Makes a topic with configurations such as `("max.message.bytes", "100000")`.
+    /// Creates a topic with settings such as `("max.message.bytes", "100000")`.
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) {
         let topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         let topic = configs
@@ -107,7 +107,7 @@ impl Kafka {
         }
     }
 
-    /// Sets configurations of a topic that is there; those not named go back to their defaults.
+    /// Changes the settings of an existing topic. Settings that are not listed return to their defaults.
     pub fn alter_topic(&self, name: &str, configs: &[(&str, &str)]) {
         let altered = AlterConfig::new(ResourceSpecifier::Topic(name));
         let altered = configs
@@ -121,7 +121,7 @@ impl Kafka {
         }
     }
 
-    /// A configuration of a topic.
+    /// The value of one setting of a topic.
     pub fn topic_config(&self, name: &str, config: &str) -> String {
         let options = AdminOptions::new().request_timeout(Some(ANSWER));
         let admin = self.admin();
@@ -135,7 +135,7 @@ impl Kafka {
         entry.value.clone().expect("a value")
     }
 
-    /// Deletes topics that begin so. That some stay behind is no matter: nobody uses their names again.
+    /// Deletes the topics with this prefix. A leftover topic does no harm, because its name is never used again.
     pub fn delete_topics(&self, prefix: &str) {
         let admin = self.admin();
         // A broker of the test's own may be gone by now.
@@ -149,7 +149,7 @@ impl Kafka {
         }
     }
 
-    /// The end of each partition of a topic; nothing while there is no such topic.
+    /// The end offset of each partition of a topic; empty if the topic does not exist.
     pub fn ends(&self, topic: &str) -> BTreeMap<i32, i64> {
         ends(&self.consumer(UNCOMMITTED), topic)
     }
@@ -164,7 +164,7 @@ impl Kafka {
         self.reader_of(topics, UNCOMMITTED)
     }
 
-    /// The same, of committed records only.
+    /// Like `reader`, but reads only committed records.
     pub fn committed_reader(&self, topics: &[String]) -> Reader {
         self.reader_of(topics, COMMITTED)
     }
@@ -181,7 +181,7 @@ impl Kafka {
         }
     }
 
-    /// A producer of transactions with this id; making one shuts out those before it once it is initialised.
+    /// A transactional producer. Once initialised, it fences earlier producers with the same id.
     pub fn transactional_producer(&self, transactional_id: &str) -> ThreadedProducer<DefaultProducerContext> {
         self.config()
             .set("transactional.id", transactional_id)
@@ -210,20 +210,20 @@ pub struct Reader {
     isolation: &'static str,
     consumer: BaseConsumer,
     assigned: BTreeSet<(String, i32)>,
-    /// Per partition, behind the last record collected.
+    /// For each partition, the offset after the last collected record.
     next: BTreeMap<(String, i32), i64>,
     pub records: Vec<Record>,
 }
 
 impl Reader {
-    /// Reads on until the records collected so far meet the condition.
+    /// Reads until the records collected so far meet the condition.
     ///
     /// # Panics
     /// After a minute.
     pub fn until(&mut self, what: &str, mut condition: impl FnMut(&[Record]) -> bool) -> &[Record] {
         let (mut end, mut seen) = (Instant::now() + DEADLINE, self.records.len());
         let mut look = Instant::now();
-        // Records that keep coming prolong the wait, but not for ever: a relay could be sending the same ones again and again.
+        // New records extend the deadline, but not for ever: a relay could be sending the same records in a loop.
         let latest = Instant::now() + DEADLINE * 5;
         while !condition(&self.records) {
             if std::mem::replace(&mut seen, self.records.len()) < seen {
@@ -245,7 +245,7 @@ impl Reader {
         &self.records
     }
 
-    /// Reads on until there are this many records in all, then to the end: there must be no more.
+    /// Reads until there are `count` records in total, then reads to the end and checks that there are no more.
     pub fn exactly(&mut self, count: usize) -> &[Record] {
         self.until(&format!("{count} records"), |records| records.len() >= count);
         self.all();
@@ -258,7 +258,7 @@ impl Reader {
         &self.records
     }
 
-    /// Where the events are that came more than once.
+    /// The topic, partition, offset and timestamp of each delivery of the events that arrived more than once.
     fn repeated(&self) -> BTreeMap<&str, Vec<(&str, i32, i64, i64)>> {
         let mut places: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for record in &self.records {
@@ -276,11 +276,11 @@ impl Reader {
         places
     }
 
-    /// Reads all that is there now, whatever stands between the last record and the end: the ends of transactions take
+    /// Reads to the current end of the topics. The end can lie beyond the last record, because transaction markers take
     /// offsets too.
     pub fn all(&mut self) -> &[Record] {
         for topic in self.topics.clone() {
-            // It says once when it has come to the end.
+            // Use a new consumer: a consumer reports the end of a partition only once.
             let consumer = self.kafka.consumer(self.isolation);
             let partitions = partitions(&consumer, &topic);
             let mut assignment = TopicPartitionList::new();
@@ -304,7 +304,7 @@ impl Reader {
                     Some(Err(KafkaError::PartitionEOF(partition))) => {
                         unread.remove(&partition);
                     }
-                    // A broker that is away comes back, or the deadline ends the wait.
+                    // Keep trying until the broker is back or the deadline passes.
                     Some(Err(_)) | None => {}
                 }
             }
@@ -312,7 +312,7 @@ impl Reader {
         &self.records
     }
 
-    /// Takes up partitions that were not there before.
+    /// Assigns the partitions that have appeared since the last call.
     fn assign(&mut self) {
         let mut new = TopicPartitionList::new();
         for topic in &self.topics {
@@ -328,13 +328,14 @@ impl Reader {
         }
     }
 
-    /// Takes what has come, or what comes next: a condition looks at all records each time.
+    /// Reads the available records, or waits briefly for the next. It reads many at once because each check of a
+    /// condition scans all records.
     fn poll(&mut self) {
         let mut wait = Duration::from_millis(20);
         for _ in 0..AT_ONCE {
             let record = match self.consumer.poll(wait) {
                 Some(Ok(message)) => Record::from(&message),
-                // A broker that is away comes back, or the deadline ends the wait.
+                // Keep trying until the broker is back or the deadline passes.
                 Some(Err(_)) | None => return,
             };
             self.collect(record);
@@ -342,7 +343,7 @@ impl Reader {
         }
     }
 
-    /// Keeps a record, unless another of the consumers was faster.
+    /// Keeps a record, unless another consumer of this reader has collected it already.
     fn collect(&mut self, record: Record) {
         let next = self.next.entry((record.topic.clone(), record.partition)).or_default();
         if record.offset >= *next {
@@ -372,7 +373,7 @@ fn ends(consumer: &BaseConsumer, topic: &str) -> BTreeMap<i32, i64> {
     partitions.map(|partition| (partition, end(partition))).collect()
 }
 
-/// Runs a future of the admin client, which needs no runtime of its own.
+/// Runs a future of the admin client, which needs no particular runtime.
 fn wait<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .build()

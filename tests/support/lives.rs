@@ -1,4 +1,4 @@
-//! The lives of a connector that was killed: what was known when each began, and what may come from it.
+//! Checks for a relay that is killed and restarted: which events each run of the process may deliver.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,21 +10,21 @@ use super::load::identity;
 use super::place::Place;
 use super::relay::Relay;
 
-/// What was known when a life began.
+/// The saved position and the topic's end offsets at the start of a run.
 pub struct Start {
-    /// None: there was no checkpoint yet, which the first save makes on MySQL and MariaDB.
+    /// `None` if there was no checkpoint yet. On MySQL and MariaDB, the first save creates it.
     pub saved: Option<Position>,
     ends: BTreeMap<i32, i64>,
 }
 
 impl Start {
-    /// Before the life that follows on a killed one. What comes to the topic from here on is the next life's, but for what
-    /// was on its way and not acked: no position has that.
+    /// Call this after a kill and before the next run. Later records in the topic belong to the next run. The exception
+    /// is records that were still on their way, but these were not acknowledged, so no position covers them.
     pub fn of_next(bed: &Bed, relay: &Relay) -> Self {
         Self::at(bed, relay.position())
     }
 
-    /// The same, where the next life begins at this position.
+    /// Like `of_next`, for a run that begins at the position `saved`.
     pub fn at(bed: &Bed, saved: Option<Position>) -> Self {
         Self {
             saved,
@@ -46,7 +46,7 @@ pub fn assert_ids_stay(records: &[Record]) {
     assert_eq!(events.len(), ids.len(), "two events have one id");
 }
 
-/// What was saved when a life began must not come from that life.
+/// A run must not deliver an event that the saved position covered when the run began.
 pub fn assert_saved_is_not_repeated(records: &[Record], starts: &[Start]) {
     for record in records {
         let id = record.header("df-event-id").expect("an event id");

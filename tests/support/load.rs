@@ -1,4 +1,4 @@
-//! Load by several connections, and the account of it: what was committed against what came out.
+//! Writes load over several connections, and compares the committed messages with the delivered records.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -14,13 +14,13 @@ use super::kafka::Record;
 use super::plot::Plot;
 use super::{DEADLINE, Event, found};
 
-/// How much is written. A key belongs to one connection, so that its order of commits is known.
+/// The size of a load. Each key belongs to one connection, so that its commit order is known.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub connections: u64,
     pub keys: u64,
     pub messages: u64,
-    /// The most messages in one transaction; each has between one and this many.
+    /// Maximum number of messages in one transaction. The minimum is one.
     pub batch: u64,
 }
 
@@ -31,7 +31,7 @@ pub struct Load {
     writers: Vec<JoinHandle<Written>>,
 }
 
-/// How far the writers may go.
+/// Limits how many messages the writers may write.
 struct Gate {
     allowed: Mutex<u64>,
     raised: Condvar,
@@ -40,11 +40,12 @@ struct Gate {
     messages: u64,
 }
 
-/// What one connection wrote: the numbers `0..committed`, those of transactions whose COMMIT got no answer included.
+/// The messages that one connection wrote: the numbers `0..committed`. These include transactions whose COMMIT got no
+/// answer.
 #[derive(Debug, Clone, Default)]
 pub struct Written {
     pub committed: u64,
-    /// Each of a whole transaction, which may have been committed or not.
+    /// One range for each transaction whose outcome is unknown.
     pub unknown: Vec<Range<u64>>,
 }
 
@@ -54,7 +55,7 @@ impl Load {
         Self::start_held_by(std::slice::from_ref(&plot.door), plan)
     }
 
-    /// The same by connections that take turns at these doors.
+    /// Like `start_held`, with the connections spread over these doors in turn.
     pub fn start_held_by(doors: &[Door], plan: Plan) -> Self {
         let gate = Arc::new(Gate {
             allowed: Mutex::new(0),
@@ -75,7 +76,7 @@ impl Load {
         }
     }
 
-    /// Writes this many messages more, of 1000 keys, all in one transaction of one more connection.
+    /// Writes this many more messages, with 1000 keys, in one transaction on an additional connection.
     pub fn add_transaction(&mut self, messages: u64) {
         let connection = self.writers.len() as u64;
         let door = self.door.clone();
@@ -107,7 +108,7 @@ impl Load {
         self.gate.committed.load(Ordering::Relaxed)
     }
 
-    /// Waits for the writers' end.
+    /// Waits until the writers have finished.
     pub fn finish(self) -> Committed {
         let writers = self.writers.into_iter();
         Committed(writers.map(|writer| writer.join().expect("a writer")).collect())
@@ -130,7 +131,7 @@ impl Gate {
     }
 }
 
-/// A key belongs to one connection. What is rolled back has no number.
+/// One message of a load. Each key belongs to one connection. `number` is `None` for a message that is rolled back.
 pub fn event(connection: u64, key: u64, number: Option<u64>) -> Event {
     let number = number.map_or("null".to_owned(), |number| number.to_string());
     Event::of(format!(r#"{{"c": {connection}, "n": {number}}}"#))
@@ -154,7 +155,7 @@ fn write(connection: u64, plan: Plan, door: &Door, gate: &Gate) -> Written {
         }
         if random.random_ratio(1, 10) {
             let rolled_back = [content(&mut random, None)];
-            // Where this fails, so does the next, which minds.
+            // Ignore errors: if this fails, the next transaction fails too, and handles the error.
             let _ = app.try_run("BEGIN");
             let _ = app.emit_all(&rolled_back);
             let _ = app.try_run("ROLLBACK");
@@ -169,7 +170,7 @@ fn write(connection: u64, plan: Plan, door: &Door, gate: &Gate) -> Written {
                 gate.committed.fetch_add(count, Ordering::Relaxed);
             }
             Err(_) => {
-                // Without an answer nobody knows what became of it.
+                // Without an answer, the transaction's outcome is unknown.
                 written.unknown.push(numbers);
                 app = found(DEADLINE, "the server back", || door.open().ok());
             }
@@ -184,26 +185,26 @@ fn commit(app: &mut App, contents: &[Event]) -> Result<(), AppError> {
     app.try_run("COMMIT")
 }
 
-/// What a load committed.
+/// The messages that a load committed.
 pub struct Committed(Vec<Written>);
 
-/// What became of a load's messages. The numbers are (connection, number).
+/// The comparison of committed and delivered messages. A pair is (connection, number).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Account {
     /// Committed and in no topic.
     pub lost: Vec<(u64, u64)>,
-    /// In a topic more than once, with how often.
+    /// Delivered more than once, with the number of deliveries.
     pub doubled: BTreeMap<(u64, u64), u64>,
-    /// First deliveries that came after a later one of their key.
+    /// Messages whose first delivery came after a later message of the same key.
     pub out_of_order: Vec<(u64, u64)>,
-    /// Transactions that were delivered in part, of those of which nobody knows whether they were committed.
+    /// Transactions with an unknown outcome that were delivered only in part.
     pub torn: Vec<(u64, Range<u64>)>,
     /// Delivered and never committed.
     pub unexpected: Vec<String>,
 }
 
 impl Committed {
-    /// By each connection.
+    /// Takes the messages of each connection.
     pub fn by(connections: Vec<Written>) -> Self {
         Self(connections)
     }
@@ -212,7 +213,7 @@ impl Committed {
         self.0.iter().map(|written| written.committed).sum()
     }
 
-    /// Compares with what is in the topics, which must be in order per partition.
+    /// Compares the committed messages with these records, which must be in order within each partition.
     pub fn account(&self, records: &[Record]) -> Account {
         let mut account = Account::default();
         let mut seen: HashSet<(u64, u64)> = HashSet::new();
@@ -260,20 +261,20 @@ impl Committed {
 }
 
 impl Account {
-    /// Nothing lost, out of order, torn or made up. What was doubled is the test's to judge.
+    /// Whether no message is lost, out of order, torn or unexpected. The test itself judges duplicates.
     pub fn is_sound(&self) -> bool {
         self.lost.is_empty() && self.out_of_order.is_empty() && self.torn.is_empty() && self.unexpected.is_empty()
     }
 
-    /// The same.
+    /// Asserts `is_sound`.
     ///
     /// # Panics
-    /// Where it is not.
+    /// If the account is not sound.
     pub fn assert_sound(&self) {
         assert!(self.is_sound(), "{self}");
     }
 
-    /// Sound, and each exactly once.
+    /// Asserts `is_sound`, and that no message was delivered twice.
     pub fn assert_exact(&self) {
         self.assert_sound();
         assert!(self.doubled.is_empty(), "{self}");
@@ -296,7 +297,7 @@ impl fmt::Display for Account {
     }
 }
 
-/// Which of a load's messages a record is.
+/// The connection and number of the load message in a record.
 pub fn identity(record: &Record) -> Option<(u64, u64)> {
     let value: serde_json::Value = serde_json::from_slice(record.value.as_deref()?).ok()?;
     Some((value.get("c")?.as_u64()?, value.get("n")?.as_u64()?))
@@ -306,7 +307,7 @@ pub fn identity(record: &Record) -> Option<(u64, u64)> {
 mod tests {
     use super::*;
 
-    /// One connection's messages 0 to 3, of two keys, as they should arrive.
+    /// Messages 0 to 3 of one connection, with two keys, as they should arrive.
     fn arrived() -> (Committed, Vec<Record>) {
         let record = |number: u64| Record {
             topic: "t".to_owned(),

@@ -1,4 +1,5 @@
-//! What the tests share: servers, a bed of one's own on them, the binary as a child, and readers of what came out.
+//! Shared test code: servers, a bed (a test's own database and topics), the binary as a child process, and readers of
+//! its output.
 
 pub mod acl;
 pub mod any_bed;
@@ -41,7 +42,7 @@ pub(crate) use db::over_each;
 pub use postgres::{Emit, message};
 pub use wait::{DEADLINE, eventually, found, reaches};
 
-/// Held by a test that keeps the cores busy for long: two such at a time.
+/// A guard for a test that keeps the cores busy for long. At most two such tests run at a time.
 pub struct Heavy(());
 
 static HEAVY: (Mutex<u8>, Condvar) = (Mutex::new(2), Condvar::new());
@@ -63,7 +64,7 @@ impl Drop for Heavy {
     }
 }
 
-/// A short name that no other test has, of this run or another: letters and digits, a letter first.
+/// A short name that is unique among tests and test runs. It has only letters and digits, and begins with a letter.
 pub fn unique_name() -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let now = SystemTime::now()
@@ -76,7 +77,7 @@ pub fn unique_name() -> String {
 /// A variable that `tools/servers.sh env` prints.
 ///
 /// # Panics
-/// Without it: a test that lacks its server fails, it never skips.
+/// If the variable is not set. A test without its server fails; it is never skipped.
 pub fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| {
         panic!("{name} is not set: run `make test`, or `make up` and `eval \"$(tools/servers.sh env)\"` first")

@@ -1,4 +1,4 @@
-//! MySQL's and MariaDB's side: addresses, a database of one's own, outbox tables, scripts.
+//! The MySQL and MariaDB side of a test: addresses, the test's own database, outbox tables and scripts.
 
 use mysql_async::Opts;
 
@@ -16,7 +16,7 @@ pub enum Flavor {
 impl Flavor {
     pub const ALL: [Self; 2] = [Self::Mysql, Self::Mariadb];
 
-    /// As `tools/servers.sh` calls it.
+    /// The name that `tools/servers.sh` uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Mysql => "mysql",
@@ -25,7 +25,7 @@ impl Flavor {
     }
 }
 
-/// A server's addresses: as the connector, the application and the administrator.
+/// A server's URLs for the relay, the application and the administrator.
 #[derive(Debug, Clone)]
 pub struct Mysql {
     pub flavor: Flavor,
@@ -50,7 +50,7 @@ impl Mysql {
         }
     }
 
-    /// The same server's addresses in a database.
+    /// The same server's URLs with this database.
     pub fn in_database(&self, database: &str) -> Self {
         Self {
             flavor: self.flavor,
@@ -61,13 +61,13 @@ impl Mysql {
     }
 }
 
-/// Connects, or says to what it could not.
+/// Connects, or panics with the URL.
 pub fn connect(url: &str) -> Conn {
     let options = Opts::from_url(url).unwrap_or_else(|error| panic!("{url}: {error}"));
     Conn::new(options).unwrap_or_else(|error| panic!("connect to {url}: {error}"))
 }
 
-/// Makes the server of a connection replicate all that the primary has.
+/// Makes the server behind the connection `replica` replicate everything from the primary.
 pub fn replicate(primary: &Mysql, replica: &mut Conn) {
     let port = Opts::from_url(&primary.url).expect("a MySQL URL").tcp_port();
     let statements = match primary.flavor {
@@ -83,10 +83,10 @@ pub fn replicate(primary: &Mysql, replica: &mut Conn) {
     replica.run(&statements).unwrap();
 }
 
-/// A test's own database, which the application may do anything in; dropped at the end.
+/// A test's own database, in which the application has all privileges. It is dropped at the end.
 pub struct Database {
     pub name: String,
-    /// The server, in this database.
+    /// The server's URLs with this database.
     pub mysql: Mysql,
 }
 
@@ -104,7 +104,7 @@ impl Database {
         }
     }
 
-    /// A connection of the connector's user.
+    /// A connection of the relay's user.
     pub fn connector(&self) -> Conn {
         connect(&self.mysql.url)
     }
@@ -122,7 +122,7 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        // A server of the test's own may be gone by now, and is wiped anyway.
+        // The test's own server may be gone by now, and is wiped anyway.
         let dropped = Opts::from_url(&self.mysql.admin_url)
             .map_err(mysql_async::Error::from)
             .and_then(Conn::new)
@@ -133,22 +133,22 @@ impl Drop for Database {
     }
 }
 
-/// What keeps an outbox table's rows: nothing at all, so that they are in the binlog only, or a table.
+/// The storage engine of an outbox table. With BLACKHOLE, the rows exist only in the binlog.
 #[derive(Debug, Clone, Copy)]
 pub enum Engine {
     Blackhole,
     Innodb,
 }
 
-/// Several statements at once, on a connection.
+/// Runs several statements at once on a connection.
 pub trait Script {
-    /// Runs statements with `;` between them, each a transaction of its own unless they say otherwise.
+    /// Runs statements separated by `;`. Each is its own transaction, unless the script begins one.
     ///
     /// # Errors
-    /// The first that fails; those behind it are not run.
+    /// The error of the first statement that fails. Later statements are not run.
     fn run(&mut self, statements: &str) -> mysql_async::Result<()>;
 
-    /// Makes an outbox table with the columns that a pipeline file expects by default.
+    /// Creates an outbox table with the columns that a pipeline file expects by default.
     fn create_outbox(&mut self, table: &str, engine: Engine);
 }
 

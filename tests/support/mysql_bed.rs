@@ -1,4 +1,4 @@
-//! A test's own place on a MySQL or MariaDB server: a database with an outbox table, and topics.
+//! A test bed on MySQL or MariaDB: the test's own database with an outbox table, and its topics.
 
 use std::collections::HashSet;
 use std::fs;
@@ -15,12 +15,12 @@ use super::relay::Relay;
 use super::server::OwnServer;
 use super::{Db, variable};
 
-/// See the module's text. It has a table `outbox`, in BLACKHOLE where the server has that, and starts reading where the
-/// server's binlog ended when the bed was made.
+/// A test's own database and topics. The table `outbox` uses BLACKHOLE if the server has that engine. A relay starts
+/// reading where the binlog ended when the bed was created.
 pub struct MysqlBed {
-    // Before the plot: by its end nobody writes to the topics.
+    // Declared before `plot`, so that it is dropped first: nothing may write to the topics when they are deleted.
     pub database: Database,
-    /// `<start>` in a pipeline.
+    /// The value of `<start>` in a pipeline file.
     pub start: String,
     plot: Plot,
 }
@@ -64,19 +64,19 @@ impl MysqlBed {
         self.database.mysql.flavor
     }
 
-    /// Those that the server has, BLACKHOLE first.
+    /// The engines that the server has, BLACKHOLE first.
     pub fn engines(&self) -> Vec<Engine> {
         engines(&mut self.admin())
     }
 
-    /// Makes the empty outbox table anew.
+    /// Drops the outbox table and creates it again with this engine.
     pub fn remake_outbox(&self, engine: Engine) {
         let mut app = self.app();
         app.run("DROP TABLE outbox").unwrap();
         make_outbox(&mut app, engine);
     }
 
-    /// Puts the bed's own names into a text.
+    /// Replaces the placeholders in a text with the bed's names.
     pub fn fill(&self, template: &str) -> String {
         let template = template
             .replace("<type>", "mysql")
@@ -88,20 +88,20 @@ impl MysqlBed {
         self.plot.fill(&template)
     }
 
-    /// The connector with a pipeline file of this text (`fill`ed), not started yet. Each call gives one with its own state.
+    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state folder.
     pub fn relay(&self, pipeline: &str) -> Relay {
         let mut relay = Relay::new(&self.name, &self.fill(pipeline));
         relay.keep_secret(&self.password());
         relay
     }
 
-    /// The password in the connector's DSN.
+    /// The password in the relay's DSN.
     pub fn password(&self) -> String {
         let options = mysql_async::Opts::from_url(&self.database.mysql.url).expect("a MySQL URL");
         options.pass().expect("a URL with a password").to_owned()
     }
 
-    /// Runs statements (`fill`ed) as the administrator, in a session of their own.
+    /// Runs statements (after `fill`) as the administrator, on a new connection.
     pub fn run(&self, statements: &str) {
         let statements = self.fill(statements);
         self.admin()
@@ -124,12 +124,12 @@ impl MysqlBed {
         self.database.admin()
     }
 
-    /// All that the server's binlog has had up to now.
+    /// The GTIDs of all transactions that the server has logged so far.
     pub fn gtids(&self) -> Gtids {
         gtids(self.flavor(), &mut self.database.connector())
     }
 
-    /// The server's connections that this relay's process holds, each with what it does.
+    /// The id and current command of each server connection that this relay's process holds.
     pub fn connections_of(&self, relay: &Relay) -> Vec<(u64, String)> {
         let ports = relay.running_pid().map(local_ports).unwrap_or_default();
         let listed: Vec<(u64, String, String)> = self
@@ -143,7 +143,7 @@ impl MysqlBed {
         of_relay.map(|(id, _, command)| (id, command)).collect()
     }
 
-    /// The connection by which the server sends its binlog to this relay.
+    /// The id of the connection on which the server sends its binlog to this relay.
     pub fn dump_of(&self, relay: &Relay) -> Option<u64> {
         let mut connections = self.connections_of(relay).into_iter();
         let (id, _) = connections.find(|(_, command)| command.starts_with("Binlog Dump"))?;
@@ -159,8 +159,8 @@ fn engines(admin: &mut Conn) -> Vec<Engine> {
     }
 }
 
-/// With the columns that [`super::app::Event`] has. The number is nobody's: BLACKHOLE gives 1 to the first row of each
-/// statement.
+/// Creates the outbox table with the columns of [`super::app::Event`]. The column `number` identifies nothing:
+/// BLACKHOLE gives 1 to the first row of each statement.
 fn make_outbox(app: &mut Conn, engine: Engine) {
     app.run(&format!(
         "CREATE TABLE outbox (number BIGINT AUTO_INCREMENT PRIMARY KEY, id VARCHAR(64), aggregate_type VARCHAR(64), \
@@ -169,7 +169,7 @@ fn make_outbox(app: &mut Conn, engine: Engine) {
     .expect("make the outbox table");
 }
 
-/// What a server's binlog has had.
+/// The GTIDs of the transactions that a server has logged.
 #[derive(Debug, Clone)]
 pub enum Gtids {
     Mysql(GtidSet),
@@ -177,7 +177,7 @@ pub enum Gtids {
 }
 
 impl Gtids {
-    /// Whether all of them are done in this position.
+    /// Whether this position covers all of these GTIDs.
     pub fn are_in(&self, base: &MysqlBase) -> bool {
         match (self, base) {
             (Self::Mysql(these), MysqlBase::Gtids(done)) => these.is_subset(done),
@@ -189,7 +189,7 @@ impl Gtids {
         }
     }
 
-    /// Whether all of them are among those.
+    /// Whether `others` contains all of these GTIDs.
     pub fn are_among(&self, others: &Self) -> bool {
         match others {
             Self::Mysql(set) => self.are_in(&MysqlBase::Gtids(set.clone())),
@@ -207,7 +207,7 @@ impl std::fmt::Display for Gtids {
     }
 }
 
-/// What the server of this connection has in its binlog.
+/// The GTIDs that the server of this connection has logged.
 pub fn gtids(flavor: Flavor, conn: &mut Conn) -> Gtids {
     let statement = match flavor {
         Flavor::Mysql => "SELECT @@GLOBAL.gtid_executed",
@@ -220,7 +220,7 @@ pub fn gtids(flavor: Flavor, conn: &mut Conn) -> Gtids {
     }
 }
 
-/// The ports on this side of a process's TCP connections.
+/// The local ports of a process's TCP connections.
 fn local_ports(pid: i32) -> HashSet<u16> {
     let sockets: HashSet<String> = fs::read_dir(format!("/proc/{pid}/fd"))
         .expect("it runs")
@@ -230,7 +230,7 @@ fn local_ports(pid: i32) -> HashSet<u16> {
             Some(inode.to_owned())
         })
         .collect();
-    // Local address, as address:port in hexadecimal, is in the second column, the socket's inode in the tenth.
+    // The second column is the local address, as address:port in hexadecimal. The tenth is the socket's inode.
     let table = fs::read_to_string("/proc/net/tcp").expect("the connections of this machine");
     let ports = table.lines().skip(1).filter_map(|line| {
         let columns: Vec<&str> = line.split_whitespace().collect();

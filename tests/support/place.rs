@@ -1,12 +1,12 @@
-//! The places in a log that derived event ids are made of, against what was saved.
+//! Parses the log location in a derived event id, and compares it with a saved position.
 
 use tailpost::model::gtid::MariadbGtids;
 use tailpost::model::position::{Lsn, MysqlBase, MysqlPosition, Position, PostgresPosition, TransactionId};
 
-/// Where an event stands, by its derived id.
+/// An event's location in the log, parsed from its derived id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// LSN of the commit record, LSN of the change, the change's number there.
+    /// The LSN of the commit record, the LSN of the change, and the index of the change at that LSN.
     Postgres(Lsn, Lsn, u32),
     Mysql {
         transaction: TransactionId,
@@ -36,7 +36,7 @@ impl Place {
         Some(Self::Postgres(commit, change, parts.next()?.parse().ok()?))
     }
 
-    /// Whether it lies in a transaction that the position is inside of.
+    /// Whether the position lies inside this event's transaction.
     pub fn is_inside(&self, position: &Position) -> bool {
         match (self, position) {
             (Self::Postgres(commit, ..), Position::Postgres(position)) => {
@@ -50,7 +50,7 @@ impl Place {
         }
     }
 
-    /// Whether the event is done at this position.
+    /// Whether the position covers this event.
     pub fn is_done(&self, position: &Position) -> bool {
         match (self, position) {
             (Self::Postgres(commit, change, index), Position::Postgres(position)) => {
@@ -71,7 +71,7 @@ impl Place {
 
 fn is_done_in_postgres(position: &PostgresPosition, commit: Lsn, change: (Lsn, u32)) -> bool {
     let inside = position.partial.filter(|partial| partial.commit == commit);
-    // The end of a commit record is behind its LSN.
+    // The end of a commit record is after its LSN.
     commit < position.base || inside.is_some_and(|partial| change <= (partial.change, partial.index))
 }
 

@@ -1,13 +1,14 @@
-//! What a test has on the shared servers whatever its database: a name, topics, and the application's way in.
+//! The part of a test bed that is the same for all databases: a name, topics, and the application's access.
 
 use super::app::Door;
 use super::kafka::{Kafka, Reader};
 
-/// See the module's text. Its name begins all other names; its topics are gone at the end.
+/// A test's name, topics and database access. The name is the prefix of all other names. The topics are deleted at the
+/// end.
 pub struct Plot {
     pub name: String,
     pub kafka: Kafka,
-    /// To the database, as the application.
+    /// Opens connections to the database as the application.
     pub door: Door,
 }
 
@@ -20,7 +21,7 @@ impl Plot {
         }
     }
 
-    /// A topic's name in this plot.
+    /// The full name of one of the plot's topics.
     pub fn topic(&self, name: &str) -> String {
         format!("{}.{name}", self.name)
     }
@@ -30,12 +31,12 @@ impl Plot {
         self.topic("events")
     }
 
-    /// A reader of these topics of the plot, by their names in it.
+    /// A reader of these topics of the plot, given by their short names.
     pub fn reader(&self, topics: &[&str]) -> Reader {
         self.kafka.reader(&self.topics(topics))
     }
 
-    /// The same, of committed records only.
+    /// Like `reader`, but reads only committed records.
     pub fn committed_reader(&self, topics: &[&str]) -> Reader {
         self.kafka.committed_reader(&self.topics(topics))
     }
@@ -53,7 +54,7 @@ impl Plot {
         names.iter().map(|name| self.topic(name)).collect()
     }
 
-    /// Puts the names that every plot has into a text.
+    /// Replaces the placeholders that are the same for all databases.
     pub(super) fn fill(&self, template: &str) -> String {
         template
             .replace("<name>", &self.name)

@@ -1,4 +1,4 @@
-//! The topic that keeps positions, as a test sees it: through the product's own store, and by its raw records.
+//! Access to the checkpoint topic, through the product's own store and as raw records.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use tailpost::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 use super::kafka::{ANSWER, Kafka};
 use super::plot::Plot;
 
-/// A topic of positions on a cluster.
+/// A checkpoint topic on a cluster.
 pub struct Positions<'a> {
     pub kafka: &'a Kafka,
     pub topic: String,
 }
 
 impl<'a> Positions<'a> {
-    /// The plot's own, `<name>.positions`.
+    /// The plot's checkpoint topic, `<name>.positions`.
     pub fn of(plot: &'a Plot) -> Self {
         Self {
             kafka: &plot.kafka,
@@ -26,12 +26,12 @@ impl<'a> Positions<'a> {
         }
     }
 
-    /// A store of this pipeline, whose source is `src1`.
+    /// A checkpoint store for this pipeline, whose source is `src1`.
     pub fn store(&self, pipeline: &str, writer: WrittenBy) -> KafkaStore {
         self.store_by(pipeline, writer, true)
     }
 
-    /// The same, which may make the topic or not.
+    /// Like `store`; `create` says whether the store may create the topic.
     pub fn store_by(&self, pipeline: &str, writer: WrittenBy, create: bool) -> KafkaStore {
         let kafka = config::Kafka {
             id: "k1".to_owned(),
@@ -40,7 +40,7 @@ impl<'a> Positions<'a> {
             key: None,
             envelope: Envelope::Native,
             exactly_once: writer == WrittenBy::Sink,
-            // Of this topic only: tests have pipelines of the same name.
+            // The id includes the topic, because different tests use the same pipeline name.
             transactional_id: format!("{}-{pipeline}", self.topic),
             on_fenced: OnFenced::StandBy,
             create_topics: None,
@@ -54,12 +54,12 @@ impl<'a> Positions<'a> {
         KafkaStore::new(Arc::new(kafka), topic, pipeline, "src1", writer)
     }
 
-    /// What the pipeline saved last; nobody is shut out.
+    /// The pipeline's last saved position. Reading it fences no instance.
     pub fn saved(&self, pipeline: &str) -> Result<Option<Position>, CheckpointError> {
         runtime().block_on(self.store(pipeline, WrittenBy::Sink).peek())
     }
 
-    /// Puts a record there, committed.
+    /// Writes a record to the topic and commits it.
     pub fn put(&self, key: &str, value: &[u8]) {
         let producer = self.kafka.transactional_producer(&format!("{}-{key}", self.topic));
         producer.init_transactions(ANSWER).expect("init");
@@ -70,7 +70,7 @@ impl<'a> Positions<'a> {
     }
 }
 
-/// For a future of the product.
+/// A runtime for the product's futures.
 pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Runtime::new().expect("a runtime")
 }

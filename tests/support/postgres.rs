@@ -1,26 +1,26 @@
-//! The application's side: connections, and messages in the log.
+//! The application's side on PostgreSQL: connections, and messages in the log.
 
 use postgres::{Client, GenericClient, NoTls};
 use tailpost::model::position::Lsn;
 
-/// Connects, or says to what it could not.
+/// Connects, or panics with the URL.
 pub fn connect(url: &str) -> Client {
     Client::connect(url, NoTls).unwrap_or_else(|error| panic!("connect to {url}: {error}"))
 }
 
-/// An outbox message as an application writes it, with a payload put in as it is.
+/// An outbox message as an application writes it. The payload is inserted unchanged.
 pub fn message(aggregate_type: &str, aggregate_id: &str, event_type: &str, payload: &str) -> String {
     format!(
         r#"{{"aggregate_type": "{aggregate_type}", "aggregate_id": "{aggregate_id}", "event_type": "{event_type}", "payload": {payload}}}"#
     )
 }
 
-/// Writing messages, on a connection (each call its own transaction) or inside a transaction.
+/// Writes messages, inside a transaction or on a connection, where each call is its own transaction.
 pub trait Emit {
-    /// One transactional message. Gives the LSN that the server returned.
+    /// Writes one transactional message, and returns the LSN that the server gave it.
     fn emit(&mut self, prefix: &str, content: &str) -> Lsn;
 
-    /// Many transactional messages by one statement.
+    /// Writes many transactional messages in one statement.
     fn emit_all(&mut self, prefix: &str, contents: &[String]) -> Result<(), postgres::Error>;
 }
 

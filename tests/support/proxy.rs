@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Stands between a client and a server on this machine. Closed at the end, with all its connections.
+/// A proxy between a client and a server on this machine. Dropping it closes all its connections.
 pub struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -33,23 +33,23 @@ enum Mode {
     Slow(Duration),
 }
 
-/// One client's connection, and the server's where there is one.
+/// A client's connection, and the matching connection to the server if there is one.
 struct Link {
     near: TcpStream,
     far: Mutex<Option<TcpStream>>,
-    /// The server's side is gone and the client was not told.
+    /// The server's side is closed, but the client was not told.
     half: Mutex<bool>,
 }
 
 impl Proxy {
-    /// To a server at this address.
+    /// A proxy for the server at this address.
     pub fn start(target: &str) -> Self {
         let proxy = Self::new();
         proxy.forward_to(target);
         proxy
     }
 
-    /// To a server that is not up yet; until [`Proxy::forward_to`] its clients wait.
+    /// A proxy for a server that is not running yet. Clients wait until [`Proxy::forward_to`] is called.
     pub fn new() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
         let address = listener.local_addr().expect("an address");
@@ -79,12 +79,12 @@ impl Proxy {
         self.shared.changed.notify_all();
     }
 
-    /// Where clients connect to.
+    /// The address for clients.
     pub fn address(&self) -> String {
         self.address.to_string()
     }
 
-    /// Ends all connections, and each new one at once.
+    /// Closes all connections, and from now on closes each new one at once.
     pub fn cut(&self) {
         self.turn(Mode::Cut);
         for link in std::mem::take(&mut self.shared.state().links) {
@@ -92,8 +92,8 @@ impl Proxy {
         }
     }
 
-    /// The server loses its connections, and the clients' stay open in silence: these for good, new ones until
-    /// [`Proxy::heal`].
+    /// Closes the server's side of all connections, and leaves the client's side open and silent. Existing connections
+    /// stay silent for ever, new ones until [`Proxy::heal`].
     pub fn half_open(&self) {
         self.turn(Mode::Silent);
         for link in &self.shared.state().links {
@@ -101,7 +101,7 @@ impl Proxy {
         }
     }
 
-    /// Holds up whatever is read at a time, 64 KiB at most, for so long.
+    /// Delays each chunk that is read, of at most 64 KiB, by `delay`.
     pub fn slow(&self, delay: Duration) {
         self.turn(Mode::Slow(delay));
     }
@@ -121,7 +121,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.state().ended = true;
         self.cut();
-        // The one that accepts looks up for another connection.
+        // Wake the accepting thread with one more connection.
         let _ = TcpStream::connect(self.address);
         if let Some(accepting) = self.accepting.take() {
             let _ = accepting.join();
@@ -134,7 +134,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits while nothing goes through. Gives where to and how slowly, or None when the connection is to end.
+    /// Waits while traffic is blocked. Returns the target and the delay, or `None` if the connection must be closed.
     fn way(&self) -> Option<(SocketAddr, Duration)> {
         let mut state = self.state();
         loop {
@@ -183,7 +183,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         });
         let shared = Arc::clone(shared);
         thread::spawn(move || {
-            // A connection that fails is the client's to see; so is a server that is not there.
+            // Ignore the error: the client itself notices a failed connection or a missing server.
             let _ = join(&link, &shared);
             if !link.is_half() {
                 link.end();
@@ -192,7 +192,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     }
 }
 
-/// Connects to the server and carries bytes both ways until one side ends.
+/// Connects to the server and forwards bytes both ways until one side closes.
 fn join(link: &Arc<Link>, shared: &Arc<Shared>) -> std::io::Result<()> {
     let Some((target, _)) = shared.way() else { return Ok(()) };
     let far = TcpStream::connect(target)?;
@@ -248,7 +248,7 @@ mod tests {
 
     use super::*;
 
-    /// Says each byte again.
+    /// Starts an echo server, and returns its address.
     fn echo() -> String {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -266,7 +266,7 @@ mod tests {
         stream
     }
 
-    /// What comes back within a moment; an end is nothing.
+    /// Sends one byte, and returns how many bytes come back within the read timeout; 0 if the connection is closed.
     fn say(stream: &mut TcpStream) -> Result<usize, ErrorKind> {
         let asked = stream.write_all(b"x").and_then(|()| stream.read(&mut [0; 1]));
         asked.map_err(|error| error.kind())

@@ -1,4 +1,4 @@
-//! The real binary as a child process, what it logs, and what it says over HTTP.
+//! Runs the real binary as a child process, and reads its log and its HTTP endpoints.
 
 use std::ffi::OsString;
 use std::fs;
@@ -24,7 +24,8 @@ use super::{DEADLINE, eventually, found, reaches};
 
 const FAILPOINT: &str = "TAILPOST_FAILPOINT";
 
-/// The connector with one pipeline file and one state folder, over any number of lives. Killed at the end.
+/// A relay with one pipeline file and one state folder. A run lasts from a start of its process to the exit, and there
+/// can be many runs. The process is killed at the end.
 pub struct Relay {
     pipeline: String,
     folder: Arc<TempDir>,
@@ -33,7 +34,7 @@ pub struct Relay {
     http: SocketAddr,
     child: Option<(Child, JoinHandle<()>)>,
     log: Arc<Mutex<Vec<String>>>,
-    /// Lines before this are of former lives.
+    /// Index of the first log line of the current run.
     life: usize,
     expected_errors: Vec<String>,
     secrets: Vec<String>,
@@ -57,7 +58,7 @@ impl Relay {
         }
     }
 
-    /// A second process of the same pipeline file and state folder, not started yet.
+    /// A second relay with the same pipeline file and state folder, not started yet.
     pub fn twin(&self) -> Self {
         Self {
             pipeline: self.pipeline.clone(),
@@ -73,7 +74,7 @@ impl Relay {
         }
     }
 
-    /// A text that no line of the log may have, in any life.
+    /// Registers a text that must not appear in the log of any run.
     pub fn keep_secret(&mut self, text: &str) {
         self.secrets.push(text.to_owned());
     }
@@ -86,16 +87,16 @@ impl Relay {
         self.state_dir().join(format!("{}.json", self.pipeline))
     }
 
-    /// A variable of the child's environment.
+    /// Sets an environment variable for the child process.
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Has the lives that follow killed at a failpoint such as `after_save:2`, or at none.
+    /// Makes the following runs kill themselves at a failpoint such as `after_save:2`; `None` turns this off.
     ///
     /// # Panics
-    /// Where the connector was built without them.
+    /// If the binary was built without failpoints.
     pub fn arm(&mut self, failpoint: Option<&str>) {
         const { assert!(cfg!(feature = "failpoints"), "built without the feature `failpoints`") };
         self.environment.retain(|(name, _)| name != FAILPOINT);
@@ -103,7 +104,7 @@ impl Relay {
         self.environment.extend(armed);
     }
 
-    /// Replaces the pipeline file, for the next life.
+    /// Replaces the pipeline file for the next run.
     pub fn rewrite(&mut self, text: &str) {
         fs::write(self.folder.path().join("pipeline.yaml"), text).expect("write the pipeline file");
     }
@@ -126,13 +127,13 @@ impl Relay {
         Some(serde_json::from_slice(&text).expect("a checkpoint is JSON"))
     }
 
-    /// The saved position as a value; None before the first save.
+    /// The parsed saved position; `None` before the first save.
     pub fn position(&self) -> Option<Position> {
         let position = self.checkpoint()?["position"].take();
         Some(serde_json::from_value(position).expect("a position"))
     }
 
-    /// The same, of PostgreSQL.
+    /// The saved position, which must be from PostgreSQL.
     pub fn saved(&self) -> Option<PostgresPosition> {
         match self.position()? {
             Position::Postgres(position) => Some(position),
@@ -140,7 +141,7 @@ impl Relay {
         }
     }
 
-    /// The same, of MySQL or MariaDB.
+    /// The saved position, which must be from MySQL or MariaDB.
     pub fn saved_mysql(&self) -> Option<MysqlPosition> {
         match self.position()? {
             Position::Mysql(position) => Some(*position),
@@ -148,7 +149,7 @@ impl Relay {
         }
     }
 
-    /// ERROR lines fail a test at its end; those with this text are what it is about.
+    /// Allows ERROR lines that contain this text. Any other ERROR line fails the test at its end.
     pub fn expect_error(&mut self, text: &str) {
         self.expected_errors.push(text.to_owned());
     }
@@ -157,7 +158,7 @@ impl Relay {
         self.start_with(&[]);
     }
 
-    /// Starts a life with more arguments, such as `--once`.
+    /// Starts a run with more arguments, such as `--once`.
     pub fn start_with(&mut self, arguments: &[&str]) {
         assert!(self.child.is_none(), "it runs already");
         self.life = self.log.lock().unwrap().len();
@@ -193,29 +194,29 @@ impl Relay {
         child.id().try_into().expect("a pid")
     }
 
-    /// None: it is not running.
+    /// `None` if the process is not running.
     pub fn running_pid(&self) -> Option<i32> {
         self.child.is_some().then(|| self.pid())
     }
 
-    /// The log of this life.
+    /// The log of the current run.
     pub fn log(&self) -> String {
         self.log.lock().unwrap()[self.life..].join("\n")
     }
 
-    /// Lines of all lives that meet the condition.
+    /// Counts the log lines of all runs that meet the condition.
     pub fn count_lines(&self, condition: impl Fn(&str) -> bool) -> usize {
         let log = self.log.lock().unwrap();
         log.iter().filter(|line| condition(line)).count()
     }
 
-    /// How many lines of this life have the text.
+    /// Counts the log lines of the current run that contain the text.
     pub fn count_log(&self, text: &str) -> usize {
         self.log().lines().filter(|line| line.contains(text)).count()
     }
 
-    /// Starts a life that must end by itself as a failure for good: exit code 1, one line of error that says each thing
-    /// once, and no second try. Gives the line.
+    /// Starts a run that must fail permanently: exit code 1, no restart, and one ERROR line that repeats none of its
+    /// parts. Returns that line.
     pub fn fails(&mut self) -> String {
         self.start();
         let code = self.wait_exit(DEADLINE);
@@ -234,7 +235,7 @@ impl Relay {
         line.to_owned()
     }
 
-    /// Waits until a line of this life has the text; gives the line.
+    /// Waits until a log line of the current run contains the text, and returns that line.
     pub fn wait_log(&mut self, text: &str) -> String {
         let what = format!("a log line with `{text}`");
         let (log, life) = (Arc::clone(&self.log), self.life);
@@ -246,7 +247,7 @@ impl Relay {
         };
         found(DEADLINE, &what, || {
             let line = search();
-            // Looked for once more: the line may be its last.
+            // Search once more after the exit: the line may be the last one that the process wrote.
             line.or_else(|| (!self.runs()).then(|| search().unwrap_or_else(|| panic!("it ended without {what}"))))
         })
     }
@@ -288,19 +289,19 @@ impl Relay {
         })
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the relay and waits until it is ready.
     pub fn start_ready(&mut self) {
         self.start();
         self.wait_ready();
     }
 
-    /// Runs it to the log's end, and checks the exit code.
+    /// Runs the relay to the end of the log, and checks the exit code.
     pub fn run_once(&mut self) {
         self.start_with(&["--once"]);
         assert_eq!(self.wait_exit(DEADLINE), 0, "{}", self.log());
     }
 
-    /// Stops it by SIGTERM, and checks the exit code.
+    /// Stops the relay with SIGTERM, and checks the exit code.
     pub fn stop(&mut self) {
         self.sigterm();
         assert_eq!(self.wait_exit(DEADLINE), 0);
@@ -323,12 +324,12 @@ impl Relay {
         ended.stdout
     }
 
-    /// Where it answers over HTTP.
+    /// The address of the HTTP endpoints.
     pub fn http(&self) -> String {
         self.http.to_string()
     }
 
-    /// Asks an endpoint; None when nobody answers.
+    /// Sends a GET request to an endpoint; `None` if the relay does not answer.
     pub fn get(&self, path: &str) -> Option<Answer> {
         http::get(self.http, path)
     }
@@ -343,7 +344,7 @@ impl Relay {
         self.get("/metrics").map(|answer| Metrics(answer.body))
     }
 
-    /// The sum of a metric's samples that have these labels; 0 when there are none, or while nobody answers.
+    /// The sum of a metric's samples that have these labels; 0 if there are none, or if the relay does not answer.
     pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         self.metrics().map_or(0.0, |metrics| metrics.sum(name, labels))
     }
@@ -352,8 +353,7 @@ impl Relay {
         self.metric("tailpost_events_published_total", &[]) as u64
     }
 
-    /// Waits until nothing is in flight and this many were published in this life, and checks that every event is
-    /// accounted for.
+    /// Waits until the current run has published `count` events, and checks that every event is accounted for.
     pub fn wait_published(&mut self, count: u64) {
         reaches(count, "published", || {
             assert!(self.runs(), "it ended before {count} were published");
@@ -370,14 +370,14 @@ impl Relay {
         self.metric("tailpost_events_dead_lettered_total", &[("reason", reason)]) as u64
     }
 
-    /// Waits until this many were received in this life and nothing is in flight, and checks that every event is
+    /// Waits until the current run has received this many events and none is in flight, and checks that every event is
     /// accounted for.
     pub fn wait_settled(&mut self, received: u64) {
         eventually(DEADLINE, &format!("{received} received and settled"), || {
             assert!(self.runs(), "it ended before {received} were settled");
             self.metrics().is_some_and(|metrics| {
                 metrics.assert_accounted();
-                // A binlog has the rows of neighbours' tables too.
+                // A binlog also has the rows of other tests' tables.
                 let foreign = metrics.sum("tailpost_events_skipped_total", &[("reason", "unlisted_table")]);
                 (metrics.sum("tailpost_events_received_total", &[]) - foreign) as u64 >= received
                     && metrics.sum("tailpost_in_flight_events", &[]) == 0.0
@@ -385,20 +385,20 @@ impl Relay {
         });
     }
 
-    /// The most memory that this life had resident, in bytes.
+    /// The peak resident memory of the current run, in bytes.
     pub fn peak_rss(&self) -> u64 {
         self.memory("VmHWM:")
     }
 
-    /// What is resident of files, in bytes: the program's code, which is large in a development build.
+    /// The file-backed resident memory, in bytes. This is the program's code, which is large in a development build.
     pub fn resident_code(&self) -> u64 {
         self.memory("RssFile:")
     }
 
-    /// How many of its threads have this name.
+    /// Counts the threads of the process that have this name.
     pub fn threads(&self, name: &str) -> usize {
         let tasks = fs::read_dir(format!("/proc/{}/task", self.pid())).expect("it runs");
-        // A thread may end while they are read.
+        // A thread may end while the list is read.
         let names = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("comm")).ok());
         names.filter(|found| found.trim_end() == name).count()
     }
@@ -417,7 +417,7 @@ impl Relay {
         kill_process(Pid::from_raw(self.pid()).expect("a pid"), signal).expect("signal tailpost");
     }
 
-    /// Asks it to stop, once it listens: right after its start that would end it as it does any process.
+    /// Sends SIGTERM once the process handles that signal. Right after the start, the signal would simply kill it.
     pub fn sigterm(&self) {
         eventually(DEADLINE, "it listens for SIGTERM, or has ended", || {
             self.catches(Signal::TERM).unwrap_or(true)
@@ -425,7 +425,7 @@ impl Relay {
         self.signal(Signal::TERM);
     }
 
-    /// None: it has ended, or is about to.
+    /// Whether the process handles this signal; `None` if it has exited or is exiting.
     fn catches(&self, signal: Signal) -> Option<bool> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
         let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
@@ -434,7 +434,7 @@ impl Relay {
         has_memory.then_some(caught >> (signal.as_raw() - 1) & 1 == 1)
     }
 
-    /// Kills it and waits until it is gone, its sockets with it.
+    /// Kills the process, and waits until it and its sockets are gone.
     pub fn sigkill(&mut self) {
         let (mut child, reader) = self.child.take().expect("it runs");
         child.kill().expect("kill tailpost");
@@ -442,13 +442,13 @@ impl Relay {
         reader.join().expect("the log's reader");
     }
 
-    /// Waits until it has ended by itself; gives the exit code.
+    /// Waits until the process has exited by itself, and returns the exit code.
     pub fn wait_exit(&mut self, deadline: Duration) -> i32 {
         let status = self.wait_end(deadline);
         status.code().unwrap_or_else(|| panic!("it ended by {status}"))
     }
 
-    /// Waits until a failpoint has killed it.
+    /// Waits until a failpoint has killed the process.
     pub fn wait_killed(&mut self) {
         let status = self.wait_end(DEADLINE);
         assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "it ended by {status}");
@@ -462,7 +462,8 @@ impl Relay {
         status
     }
 
-    /// Waits until it has ended as a failure that a person must act on: code 1, and one ERROR line, which has these texts.
+    /// Waits until the process has exited with a failure that needs a person: code 1, and one ERROR line with these
+    /// texts.
     pub fn wait_halted(&mut self, texts: &[&str]) -> String {
         let code = self.wait_exit(DEADLINE);
         let log = self.log();
@@ -540,7 +541,7 @@ impl Metrics {
         samples.sum()
     }
 
-    /// received = published + skipped + dead-lettered + in flight.
+    /// Asserts that received = published + skipped + dead-lettered + in flight.
     pub fn assert_accounted(&self) {
         let received = self.sum("tailpost_events_received_total", &[]);
         let parts = [
@@ -554,7 +555,7 @@ impl Metrics {
     }
 }
 
-/// An address that nobody listens on. Below the range of outgoing connections, and each only once in this process.
+/// An unused address. Its port is below the range for outgoing connections, and is returned only once in this process.
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {

@@ -1,4 +1,4 @@
-//! Servers: the shared ones, given by the environment, and a test's own.
+//! The shared servers, whose addresses come from the environment, and servers that belong to one test.
 
 use std::collections::HashMap;
 use std::fs;
@@ -10,11 +10,11 @@ use super::mysql::{Flavor, Mysql};
 use super::postgres::connect;
 use super::{Db, unique_name, variable};
 
-/// For a broker that is frozen and thawed: it is not taken for gone meanwhile, so no election follows. In one, librdkafka repeats
-/// records now and then (its issue 4953), which is no concern of what is tested.
+/// A setting for a broker that a test freezes: the broker is not considered dead meanwhile, so no election follows.
+/// During an election, librdkafka sometimes repeats records (librdkafka issue 4953), which these tests are not about.
 pub const NO_ELECTION: &str = "broker.session.timeout.ms=600000";
 
-/// A PostgreSQL server's addresses, each of one database: as the connector, the application and the administrator.
+/// The URLs of one PostgreSQL database for the relay, the application and the administrator.
 #[derive(Debug, Clone)]
 pub struct Postgres {
     pub url: String,
@@ -36,7 +36,7 @@ impl Postgres {
         }
     }
 
-    /// The same server's addresses in another database.
+    /// The same server's URLs with another database.
     pub fn in_database(&self, database: &str) -> Self {
         Self {
             url: with_database(&self.url, database),
@@ -55,35 +55,35 @@ pub(super) fn with_database(url: &str, database: &str) -> String {
     format!("{start}/{database}{options}")
 }
 
-/// A server of a test's own, to be restarted, killed, frozen or ruined. Stopped and wiped at the end.
+/// A server that belongs to one test, which may restart, kill, freeze or damage it. It is stopped and wiped at the end.
 pub struct OwnServer {
     name: String,
-    /// How `tools/servers.sh` is called: the options of this one server.
+    /// The environment variables that pass this server's options to `tools/servers.sh`.
     settings: Vec<(String, String)>,
     addresses: HashMap<String, String>,
 }
 
 impl OwnServer {
-    /// PostgreSQL of the kind that TAILPOST_TEST_PG_KIND names (`pg`, the host's newest), with options such as
-    /// `-c wal_sender_timeout=5s`.
+    /// Starts PostgreSQL with options such as `-c wal_sender_timeout=5s`. TAILPOST_TEST_PG_KIND names the kind of
+    /// server; the default is `pg`, the newest version on the host.
     pub fn postgres(options: &str) -> Self {
         Self::postgres_with(&[("OPTS", options)])
     }
 
-    /// The same, with more settings.
+    /// Like `postgres`, with any settings of `tools/servers.sh`.
     pub fn postgres_with(settings: &[(&str, &str)]) -> Self {
         let kind = std::env::var("TAILPOST_TEST_PG_KIND").unwrap_or_else(|_| "pg".to_owned());
         Self::start(&kind, settings)
     }
 
-    /// A copy of this PostgreSQL server that follows it, with options of its own. The primary has a slot for it:
+    /// Starts a standby of this PostgreSQL server, with its own options. The primary has a slot for it:
     /// [`OwnServer::standby_slot`].
     pub fn standby_of(primary: &Self, options: &str) -> Self {
         let (kind, _) = primary.name.split_once('@').expect("an instance");
         Self::start(kind, &[("OPTS", options), ("STANDBY_OF", &primary.name)])
     }
 
-    /// The slot on its primary through which a standby follows it.
+    /// The name of the slot that this standby uses on its primary.
     pub fn standby_slot(&self) -> String {
         let instance = self.name.split_once('@').expect("an instance").1;
         let mut primary = connect(&self.addresses().admin_url);
@@ -95,8 +95,8 @@ impl OwnServer {
         name
     }
 
-    /// MySQL or MariaDB of the kind that TAILPOST_TEST_MYSQL_KIND or TAILPOST_TEST_MARIADB_KIND names (`mysql`, `mariadb`),
-    /// with options such as `--binlog-row-image=MINIMAL`.
+    /// Starts MySQL or MariaDB with options such as `--binlog-row-image=MINIMAL`. TAILPOST_TEST_MYSQL_KIND or
+    /// TAILPOST_TEST_MARIADB_KIND names the kind of server; the defaults are `mysql` and `mariadb`.
     pub fn mysql(flavor: Flavor, options: &str) -> Self {
         Self::mysql_with(flavor, &[("OPTS", options)])
     }
@@ -115,7 +115,7 @@ impl OwnServer {
         Self::start(&kind, settings)
     }
 
-    /// Any of the databases, with options of its own.
+    /// Starts a server of this database with these options.
     pub fn of(db: Db, options: &str) -> Self {
         match db.flavor() {
             None => Self::postgres(options),
@@ -131,7 +131,7 @@ impl OwnServer {
     /// A server of any kind with any of its settings: OPTS, INITDB_OPTS, PORT.
     pub fn start(kind: &str, settings: &[(&str, &str)]) -> Self {
         let instance = unique_name();
-        // What `pg` stands for is known to the tool only, and each version has variables of its own.
+        // Only the script knows which version `pg` stands for, and each version has its own variables.
         let kinds = match kind {
             "pg" => (14..=20).map(|version| format!("pg{version}")).collect(),
             kind => vec![kind.to_owned()],
@@ -158,7 +158,7 @@ impl OwnServer {
         server
     }
 
-    /// A line of its environment.
+    /// The value of one of the variables that describe this server.
     pub fn variable(&self, name: &str) -> String {
         let value = self.addresses.get(name);
         value.unwrap_or_else(|| panic!("{} has no {name}", self.name)).clone()
@@ -177,12 +177,12 @@ impl OwnServer {
         self.variable("TAILPOST_TEST_KAFKA")
     }
 
-    /// Starts it again, on the same ports and data.
+    /// Starts the server again, with the same ports and data.
     pub fn up(&self) {
         self.tool(&["up", &self.name]);
     }
 
-    /// Stops it, and starts it with other options.
+    /// Restarts the server with other options.
     pub fn restart_with(&mut self, options: &str) {
         self.down();
         for (name, value) in &mut self.settings {
@@ -193,7 +193,7 @@ impl OwnServer {
         self.up();
     }
 
-    /// Stops it in order; PostgreSQL by a fast shutdown.
+    /// Stops the server cleanly; PostgreSQL does a fast shutdown.
     ///
     /// # Panics
     /// When it does not stop within half a minute.
@@ -203,19 +203,19 @@ impl OwnServer {
         assert!(!said.contains("does not stop"), "{said}");
     }
 
-    /// Ends it by SIGKILL, as a crash does.
+    /// Kills the server with SIGKILL, as in a crash.
     pub fn kill(&self) {
         self.tool(&["kill", &self.name]);
     }
 
-    /// Stops all its processes where they stand, until the guard ends; their connections stay open.
+    /// Suspends all processes of the server until the guard is dropped. Their connections stay open.
     pub fn freeze(&self) -> Frozen<'_> {
         let pids = self.pids().unwrap_or_else(|| panic!("{} is not up", self.name));
         signal(&pids, Signal::STOP);
         Frozen(self)
     }
 
-    /// Its processes, while it is up: the first is the one that started the others.
+    /// The server's pids, the parent first; `None` if the server is not running.
     pub fn pids(&self) -> Option<Vec<i32>> {
         let status = self.tool(&["status"]);
         let status = String::from_utf8_lossy(&status.stdout).into_owned();
@@ -250,7 +250,7 @@ impl OwnServer {
 impl Drop for OwnServer {
     fn drop(&mut self) {
         let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/servers.sh");
-        // A failure here must not hide the test's own.
+        // A failure here must not hide the test's own failure.
         match Command::new(tool).args(["wipe", &self.name]).output() {
             Ok(output) if output.status.success() => {}
             other => eprintln!("{} could not be wiped: {other:?}", self.name),
@@ -258,8 +258,8 @@ impl Drop for OwnServer {
     }
 }
 
-/// A server that stands still; it goes on when this is dropped. A test that fails must let it go, or nothing could be
-/// cleaned up.
+/// A guard that resumes a suspended server when it is dropped. A failing test must resume the server too, or nothing
+/// could be cleaned up.
 #[must_use]
 pub struct Frozen<'a>(&'a OwnServer);
 
@@ -269,7 +269,7 @@ impl Frozen<'_> {
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        // It may have been killed meanwhile.
+        // The server may have been killed in the meantime.
         signal(&self.0.pids().unwrap_or_default(), Signal::CONT);
     }
 }

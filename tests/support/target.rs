@@ -1,4 +1,4 @@
-//! An HTTP server of the test's own, which does to each request what the test says, and keeps what it was sent.
+//! An HTTP server that answers each request as the test says, and records all requests.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,12 +9,12 @@ use std::thread;
 
 use super::{DEADLINE, eventually};
 
-/// What came in.
+/// A received request.
 #[derive(Debug, Clone)]
 pub struct Request {
     pub method: String,
     pub path: String,
-    /// Names in lower case; values that repeat are joined by a comma.
+    /// Names are in lower case. The values of a repeated header are joined by commas.
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
@@ -29,23 +29,23 @@ impl Request {
     }
 }
 
-/// What is done to a request.
+/// How the server answers a request.
 #[derive(Debug, Clone)]
 pub enum Answer {
     Status(u16),
-    /// With these header lines, and this body.
+    /// A status, header lines and a body.
     Full(u16, String, String),
-    /// The connection is closed without a word.
+    /// The connection is closed without a response.
     Cut,
-    /// A status, and half of the body that was promised.
+    /// A status, and only half of the announced body.
     Broken(u16),
-    /// Nothing, until [`Target::let_go`].
+    /// No response until [`Target::let_go`] is called.
     Hold,
 }
 
 type Behaviour = dyn Fn(&Request, usize) -> Answer + Send + Sync;
 
-/// See the module's text.
+/// A test's own HTTP server.
 pub struct Target {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -60,12 +60,12 @@ struct Shared {
 }
 
 impl Target {
-    /// `behaviour` is given each request, and how many came before it.
+    /// `behaviour` gets each request and the number of earlier requests.
     pub fn new(behaviour: impl Fn(&Request, usize) -> Answer + Send + Sync + 'static) -> Self {
         Self::at(SocketAddr::from(([127, 0, 0, 1], 0)), behaviour)
     }
 
-    /// At an address where nobody listens.
+    /// Like `new`, at this address, which must be free.
     pub fn at(address: SocketAddr, behaviour: impl Fn(&Request, usize) -> Answer + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind(address).expect("a port");
         let address = listener.local_addr().expect("an address");
@@ -97,12 +97,12 @@ impl Target {
         format!("http://{}", self.address)
     }
 
-    /// Does something else from now on.
+    /// Replaces the behaviour for later requests.
     pub fn behave(&self, behaviour: impl Fn(&Request, usize) -> Answer + Send + Sync + 'static) {
         *self.shared.behaviour.lock().unwrap() = Arc::new(behaviour);
     }
 
-    /// Answers 200 to what is held.
+    /// Answers the held requests with 200.
     pub fn let_go(&self) {
         *self.shared.held.lock().unwrap() = false;
         self.shared.changed.notify_all();
@@ -113,7 +113,7 @@ impl Target {
         self.shared.requests.lock().unwrap().clone()
     }
 
-    /// Waits until so many came.
+    /// Waits until `count` requests have arrived.
     pub fn wait(&self, count: usize) -> Vec<Request> {
         eventually(DEADLINE, &format!("{count} requests"), || {
             self.shared.requests.lock().unwrap().len() >= count
@@ -126,12 +126,12 @@ impl Drop for Target {
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::Release);
         self.let_go();
-        // So that it looks.
+        // Wake the accepting thread, so that it sees the flag.
         let _ = TcpStream::connect(self.address);
     }
 }
 
-/// One request. None: the connection is over.
+/// Serves one request; `None` if the connection has ended.
 fn serve(mut stream: &TcpStream, shared: &Shared) -> Option<()> {
     let request = read(stream)?;
     let count = {
@@ -168,7 +168,7 @@ fn serve(mut stream: &TcpStream, shared: &Shared) -> Option<()> {
 }
 
 fn read(stream: &TcpStream) -> Option<Request> {
-    // Nothing is read ahead: a client sends its next request behind the answer.
+    // The buffer cannot swallow the next request: a client sends it only after the response.
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line).ok()?;

@@ -3,24 +3,24 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Far beyond what anything takes on a slow machine; only a fault is ever waited for so long.
+/// Far longer than any step takes on a slow machine. Only a failing test waits this long.
 pub const DEADLINE: Duration = Duration::from_secs(60);
-/// Between the first looks, and at most: what takes longer is not worth a processor that looks all the time.
+/// The first and the longest pause between checks. The pause grows so that a long wait uses little CPU.
 const POLL: Duration = Duration::from_millis(5);
 const LONGEST_POLL: Duration = Duration::from_millis(50);
 
 /// Waits until `condition` holds.
 ///
 /// # Panics
-/// After `deadline`, naming `what` did not come.
+/// After `deadline`, with `what` in the message.
 pub fn eventually(deadline: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     found(deadline, what, || condition().then_some(()));
 }
 
-/// Waits until `count` reaches `goal`. The deadline begins anew whenever the count grows, so a slow machine fails no test.
+/// Waits until `count` reaches `goal`. The deadline restarts whenever the count grows, so a slow machine fails no test.
 ///
 /// # Panics
-/// When the count has stood still for [`DEADLINE`].
+/// When the count has not grown for [`DEADLINE`].
 pub fn reaches(goal: u64, what: &str, mut count: impl FnMut() -> u64) {
     let mut reached = count();
     while reached < goal {
@@ -34,7 +34,7 @@ pub fn reaches(goal: u64, what: &str, mut count: impl FnMut() -> u64) {
 /// Waits until `search` finds something.
 ///
 /// # Panics
-/// After `deadline`, naming `what` did not come.
+/// After `deadline`, with `what` in the message.
 pub fn found<T>(deadline: Duration, what: &str, mut search: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + deadline;
     let mut poll = POLL;
