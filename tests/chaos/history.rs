@@ -1,4 +1,4 @@
-//! All positions that were saved to a topic, read when everything is over.
+//! All positions that were saved to the checkpoint topic. They are read after the run.
 
 use serde_json::Value;
 use tailpost::model::position::{Position, PostgresPosition};
@@ -6,11 +6,11 @@ use tailpost::model::position::{Position, PostgresPosition};
 use super::watch::Confirmed;
 use super::world::{Happened, World};
 
-/// In their order.
+/// The saved positions, oldest first.
 pub struct History(Vec<Saved>);
 
 struct Saved {
-    /// When it began to be saved, in milliseconds since 1970.
+    /// When the save began, in milliseconds since 1970.
     begun: i64,
     position: Position,
 }
@@ -30,10 +30,10 @@ impl History {
         Self(saved.collect())
     }
 
-    /// Says of each begin anew what was saved by then, and finds what was confirmed before it was saved.
+    /// Fills in the saved position of each rewind, and reports a position that was confirmed before it was saved.
     pub fn judge(&self, happened: &mut Happened, confirmed: &[Confirmed]) {
         for rewind in &mut happened.rewinds {
-            // One that another one follows was durable when that was begun.
+            // A save is known to be durable once the next save has begun.
             let begun = self.0.iter().filter(|saved| saved.begun <= rewind.after).count();
             let durable = begun.checked_sub(2).map(|at| &self.0[at]);
             rewind.saved = durable.map(|saved| saved.position.clone());

@@ -1,13 +1,13 @@
-//! Faults at random moments, by a seed, over servers of the run's own: whatever happens, nothing is lost.
+//! Injects faults at random moments into the run's own servers, and checks that nothing is lost.
 //!
-//! An application commits numbered messages and knows which it committed ([`workload`]). A [`schedule`] of faults, the same
-//! for the same seed, happens to connector, broker, database, the links between them, the state folder and the tables
-//! ([`world`]), while it is watched that nothing is confirmed before it is saved ([`watch`]). Then all is mended, everything
-//! drains, and what is in the topic is compared with what was committed ([`verdict`]).
+//! An application commits numbered messages and records which ones it committed ([`workload`]). A seeded [`schedule`]
+//! of faults hits the relay, the broker, the database, the links between them, the state folder and the tables
+//! ([`world`]). Meanwhile, [`watch`] checks that nothing is confirmed before it is saved. Then all faults are repaired,
+//! the backlog drains, and the topic is compared with the committed messages ([`verdict`]).
 //!
-//! `make test-all` has a short run over each database in each mode. `make chaos SEED=n MINUTES=m` is the same for longer.
-//! The moments are those of a clock: a seed gives the same faults and the same
-//! transactions, not the same instructions in between.
+//! `make test-all` does a short run on each database in each mode. `make chaos SEED=n MINUTES=m` does the same for
+//! longer. Faults are timed by the clock: a seed gives the same faults and the same transactions, but not the same
+//! interleaving.
 
 mod history;
 mod schedule;
@@ -27,20 +27,20 @@ use verdict::Report;
 use workload::Workload;
 use world::World;
 
-/// Of the run that is among the tests.
+/// The seed and length of the short run in the test suite.
 const SEED: u64 = 1;
 const LENGTH: Duration = Duration::from_secs(40);
-/// For all that is left when the faults end, on a machine that others use too.
+/// Time to drain the backlog after the faults end, even on a busy machine.
 const DRAIN: Duration = Duration::from_secs(300);
 
-/// How the connector delivers, and where it keeps its position.
+/// How the relay delivers, and where it keeps its checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// At least once, with a file.
+    /// At least once, with a checkpoint file.
     File,
-    /// At least once, with a topic, by two instances.
+    /// At least once, with a checkpoint topic and two instances.
     Topic,
-    /// The same, exactly once.
+    /// Exactly once, with a checkpoint topic and two instances.
     ExactlyOnce,
 }
 
@@ -51,8 +51,8 @@ impl Mode {
             Db::Postgres => "prefixes: [outbox], tables: [public.outbox]",
             Db::Mysql | Db::Mariadb => "<outbox>",
         };
-        // A broker that is half gone is found out within seconds. What is compressed is sent whatever its size, so that it is
-        // the broker that refuses.
+        // The timeout detects a half-open connection to the broker within seconds. With compression, the client sends a
+        // record of any size, so the refusal comes from the broker.
         let sink = "brokers: '<brokers>', client_conf: {socket.timeout.ms: 5000, compression.type: lz4}";
         let sink = match self {
             Self::File | Self::Topic => sink.to_owned(),
@@ -70,7 +70,7 @@ impl Mode {
         format!("{text}  checkpoint: {checkpoint}\n  errors: {{rejected: skip}}\n")
     }
 
-    /// Whether several instances have one checkpoint.
+    /// Whether several instances share one checkpoint.
     fn is_shared(self) -> bool {
         self != Self::File
     }
@@ -135,7 +135,7 @@ fn number(variable: &str) -> Option<u64> {
     )
 }
 
-/// Lets everything end that runs beside, also where something panics.
+/// Stops the background threads when it is dropped, also during a panic.
 struct Ending<'a>(&'a Workload, &'a AtomicBool);
 
 impl Drop for Ending<'_> {

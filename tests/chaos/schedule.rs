@@ -1,4 +1,4 @@
-//! What goes wrong when, by a seed.
+//! Derives the faults and their times from a seed.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use rand::{Rng, SeedableRng};
 
 use super::Mode;
 
-/// Something that goes wrong for a while, or at once.
+/// A fault, which is either instant or lasts for a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// By SIGKILL; it stays away for a while.
+    /// SIGKILL; the relay stays down for a while.
     KillRelay,
-    /// By SIGTERM, and started again.
+    /// SIGTERM, then a new start.
     RestartRelay,
     /// SIGSTOP, and SIGCONT after a while.
     StopRelay,
@@ -32,7 +32,7 @@ pub enum Fault {
     CutBrokerLink,
     HalfOpenBrokerLink,
     SlowBrokerLink,
-    /// For the state folder.
+    /// Fills the disk of the state folder.
     FillDisk,
     /// [`HUGE`] messages in one transaction.
     HugeTransaction,
@@ -42,7 +42,7 @@ pub enum Fault {
     OversizedMessage,
 }
 
-/// What faults of one kind happen to, one at a time; those of different parts overlap.
+/// The part of the system that a fault hits. Each part has one fault at a time; faults of different parts overlap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Relay,
@@ -55,37 +55,38 @@ pub enum Part {
 }
 
 impl Part {
-    /// What happens to it does not keep servers from being reached.
+    /// Whether the servers stay reachable during a fault of this part.
     fn is_beside_links(self) -> bool {
         matches!(self, Self::Relay | Self::Disk | Self::Application)
     }
 }
 
-/// A fault, since the begin of the run or the end of the one before in its part, whichever is later.
+/// A scheduled fault. It begins at `at` after the start of the run, or when the previous fault of its part ends,
+/// whichever is later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Event {
     pub at: Duration,
     pub fault: Fault,
-    /// How long it stays so.
+    /// How long the fault lasts.
     pub lasts: Duration,
-    /// Which of several instances it happens to.
+    /// The instance that the fault hits, if there are several.
     pub which: usize,
-    /// It comes while events are being published, however long that takes to be so. Others come at their time, also when
-    /// another fault keeps everything from moving.
+    /// Whether the fault waits until events are being published, however long that takes. Other faults begin on time,
+    /// even while another fault blocks all progress.
     pub in_motion: bool,
 }
 
-/// Messages in one transaction that most faults happen during.
+/// Number of messages in a huge transaction. It is long enough for most faults to happen during it.
 pub const HUGE: u64 = 100_000;
 
-/// The first and the last moments are calm: something is to be there that can break, and the last fault ends in time.
+/// No faults at the start and the end of a run: there must be traffic to disturb, and the last fault must end in time.
 const CALM: Duration = Duration::from_secs(2);
 
 struct Rule {
     part: Part,
     /// Seconds between two faults, on average.
     gap: f64,
-    /// Dealt as a pack of cards: each comes before one comes again. With how many seconds it lasts.
+    /// The faults, each with its duration in seconds. They are dealt like cards: all occur before any is repeated.
     deck: Vec<(Fault, RangeInclusive<f64>)>,
 }
 
@@ -104,13 +105,13 @@ fn rules(mode: Mode) -> Vec<Rule> {
         (KillRelay, &soon),
     ];
     let others = match mode.is_shared() {
-        // At five seconds it takes itself for overtaken.
+        // After a pause of five seconds, the relay assumes that another instance has taken over.
         false => [
             (RestartRelay, &at_once),
             (StopRelay, &(0.5..=8.0)),
             (SecondInstance, &at_once),
         ],
-        // Another one takes over after ten.
+        // Another instance takes over after ten seconds.
         true => [
             (RestartRelay, &at_once),
             (StopRelay, &(0.5..=8.0)),
@@ -170,16 +171,16 @@ fn rules(mode: Mode) -> Vec<Rule> {
     rules
 }
 
-/// The faults of a run of this length. The same for the same seed.
+/// The faults for a run of this length. The same seed gives the same faults.
 pub fn schedule(seed: u64, length: Duration, mode: Mode) -> Vec<(Part, Vec<Event>)> {
     let with_events = |rule: Rule| {
-        // Each part has its own numbers: what one does more or less shifts no other.
+        // Each part has its own random generator, so a change to one part's faults does not shift the others.
         let mut random = StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(rule.part as u64));
         let mut events = Vec::new();
         let mut hand: Vec<(Fault, RangeInclusive<f64>)> = Vec::new();
         let mut at = CALM;
         loop {
-            // The first comes early, so that a short run has one of each part.
+            // The first fault comes early, so that a short run has a fault for each part.
             let gap = random.random_range(0.2..1.8) * rule.gap * if events.is_empty() { 0.5 } else { 1.0 };
             at += Duration::from_secs_f64(gap);
             if hand.is_empty() {

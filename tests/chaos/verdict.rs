@@ -1,4 +1,4 @@
-//! What became of it all: the account, against what may be.
+//! Judges the result of a run: compares the delivered records with what is allowed.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,20 +10,20 @@ use crate::support::place::Place;
 
 use super::world::{Happened, Rewind};
 
-/// What a run came to.
+/// The result of a run.
 pub struct Report {
     pub title: String,
     pub seed: u64,
-    /// How long faults happened, and how long it took in all.
+    /// How long faults were injected, and how long the whole run took.
     pub faulty: Duration,
     pub lasted: Duration,
-    /// Times that saving began to fail.
+    /// How often saving the checkpoint began to fail.
     pub saves_failed: usize,
     pub committed: u64,
     pub account: Account,
     /// Deliveries beyond the first.
     pub repeated: u64,
-    /// Events that came more often than begins anew from before them explain.
+    /// Events that were delivered more often than the rewinds explain.
     pub unexplained: Vec<String>,
     pub records: usize,
     pub looks_at_slot: usize,
@@ -41,8 +41,9 @@ impl Report {
     }
 }
 
-/// Doubles that no begin anew explains. A delivery may be repeated once for each time that the connector began at a position
-/// which did not have the event, since it was committed: so what a save had covered never comes again.
+/// Returns the number of repeated deliveries, and the duplicates that no rewind explains. After its commit, an event
+/// may be repeated once for each time that the relay began at a position before it. So an event that a checkpoint
+/// covers is never repeated.
 pub fn unexplained(records: &[Record], committed: &Committed, rewinds: &[Rewind]) -> (u64, Vec<String>) {
     let account = committed.account(records);
     let mut firsts = HashMap::new();
@@ -71,7 +72,7 @@ pub fn unexplained(records: &[Record], committed: &Committed, rewinds: &[Rewind]
     (repeated, unexplained)
 }
 
-/// Some of what came more than once, with each delivery.
+/// Lists all deliveries of the first few duplicated events.
 pub fn doubles(records: &[Record], account: &Account) -> Vec<String> {
     let first = account.doubled.keys().take(5);
     let deliveries = first.flat_map(|id| records.iter().filter(move |record| identity(record) == Some(*id)));

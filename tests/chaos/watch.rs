@@ -1,4 +1,4 @@
-//! What is looked at all the time while faults happen.
+//! Checks that run all the time while faults are injected.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -16,18 +16,19 @@ const POLL: Duration = Duration::from_millis(100);
 /// A save takes some milliseconds.
 const POLL_SLOT: Duration = Duration::from_millis(10);
 
-/// What PostgreSQL's slot had confirmed at a moment.
+/// The confirmed position of PostgreSQL's slot at one moment.
 #[derive(Debug, Clone, Copy)]
 pub struct Confirmed {
-    /// Milliseconds since 1970; not later.
+    /// Milliseconds since 1970. The position was confirmed at this time or earlier.
     pub at: i64,
     pub lsn: Lsn,
 }
 
-/// Watches the connector: whether it ends by itself, and when it begins anew. Ends when everything is drained.
+/// Records when the relay rewinds to its checkpoint, and fails the run if it exits by itself. Returns when the backlog
+/// is drained.
 pub fn watch_relay(world: &World, mode: Mode, drained: &AtomicBool) {
     let begins_anew = |line: &str| match mode {
-        // A process that is started again is known to who started it. A source that is connected again goes on where it was.
+        // The code that restarts a process records that rewind itself. A source that reconnects does not rewind.
         Mode::File => line.contains(" is started again") && !line.contains("source is started again"),
         Mode::Topic | Mode::ExactlyOnce => line.contains("checkpoint read"),
     };
@@ -43,7 +44,7 @@ pub fn watch_relay(world: &World, mode: Mode, drained: &AtomicBool) {
             now += instance.relay.count_lines(begins_anew);
             if mode == Mode::File {
                 for _ in rewinds..now {
-                    // What was saved at the look before: it is the least that was saved by then.
+                    // Use the position from the previous check: at least that much was saved at the rewind.
                     let (at, saved) = (now_ms(), saved.clone());
                     world.happened().rewinds.push(Rewind { after, at, saved });
                 }
@@ -61,7 +62,7 @@ pub fn watch_relay(world: &World, mode: Mode, drained: &AtomicBool) {
     }
 }
 
-/// Watches PostgreSQL's slot: nothing may be confirmed that is not saved. Gives what it saw.
+/// Checks that PostgreSQL's slot confirms nothing that is not saved. Returns the confirmed positions that it saw.
 pub fn watch_slot(world: &World, mode: Mode, drained: &AtomicBool) -> Vec<Confirmed> {
     let Bed::Postgres(bed) = &world.bed else {
         return Vec::new();
@@ -75,7 +76,7 @@ pub fn watch_slot(world: &World, mode: Mode, drained: &AtomicBool) -> Vec<Confir
         match admin.as_mut().map(|admin| confirmed(admin, &bed.slot)) {
             Some(Ok(Some(lsn))) => {
                 seen.push(Confirmed { at: now_ms(), lsn });
-                // Read behind it: what is saved only grows.
+                // Read the checkpoint after the slot. This is safe because the saved position only grows.
                 if mode == Mode::File
                     && let Some(Position::Postgres(saved)) = world.saved()
                     && lsn > saved.base
@@ -84,7 +85,7 @@ pub fn watch_slot(world: &World, mode: Mode, drained: &AtomicBool) -> Vec<Confir
                 }
             }
             Some(Ok(None)) | None => {}
-            // It is away.
+            // The server is unreachable.
             Some(Err(_)) => admin = None,
         }
         thread::sleep(POLL_SLOT);

@@ -1,4 +1,4 @@
-//! The application: connections that commit numbered messages and keep account of what they know to be committed.
+//! The application: connections that commit numbered messages and record which commits succeeded.
 
 use std::iter;
 use std::sync::Mutex;
@@ -17,33 +17,33 @@ use crate::support::{Db, Event};
 use super::schedule::HUGE;
 use super::world::MAX_MESSAGE_BYTES;
 
-/// Connections that write all the time. A key belongs to one connection, so that its order of commits is known.
+/// Number of connections that write all the time. Each key belongs to one connection, so its commit order is known.
 const WRITERS: u64 = 4;
 const KEYS: u64 = 50;
 const OTHER_KEYS: u64 = 1000;
-/// Messages around an oversized one.
+/// Number of ordinary messages in the transaction of an oversized message.
 const COMPANY: u64 = 2000;
 /// Messages in one statement of a large transaction.
 const STATEMENT: usize = 1000;
-/// Messages in most transactions, and in one of twenty.
+/// Maximum number of messages in most transactions, and in one transaction out of twenty.
 const SMALL: u64 = 12;
 const LARGE: u64 = 400;
-/// Between two transactions of a connection, at most.
+/// The longest pause between two transactions of a connection.
 const PAUSE_MS: u64 = 80;
-/// Between two tries to reach a server that is away.
+/// The pause between two attempts to connect to an unreachable server.
 const AWAY: Duration = Duration::from_millis(50);
 
-/// See the module's text.
+/// The application of a run.
 pub struct Workload {
     door: Door,
     seed: u64,
     stop: AtomicBool,
     committed: AtomicU64,
-    /// Those of one transaction each.
+    /// The messages of the additional connections, which write one transaction each.
     others: Mutex<Vec<Written>>,
 }
 
-/// Writers at work.
+/// The threads of the running writers.
 pub struct Writing<'scope>(Vec<ScopedJoinHandle<'scope, Written>>);
 
 impl Workload {
@@ -65,12 +65,12 @@ impl Workload {
         )
     }
 
-    /// Messages of which the server said that they are committed.
+    /// Number of messages whose commit the server reported as successful.
     pub fn committed(&self) -> u64 {
         self.committed.load(Ordering::Relaxed)
     }
 
-    /// Nothing more is written, and no server waited for.
+    /// Stops writing, and stops waiting for an unreachable server.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -79,7 +79,7 @@ impl Workload {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Lets the writers end, and gives what was committed.
+    /// Stops the writers, and returns the committed messages.
     pub fn finish(&self, writing: Writing<'_>) -> Committed {
         self.stop();
         let writers = writing.0.into_iter().map(|writer| writer.join().expect("a writer"));
@@ -121,7 +121,7 @@ impl Workload {
         self.write_as_another(HUGE, None);
     }
 
-    /// Writes a message that the topic does not take, however it is compressed, in the middle of others.
+    /// Writes a message that is too large for the topic even when compressed, in the middle of other messages.
     pub fn write_oversized(&self) {
         let mut random = StdRng::seed_from_u64(self.seed);
         let noise = (0..2 * MAX_MESSAGE_BYTES).map(|_| char::from(random.sample(Alphanumeric)));
@@ -130,7 +130,8 @@ impl Workload {
         self.write_as_another(COMPANY, Some(oversized));
     }
 
-    /// Writes so many messages in one transaction of a connection of their own, with one among them that may not arrive.
+    /// Writes `count` messages in one transaction on a new connection. `among_them` is an extra message that must not
+    /// arrive.
     fn write_as_another(&self, count: u64, among_them: Option<Event>) {
         let at = {
             let mut others = self.others.lock().unwrap();
@@ -167,11 +168,11 @@ impl Workload {
     pub fn alter(&self, column: u32) {
         let statement = format!("ALTER TABLE outbox ADD COLUMN later{column} VARCHAR(20)");
         let Some(mut app) = self.open() else { return };
-        // The server may die over it, and then it is altered or not.
+        // The server may die during the statement. Either outcome is fine.
         let _ = app.try_run(&statement);
     }
 
-    /// None: it is not waited for any more.
+    /// Connects, and retries until that succeeds; `None` if the workload is stopped first.
     fn open(&self) -> Option<App> {
         while !self.is_stopped() {
             match self.door.open() {
@@ -182,7 +183,7 @@ impl Workload {
         None
     }
 
-    /// Commits over any number of connections: again while it is certain that nothing was committed.
+    /// Commits a transaction. Reconnects and retries as long as it is certain that nothing was committed.
     fn commit_at_last(&self, app: &mut Option<App>, transaction: &Transaction) -> Outcome {
         loop {
             if app.is_none() {
@@ -206,13 +207,13 @@ impl Workload {
     }
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Committed,
-    /// The connection died over the COMMIT.
+    /// The connection was lost during the COMMIT.
     Unknown,
-    /// Not committed, and not tried any more.
+    /// Not committed, and no longer retried.
     Abandoned,
 }
 
@@ -224,9 +225,9 @@ enum At {
 }
 
 struct Transaction {
-    /// By one statement each.
+    /// One inner list for each statement.
     messages: Vec<Vec<Event>>,
-    /// Written first, and taken back.
+    /// An event that is written first and then rolled back.
     undone: Option<Event>,
     rows: bool,
 }

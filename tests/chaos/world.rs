@@ -1,4 +1,4 @@
-//! The servers, the links between them, the connector, and what is done to each.
+//! The servers, the links between them and the relay, and how each fault is applied to them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,21 +23,21 @@ use super::Mode;
 use super::schedule::{Event, Fault};
 use super::workload::Workload;
 
-/// How an end is logged that could not save the last position.
+/// The log text of a shutdown that could not save its last position.
 const NO_SPACE: &str = "No space left on device";
-/// What the topic takes.
+/// The topic's size limit.
 pub const MAX_MESSAGE_BYTES: usize = 100_000;
-/// What a slow link does to each piece of at most 64 KiB.
+/// The delay that a slow link adds to each chunk of at most 64 KiB.
 const SLOW: Duration = Duration::from_millis(60);
 /// How long a fault waits for events to be published.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it is looked whether a fault is over, or the run.
+/// How often to check whether a fault or the run has ended.
 const POLL: Duration = Duration::from_millis(20);
 
-/// See the module's text.
+/// The servers, links and relay instances of a run.
 pub struct World {
-    // Before the servers: by their end nobody uses them.
-    /// One, or two that take over from each other.
+    // Declared before the servers, so that the instances are dropped first.
+    /// One instance, or two that take over from each other.
     instances: Vec<Mutex<Instance>>,
     pub bed: Bed,
     mode: Mode,
@@ -46,33 +46,33 @@ pub struct World {
     database: OwnServer,
     broker: OwnServer,
     pub happened: Mutex<Happened>,
-    /// Something went wrong for good: nothing more is to be done.
+    /// Set when the run has failed for good and must end.
     over: AtomicBool,
 }
 
-/// The connector, and whether it stands still.
+/// A relay, and whether it is suspended.
 pub struct Instance {
     pub relay: Relay,
     stopped: bool,
 }
 
-/// What happened, for the verdict.
+/// The facts of a run that the verdict needs.
 #[derive(Debug, Default)]
 pub struct Happened {
     pub faults: BTreeMap<Fault, u32>,
-    /// In their order.
+    /// Oldest first.
     pub rewinds: Vec<Rewind>,
     pub violations: Vec<String>,
 }
 
-/// The connector began anew at a place that it had come past.
+/// The relay restarted at a position that it had already passed.
 #[derive(Debug, Clone)]
 pub struct Rewind {
-    /// Milliseconds since 1970: it was later.
+    /// The rewind happened after this time, in milliseconds since 1970.
     pub after: i64,
-    /// Not later.
+    /// The rewind happened at this time or earlier.
     pub at: i64,
-    /// What was saved at least by then.
+    /// At least this position was saved at the time of the rewind.
     pub saved: Option<Position>,
 }
 
@@ -84,9 +84,9 @@ pub fn now_ms() -> i64 {
 }
 
 impl World {
-    /// Servers that are up, and a connector that streams.
+    /// Starts the servers and a relay, and waits until the relay streams.
     pub fn new(db: Db, mode: Mode) -> Self {
-        // The broker tells its clients where it is: behind the proxy.
+        // The broker advertises the proxy's address to its clients.
         let broker_link = Proxy::new();
         let advertised = format!("advertised.listeners=PLAINTEXT://{}", broker_link.address());
         let (broker, database) = thread::scope(|scope| {
@@ -113,13 +113,14 @@ impl World {
             .replace(&bed.kafka.brokers, &broker_link.address());
         let instances = (0..if mode.is_shared() { 2 } else { 1 }).map(|at| {
             let mut relay = bed.relay(&pipeline).env("TAILPOST_LOG", "info,tailpost::relay=debug");
-            // Of a disk that is full.
+            // Errors caused by a full disk.
             relay.expect_error("the checkpoint cannot be saved");
             relay.expect_error(NO_SPACE);
-            // Of a message that the broker refuses: the producer is spent, and the next one sends what it had.
+            // Caused by a message that the broker refuses: the producer fails, and the next producer sends its records
+            // again.
             relay.expect_error("unable to satisfy gap-less guarantee");
             if mode.is_shared() {
-                // The client's own words for a transaction that failed, or a producer that was shut out.
+                // librdkafka's own errors for a failed transaction or a fenced producer.
                 for text in ["TXNERR", "ADDPARTS", "FATAL", "GETPID"] {
                     relay.expect_error(&format!("librdkafka: {text}"));
                 }
@@ -153,7 +154,7 @@ impl World {
         instance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the connector saved last. Where that is in Kafka the broker must be up.
+    /// The relay's last saved position. If the checkpoint is in Kafka, the broker must be up.
     pub fn saved(&self) -> Option<Position> {
         match self.mode.is_shared() {
             false => self.instance(0).relay.position(),
@@ -161,7 +162,7 @@ impl World {
         }
     }
 
-    /// Whether the log before this is done with.
+    /// Whether the relay is done with the log up to `end`.
     pub fn is_done(&self, end: &LogEnd) -> bool {
         match (&self.bed, end) {
             (Bed::Mysql(_), LogEnd::Mysql(end)) => match self.saved() {
@@ -180,19 +181,19 @@ impl World {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// Notes a violation. The first is also told at once: what follows can hide it.
+    /// Records a violation, and prints it at once, because a later failure can hide it.
     pub fn violation(&self, text: String) {
         println!("chaos: violation: {text}");
         self.happened().violations.push(text);
     }
 
-    /// The same, and ends the run.
+    /// Records a violation and ends the run.
     pub fn give_up(&self, text: String) {
         self.violation(text);
         self.over.store(true, Ordering::Relaxed);
     }
 
-    /// Waits for a fault to be over.
+    /// Waits for this long, or until the run ends.
     pub fn pass(&self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end && !self.is_over() {
@@ -200,7 +201,7 @@ impl World {
         }
     }
 
-    /// Waits until the connector publishes.
+    /// Waits until the relay publishes.
     fn wait_in_motion(&self) {
         let mut before = u64::MAX;
         let end = Instant::now() + PATIENCE;
@@ -214,7 +215,7 @@ impl World {
         }
     }
 
-    /// Makes a fault, and mends it.
+    /// Injects a fault, and then repairs it.
     pub fn suffer(&self, event: &Event, workload: &Workload) {
         if event.in_motion {
             self.wait_in_motion();
@@ -270,7 +271,7 @@ impl World {
         }
         instance.relay.sigterm();
         let code = instance.relay.wait_exit(DEADLINE);
-        // The last position may find no room, and then it says so.
+        // If the disk is full, the last position cannot be saved, and the relay logs that.
         if code != 0 && instance.relay.count_log(NO_SPACE) == 0 {
             let log = instance.relay.log();
             let end = log.lines().rev().take(10).collect::<Vec<_>>();
@@ -282,7 +283,7 @@ impl World {
     }
 
     fn rewind(&self, instance: &Instance) {
-        // Where the checkpoint is shared, whoever goes on says so.
+        // With a shared checkpoint, the instance that continues logs the rewind itself.
         if !self.mode.is_shared() {
             let now = now_ms();
             self.happened().rewinds.push(Rewind {
@@ -308,13 +309,13 @@ impl World {
         instance.relay.signal(Signal::CONT);
     }
 
-    /// One more process with the same state folder, while the first is sure to have it: it must end at once.
+    /// Starts a second process while the first holds the state folder. The second must exit at once.
     fn start_second(&self) {
         let mut instance = self.instance(0);
         if !instance.is_alive() {
             return;
         }
-        // Said once the folder is its own.
+        // The relay logs this once it has locked the folder.
         instance.relay.wait_log("heckpoint");
         let mut second = instance.relay.twin();
         second.expect_error("already runs with the state folder");
@@ -343,7 +344,8 @@ impl World {
         link.heal();
     }
 
-    /// As a full disk does, the file that a save begins with takes nothing. Needs no rights, and leaves nothing behind.
+    /// Simulates a full disk: the temporary file of a save becomes a link to `/dev/full`. This needs no privileges and
+    /// leaves nothing behind.
     fn fill_disk(&self, lasts: Duration) {
         let begun = {
             let file = self.instance(0).relay.checkpoint_file();
@@ -351,13 +353,13 @@ impl World {
         };
         self.fill(&begun);
         self.pass(lasts);
-        // Opened by a save or not, it is no file that could be renamed.
+        // The link is still there: a save that opened it failed before the rename.
         fs::remove_file(&begun).expect("remove the full file");
     }
 
     fn fill(&self, begun: &Path) {
         eventually(DEADLINE, "no save under way", || {
-            // Between a file's making and its renaming it may not be exchanged: the link would become the checkpoint.
+            // Do not replace the file between its creation and its rename: the link would become the checkpoint.
             let instance = self.instance(0);
             let running = if instance.stopped {
                 None
@@ -378,12 +380,12 @@ impl World {
 }
 
 impl Instance {
-    /// Whether it was started and has not ended.
+    /// Whether the relay was started and has not exited.
     pub fn is_alive(&mut self) -> bool {
         self.relay.runs()
     }
 
-    /// Whether it ended by itself.
+    /// Whether the relay exited by itself.
     pub fn gave_up(&mut self) -> bool {
         self.relay.running_pid().is_some() && !self.relay.runs()
     }
@@ -393,7 +395,7 @@ fn slow(link: &Proxy) {
     link.slow(SLOW);
 }
 
-/// Whether each of its threads does.
+/// Whether all threads of the process are suspended.
 fn stands_still(pid: i32) -> bool {
     let Ok(tasks) = fs::read_dir(PathBuf::from(format!("/proc/{pid}/task"))) else {
         return true;
@@ -408,7 +410,7 @@ fn stands_still(pid: i32) -> bool {
     })
 }
 
-/// The server's, as it is in the connector's DSN.
+/// The server's address in the relay's DSN.
 fn address_of(bed: &Bed) -> String {
     let url = match bed {
         Bed::Postgres(bed) => &bed.postgres.url,
