@@ -1,4 +1,4 @@
-//! ALTER TABLE on MySQL and MariaDB as installed, where the binlog does not name columns.
+//! ALTER TABLE on MySQL and MariaDB with default settings, where the binlog does not name columns.
 
 mod random;
 
@@ -94,7 +94,7 @@ fn migrations(db: Db) -> Vec<&'static str> {
         "CREATE TEMPORARY TABLE outbox (a INT); ALTER TABLE outbox ADD b INT; DROP TABLE outbox",
         "CREATE TABLE _outbox_gho LIKE outbox; ALTER TABLE _outbox_gho MODIFY event_type VARCHAR(64) FIRST; \
          RENAME TABLE outbox TO _outbox_del, _outbox_gho TO outbox; DROP TABLE _outbox_del",
-        // Only the table's name is that of pt-online-schema-change.
+        // This imitates only the table name that pt-online-schema-change uses.
         "CREATE TABLE _outbox_new (aggregate_id VARCHAR(64), number BIGINT AUTO_INCREMENT PRIMARY KEY, event_type VARCHAR(64), \
          aggregate_type VARCHAR(64), payload TEXT CHARACTER SET utf8mb4, x INT) CHARSET latin1; ALTER TABLE _outbox_new ADD INDEX (x); \
          DROP TABLE outbox; RENAME TABLE _outbox_new TO outbox",

@@ -1,5 +1,5 @@
-//! Settings of a server that lose events, or would: `check` names each with its remedy, and a start refuses what cannot go
-//! well.
+//! Server settings that can lose events: `check` names each with its remedy, and a start refuses those that cannot
+//! work.
 
 use crate::support::binlog::{Binlog, insert};
 use crate::support::cli::tailpost;
@@ -9,7 +9,7 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
 
-/// What `check` says of a pipeline, which must end with this code.
+/// Runs `check`, which must exit with this code, and returns its output.
 fn check(bed: &MysqlBed, relay: &Relay, code: i32) -> String {
     let ended = tailpost(["check".as_ref(), relay.pipeline_file().as_os_str()]);
     let said = format!("{}{}", ended.stdout, ended.stderr);
@@ -110,7 +110,7 @@ fn each_setting_that_loses_events_is_named_with_its_remedy(db: Db) {
         let refused = bed.relay(ANY_OUTBOX).fails();
         assert!(texts.iter().all(|text| refused.contains(text)), "{refused}");
     }
-    // Without an outbox whole rows are not needed.
+    // Without an outbox, whole rows are not needed.
     let tables = ANY_OUTBOX
         .replace("outbox: {<outbox>}", "tables: [<name>.outbox]")
         .replace("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'")
@@ -135,7 +135,7 @@ fn each_setting_that_loses_events_is_named_with_its_remedy(db: Db) {
         &["InnoDB", "deletes"],
     );
     if db == Db::Mariadb {
-        // Another kind of table to the server, whose rows are in the log all the same.
+        // The server lists a versioned table as another table type, but its rows are in the log too.
         admin.run("ALTER TABLE outbox ADD SYSTEM VERSIONING").unwrap();
         assert_says(&check(&bed, &relay, 0), &format!("ok    {outbox}"), &["InnoDB"]);
     }
@@ -185,7 +185,7 @@ fn a_server_without_a_binlog_is_refused(db: Db) {
 }
 over_each!(a_server_without_a_binlog_is_refused: mariadb, mysql);
 
-/// Applications keep what they connected with, and what the server is told later is for the next.
+/// Existing connections keep their setting. A new global value applies only to later connections.
 fn a_setting_that_is_changed_while_it_runs_does_not_end_it(db: Db) {
     let (bed, _server) = binlog_of(db).own();
     let mut relay = bed.relay(ANY_OUTBOX);

@@ -97,7 +97,7 @@ fn a_server_with_innodb_read_only_is_not_taken_for_the_writer() {
             mysql_async::Opts::from_url(&bed.dsn_of(server)).unwrap().tcp_port()
         )
     });
-    // The DSN names no database: the reader lacks the bed's, and would be passed over for that.
+    // The DSN names no database: the read-only server lacks the bed's database, and would be skipped for that reason.
     let login = dsn.split_once('@').unwrap().0;
     let relay = |first: &str, second: &str| {
         bed.relay(

@@ -1,4 +1,4 @@
-//! Binlogs that are compressed: the same events, and nothing larger in memory than without.
+//! Compressed binlogs give the same events as uncompressed ones, and need no more memory.
 
 use crate::support::DEADLINE;
 use crate::support::binlog::Binlog;
@@ -36,7 +36,8 @@ fn own(binlog: Binlog, options: &str) -> (MysqlBed, Relay, OwnServer) {
     (bed, relay, server)
 }
 
-/// Rows of each kind, compressible and not; some are nobody's and some over the limit, which come out as nothing.
+/// Rows of each kind, compressible and not. Some are not selected and some are over the size limit; these give no
+/// record.
 const WRITES: &str = "
     BEGIN;
     INSERT INTO outbox (aggregate_id, payload) VALUES ('a', REPEAT('x', 300)), ('b', REPEAT('y', 300)), ('c', '');
@@ -55,7 +56,7 @@ const WRITES: &str = "
     UPDATE outbox SET aggregate_id = 'nothing';
     TRUNCATE TABLE kept_outbox;
 ";
-/// Events of it, and those over the limit.
+/// The numbers of published and of oversized events in [`WRITES`].
 const EVENTS: u64 = 7 + 1 + 6;
 const REJECTED: u64 = 2;
 
@@ -63,10 +64,10 @@ fn writes() -> String {
     WRITES.replace("RANDOM_BYTES_TEXT", "TO_BASE64(UNHEX(SHA2('a', 512)))")
 }
 
-/// What a record says, without where and when it was.
+/// A record's key and value, without position and time.
 fn content(record: &Record) -> (Option<String>, String) {
     let value = record.value_text().unwrap();
-    // Of an envelope, what the row was and is.
+    // Keep only the operation and the old and new row of an envelope.
     let value = match serde_json::from_str::<serde_json::Value>(value) {
         Ok(envelope) if envelope.get("op").is_some() => {
             format!("{} {} {}", envelope["op"], envelope["before"], envelope["after"])
@@ -76,7 +77,7 @@ fn content(record: &Record) -> (Option<String>, String) {
     (record.key_text().map(str::to_owned), value)
 }
 
-/// All that this script's writes come to.
+/// Runs the script, and returns the keys and values of the new records.
 fn relayed(bed: &MysqlBed, relay: &mut Relay, script: &str, seen: usize) -> Vec<(Option<String>, String)> {
     relay.start();
     relay.wait_ready();
@@ -130,7 +131,7 @@ fn compressed_transactions_of_mysql_come_to_the_same_events() {
                 "{number}: nothing was compressed"
             );
         }
-        // All of it once more, plain and compressed, by a reader that comes later.
+        // A reader that starts later reads everything again, both plain and compressed.
         relay.start_with(&["--from-slot", "--once"]);
         assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
         bed.reader(&["events"]).exactly(2 * seen);
@@ -156,7 +157,7 @@ fn compressed_rows_and_statements_of_mariadb_come_to_the_same_events() {
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     bed.reader(&["events"]).exactly(4 * plain.len());
 
-    // A statement that is compressed is one all the same.
+    // A change that is logged as a statement is recognised even when it is compressed.
     relay.start();
     relay.wait_ready();
     let mut wrong = bed.admin();
@@ -168,8 +169,8 @@ fn compressed_rows_and_statements_of_mariadb_come_to_the_same_events() {
     assert!(count_events(&bed, "Query_compressed") > 0);
 }
 
-/// More rows than the reader takes at once, in one compressed transaction, and a stop in it: one row in the middle has a topic
-/// that is not there before the stop, so nothing gets past it.
+/// Stops inside one compressed transaction that has more rows than the reader takes at once. A row in the middle goes
+/// to a topic that does not exist before the stop, so no later row is sent.
 #[test]
 fn a_stop_inside_a_compressed_transaction_repeats_only_what_was_not_saved() {
     let (bed, mut relay, _server) = own(Binlog::Gtids, "");
@@ -188,7 +189,7 @@ fn a_stop_inside_a_compressed_transaction_repeats_only_what_was_not_saved() {
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     relay.start();
     relay.wait_ready();
-    // More than is held until its end.
+    // More data than the reader buffers until the transaction ends.
     const COUNT: usize = 10_000;
     let rows = |from: usize, to: usize| {
         let rows: Vec<String> = (from..to)

@@ -1,4 +1,5 @@
-//! Ways into MySQL and MariaDB: each transport, ssl-mode and authentication method, and what is said of those refused.
+//! Connections to MySQL and MariaDB: each transport, ssl-mode and authentication method, and the errors for refused
+//! connections.
 
 use crate::support::mysql::{Flavor, Script};
 use crate::support::mysql_bed::MysqlBed;
@@ -7,17 +8,17 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
 
-/// A server with every way in.
+/// A server that offers every way to connect.
 struct Door {
     bed: MysqlBed,
     port: u16,
     socket: String,
     tls: String,
-    /// Last, for the bed needs it at its end.
+    /// Declared last, because dropping the bed needs the server.
     _server: OwnServer,
 }
 
-/// An account that the server has not seen since it was made.
+/// An account that has never logged in.
 struct Fresh<'a> {
     name: String,
     door: &'a Door,
@@ -59,7 +60,8 @@ impl Door {
         count
     }
 
-    /// An event arrives by this way, and both connections to the server are encrypted or none is.
+    /// Checks that an event arrives with this DSN, and that either both connections to the server are encrypted or
+    /// neither is.
     fn lets_in(&self, dsn: &str, encrypted: bool) {
         println!("{dsn}");
         let mut admin = self.bed.admin();
@@ -89,7 +91,7 @@ impl Door {
         self.bed.admin().exec_first::<u32, _, _>(statement, (user,)).unwrap() == Some(1)
     }
 
-    /// A user with `method` (such as `caching_sha2_password`), whom nobody has logged in as.
+    /// Creates a user with `method`, such as `caching_sha2_password`, who has never logged in.
     fn fresh(&self, method: &str) -> Fresh<'_> {
         let name = format!("{}_{}", self.bed.name, crate::support::unique_name());
         let user = format!("'{name}'@'%'");
@@ -125,7 +127,7 @@ fn each_ssl_mode_trusts_what_it_says_and_no_more(db: Db) {
         ("@127.0.0.1:<port>/?ssl-mode=preferred".to_owned(), true),
         ("@127.0.0.1:<port>/?ssl-mode=required".to_owned(), true),
         (format!("@127.0.0.1:<port>/?ssl-mode=verify-ca&{ca}"), true),
-        // The certificate is of 127.0.0.1 and localhost.
+        // The certificate is for 127.0.0.1 and localhost.
         (format!("@127.0.0.2:<port>/?ssl-mode=verify-ca&{ca}"), true),
         (format!("@127.0.0.2:<port>/?{ca}"), true),
         (format!("@127.0.0.1:<port>/?ssl-mode=verify-identity&{ca}"), true),
@@ -193,7 +195,7 @@ fn each_log_in_that_a_server_asks_for_is_taken(db: Db) {
             ways.push((format!("mysql://{user}:{password}@localhost/?socket=<socket>"), false));
         }
     }
-    // No password is a method of its own kind: nothing is hashed.
+    // An empty password is a special case: nothing is hashed.
     let none = door.fresh("BY ''");
     ways.push((format!("mysql://{}{at}?ssl-mode=disabled", none.name), false));
     for (way, encrypted) in &ways {
@@ -244,7 +246,8 @@ over_each!(each_log_in_that_a_server_asks_for_is_taken: mysql + mariadb);
 fn a_password_that_the_server_does_not_remember_is_told_under_tls_or_under_its_key() {
     let door = Door::open(Db::Mysql, "");
     let at = "@127.0.0.1:<port>/";
-    // The first log-in of an account sends the password, encrypted by TLS or the server's key; the next ones only prove it.
+    // An account's first log-in sends the password, encrypted with TLS or the server's key. Later log-ins send only a
+    // proof.
     let (long, awkward) = ("x".repeat(200), "%C3%A9%27%22%5C%20%25%40%3A-pw");
     for (way, encrypted, password, escaped) in [
         (format!("{at}?ssl-mode=disabled"), false, "é''\"\\\\ %@:-pw", awkward),
@@ -257,7 +260,7 @@ fn a_password_that_the_server_does_not_remember_is_told_under_tls_or_under_its_k
             &["1045", "check the user and password"],
         );
         door.lets_in(&format!("mysql://{}:{escaped}{way}", fresh.name), encrypted);
-        // It forgets them all.
+        // This clears the server's password cache.
         door.bed.admin().run("FLUSH PRIVILEGES").unwrap();
         door.lets_in(&format!("mysql://{}:{escaped}{way}", fresh.name), encrypted);
     }
@@ -284,7 +287,7 @@ fn a_user_without_a_right_is_refused_with_the_right_named(db: Db) {
         let dsn = format!("mysql://{}:fresh-pw@127.0.0.1:<port>/", fresh.name);
         let remedy = format!("GRANT {missing} ON *.* to the DSN's user");
         door.refuses(&dsn, &[&remedy]);
-        // Without any right to the tables, events come: the binlog has everything.
+        // Events arrive without any privilege on the tables, because the binlog has everything.
         door.bed
             .admin()
             .run(&format!(

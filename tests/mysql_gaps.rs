@@ -1,5 +1,5 @@
-//! What a start finds in a binlog that does not fit what was saved: it halts and names both, and goes on only at the
-//! operator's word.
+//! If the binlog does not match the checkpoint at a start, the pipeline halts and names both sides. It continues only
+//! with an operator's flag.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ fn stopped(binlog: Binlog) -> (MysqlBed, Relay, OwnServer) {
     (bed, relay, server)
 }
 
-/// Started with this word, it relays what is written from now on, and a later start needs no word.
+/// Checks that a start with this flag relays new events, and that a later start needs no flag.
 fn goes_on_by(bed: &MysqlBed, relay: &mut Relay, word: &str, values_after: &[&str]) {
     relay.start_with(&[word]);
     relay.wait_ready();
@@ -69,7 +69,7 @@ fn a_binlog_that_was_purged_past_the_checkpoint_halts_and_names_the_oldest(binlo
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     relay.start();
     relay.wait_halted(&names);
-    // A second try is no operator's word.
+    // A second start without the flag halts too.
     relay.start();
     relay.wait_halted(&names);
     assert_eq!(relay.saved_mysql().as_ref(), Some(&saved));
@@ -77,14 +77,14 @@ fn a_binlog_that_was_purged_past_the_checkpoint_halts_and_names_the_oldest(binlo
 }
 over_each_binlog!(a_binlog_that_was_purged_past_the_checkpoint_halts_and_names_the_oldest: gtids, files, mariadb);
 
-/// `uuid:7` of `uuid:1-7`.
+/// The last GTID: `uuid:7` for `uuid:1-7`.
 fn last_of(set: &str) -> String {
     let (uuid, numbers) = set.rsplit_once(':').unwrap();
     let last = numbers.rsplit('-').next().unwrap();
     format!("{uuid}:{last}")
 }
 
-/// Makes it another server by its identity, with all that it has.
+/// Gives the server a new identity, and keeps its data and binlog.
 fn change_identity(binlog: Binlog, bed: &MysqlBed, server: &OwnServer) {
     match binlog {
         Binlog::Gtids | Binlog::Files => {
@@ -153,12 +153,12 @@ fn a_checkpoint_of_another_kind_of_server_halts_and_is_set_aside_at_the_operator
     fs::write(relay.checkpoint_file(), text).unwrap();
     relay.start();
     relay.wait_halted(&["another kind of database", "--from-slot"]);
-    // Its own start, which lies before the event that has come already.
+    // The pipeline begins at its configured `start`, which lies before the event that was already delivered.
     relay.start_with(&["--from-slot", "--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 2), ["1", "1"]);
 
-    // The other way round, of MySQL and MariaDB.
+    // Now give MariaDB's checkpoint to a MySQL pipeline.
     let (mysql, mut mysql_relay, _mysql_server) = stopped(Binlog::Gtids);
     let text = fs::read_to_string(relay.checkpoint_file()).unwrap();
     fs::write(mysql_relay.checkpoint_file(), text.replace(&bed.name, &mysql.name)).unwrap();

@@ -1,4 +1,4 @@
-//! The lock of MySQL and MariaDB that lets one instance read: it comes before everything else, and nothing is handed over
+//! The lock on MySQL and MariaDB that lets only one instance read. The source takes it first, and hands over no events
 //! without it.
 
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
 
-/// How long the server keeps the lock of a connection that says nothing.
+/// How long the server keeps the lock of a silent connection.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The source of a bed's pipeline by itself, with a checkpoint that it must ask for.
+/// The source of a bed's pipeline, run alone. It must ask the test for its checkpoint.
 struct Bench {
     bed: MysqlBed,
-    /// A real instance of the same pipeline, which comes second.
+    /// A real instance of the same pipeline, which starts second.
     second: Relay,
     runtime: Runtime,
     source: JoinHandle<Result<(), SourceError>>,
@@ -38,7 +38,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Asked where to begin, and not answered yet.
+    /// A source that has asked where to begin, and has no answer yet.
     fn asking(db: Db) -> Self {
         let bed = MysqlBed::new(db.flavor().expect("a binlog"));
         let second = bed.relay(ANY_OUTBOX);
@@ -97,7 +97,7 @@ impl Bench {
         self.runtime.block_on(batch).expect("a batch, or the end")
     }
 
-    /// The lock's connection, which the second instance names.
+    /// The id of the connection that holds the lock, from the second instance's log.
     fn holder(&mut self) -> u64 {
         self.second.start();
         let line = self.second.wait_log("standing by");

@@ -3,7 +3,7 @@
 use crate::support::ANY_OUTBOX;
 use crate::support::binlog::Binlog;
 
-/// MariaDB opens a table's definition to answer for it in information_schema, and counts that.
+/// MariaDB opens a table's definition to list it in information_schema, and counts how often it does so.
 #[test]
 fn check_opens_no_definition_of_a_table_that_is_not_selected() {
     const TABLES: u64 = 100;

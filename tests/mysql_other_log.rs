@@ -1,4 +1,5 @@
-//! A binlog that was reset or rebuilt gives out the same GTIDs and file names again. It is never taken for the saved one.
+//! A binlog that was reset or rebuilt reuses GTIDs and file names. It is never mistaken for the binlog of the
+//! checkpoint.
 
 use std::fs;
 
@@ -15,7 +16,7 @@ const OTHER_LOG: &str = "is not the one that the position";
 
 fn reset(bed: &MysqlBed) {
     let mut admin = bed.admin();
-    // MariaDB refuses while it has not noticed that a reader has left.
+    // MariaDB refuses until it has noticed that the reader has left.
     eventually(DEADLINE, "the binlog is reset", || {
         admin.run("RESET BINARY LOGS AND GTIDS").is_ok() || admin.run("RESET MASTER").is_ok()
     });
@@ -40,7 +41,7 @@ fn a_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     reset(&bed);
     relay.start();
     relay.wait_halted(&[OTHER_LOG, &relay.saved_mysql().unwrap().to_string()]);
-    // Fewer transactions than before, as many at the same places, and more.
+    // The new binlog has fewer transactions than the old one, then as many at the same positions, then more.
     for payload in 3..=5 {
         insert(&bed, payload);
         relay.start();

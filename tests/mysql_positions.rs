@@ -1,4 +1,4 @@
-//! Where reading begins and goes on in a binlog, by each way in which a place in it is named.
+//! Where reading begins and resumes in a binlog, for each way of naming a position.
 
 use tailpost::model::position::MysqlBase;
 
@@ -8,7 +8,7 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
 
-/// A relay of the bed's outbox that begins so, if it has no checkpoint.
+/// A relay of the bed's outbox that begins at `start` if it has no checkpoint.
 fn starting(bed: &MysqlBed, start: &str, topic: &str) -> Relay {
     let text = ANY_OUTBOX.replace("<topic>", &format!("<name>.{topic}"));
     bed.relay(
@@ -59,7 +59,7 @@ fn each_start_begins_where_it_says(binlog: Binlog) {
             *expected,
             "{start}"
         );
-        // From now on the checkpoint says it.
+        // From now on the checkpoint decides where to begin.
         let elsewhere = if start == "latest" { "earliest" } else { "latest" };
         let text = std::fs::read_to_string(relay.pipeline_file()).unwrap();
         relay.rewrite(&text.replace(&format!("start: {start}"), &format!("start: {elsewhere}")));
@@ -139,7 +139,7 @@ fn a_place_inside_an_event_is_refused(binlog: Binlog) {
     assert!(relay.position().is_none(), "nothing was saved");
 }
 
-/// Which transactions are done, of a server that has purged some: a start on it, and the next one.
+/// Transactions that were purged before the first start count as done, at that start and at the next.
 fn what_was_purged_before_the_first_start_counts_as_done(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     let mut admin = bed.admin();
@@ -154,7 +154,7 @@ fn what_was_purged_before_the_first_start_counts_as_done(binlog: Binlog) {
     relay.wait_published(1);
     wait_saved_to_the_end(&bed, &relay);
     relay.sigkill();
-    // Without what was purged no start has everything.
+    // A start position that needs purged transactions is refused.
     if binlog == Binlog::Mariadb {
         let line = starting(&bed, "{gtid: 0-1-1}", "none").fails();
         assert!(line.contains("the start position") && line.contains("purged"), "{line}");
@@ -182,7 +182,7 @@ fn what_was_purged_before_the_first_start_counts_as_done(binlog: Binlog) {
     assert_eq!(values(&bed, 2), ["2", "3"]);
 }
 
-/// As after a restore from a backup: no file, and GTIDs of another server that count as had.
+/// As after a restore from a backup: another server's GTIDs count as executed, but no binlog file has them.
 #[test]
 fn gtids_of_a_backup_count_as_done() {
     let (bed, _server) = Binlog::Gtids.own();
@@ -212,7 +212,7 @@ fn server_uuid(bed: &MysqlBed) -> String {
     bed.admin().query_first("SELECT @@server_uuid").unwrap().unwrap()
 }
 
-/// Forgets the whole binlog.
+/// The statement that deletes the whole binlog.
 fn reset(binlog: Binlog) -> &'static str {
     let old = std::env::var("TAILPOST_TEST_MYSQL_KIND").is_ok_and(|kind| kind == "mysql80");
     match binlog.flavor() {
@@ -249,18 +249,18 @@ fn files_are_ordered_as_numbers(binlog: Binlog) {
     once(&mut relay);
     assert_eq!(values(&bed, 4), ["1", "2", "3", "4"]);
 
-    // Back over both files, by a start in the first.
+    // Read both files again, with a start in the first.
     let mut again = starting(&bed, "{file: binlog.999999}", "again");
     once(&mut again);
     assert_eq!(values_of(&bed, "again", 3), ["2", "3", "4"]);
-    // A checkpoint in the one is before one in the other.
+    // A position in the first file counts as earlier than a position in the second.
     bed.admin().run("PURGE BINARY LOGS TO 'binlog.1000000'").unwrap();
     insert(&bed, 5);
     once(&mut again);
     assert_eq!(values_of(&bed, "again", 4), ["2", "3", "4", "5"]);
 }
 
-/// An outbox without events, and a neighbour that writes: the position moves, so that nothing is needed of the old files.
+/// The outbox is idle while another table is written. The position still advances, so the old files are not needed.
 fn a_quiet_outbox_lets_the_log_be_purged(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     let mut relay = starting(&bed, "latest", "events");
@@ -337,7 +337,7 @@ fn tagged_gtids_and_holes_are_followed() {
     }
     let all: Vec<String> = (1..=count).map(|number| number.to_string()).collect();
     assert_eq!(values(&bed, count), all);
-    // A hole that is filled while nobody reads.
+    // A hole in the GTID set is filled while the relay is stopped.
     stop(&mut relay);
     admin
         .run(&format!(
@@ -371,7 +371,7 @@ fn domains_of_mariadb_go_on_each_by_itself() {
         relay.start();
         relay.wait_ready();
     }
-    // Of domains that come while nobody reads, one is new.
+    // Write to several domains while the relay is stopped. One of them is new.
     stop(&mut relay);
     for domain in [7, 8, 0] {
         count += 1;
@@ -386,7 +386,7 @@ fn domains_of_mariadb_go_on_each_by_itself() {
     assert_eq!(values(&bed, count), all);
 }
 
-/// gtid_mode goes on step by step, and the pipeline is killed right after the last step.
+/// gtid_mode is turned on step by step, and the pipeline is killed right after the last step.
 #[test]
 fn a_position_by_file_goes_on_while_gtids_are_turned_on() {
     let (bed, _server) = Binlog::Files.own();
@@ -423,7 +423,7 @@ over_each_binlog!(files_are_ordered_as_numbers: files, gtids, mariadb);
 over_each_binlog!(a_quiet_outbox_lets_the_log_be_purged);
 over_each_binlog!(without_a_checkpoint_it_begins_as_start_says_again);
 
-/// Two pipelines that ask for one server_id: the first to come is told, and does not come back.
+/// Two pipelines use the same server_id. The first reports the conflict and does not reconnect.
 #[test]
 fn two_readers_of_one_server_id_do_not_evict_each_other_for_ever() {
     for binlog in [Binlog::Gtids, Binlog::Mariadb] {

@@ -1,4 +1,4 @@
-//! A connection that lives, and over which nothing comes though the server's log grows.
+//! A connection that stays alive but delivers no events, although the server's log grows.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -10,15 +10,15 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
 
-/// Kinds of events, in the fifth byte of an event's header.
+/// Event types, in the fifth byte of an event's header.
 const ROTATE: u8 = 4;
 const FORMAT_DESCRIPTION: u8 = 15;
 const HEARTBEAT: u8 = 27;
-/// Commands that ask for the log, in the first byte.
+/// The commands that request the binlog, in the first byte of a packet's payload.
 const DUMPS: [u8; 2] = [0x12, 0x1E];
 
-/// Stands between the connector and its server, without TLS, and can make it a server that sends nothing of its log any more
-/// but its heartbeats, all of them from the same place.
+/// A proxy between the relay and its server, without TLS. When muted, it replaces the log with heartbeats that all name
+/// the same position.
 struct Mute {
     address: SocketAddr,
     shared: Arc<Mutex<Shared>>,
@@ -48,7 +48,7 @@ impl Mute {
         Self { address, shared }
     }
 
-    /// Once a heartbeat was seen.
+    /// Mutes the proxy once it has seen a heartbeat.
     fn mute(&self) {
         eventually(DEADLINE, "a heartbeat", || {
             self.shared.lock().unwrap().heartbeat.is_some()
@@ -56,7 +56,7 @@ impl Mute {
         self.shared.lock().unwrap().muted = true;
     }
 
-    /// For new connections; those that there are have missed what they can't make up for.
+    /// Unmutes the proxy, and closes the existing connections, which have missed events.
     fn unmute(&self) {
         let mut shared = self.shared.lock().unwrap();
         shared.muted = false;
@@ -74,7 +74,7 @@ fn join(near: TcpStream, far: TcpStream, shared: &Arc<Mutex<Shared>>) {
         let dumps = Arc::clone(&dumps);
         move || {
             while let Some(packet) = read(&mut from_client) {
-                // A short read beside the stream has the server id 0, and is let through.
+                // A short extra read of the binlog has the server id 0, and is let through.
                 let is_stream = packet.get(4) != Some(&DUMPS[0]) || packet.get(11..15) != Some(&[0; 4]);
                 if is_stream && packet[3] == 0 && packet.get(4).is_some_and(|command| DUMPS.contains(command)) {
                     *dumps.lock().unwrap() = true;
@@ -103,9 +103,9 @@ fn join(near: TcpStream, far: TcpStream, shared: &Arc<Mutex<Shared>>) {
 }
 
 impl Shared {
-    /// What of the log goes on to the client in place of this packet.
+    /// The packet to send to the client instead of this one.
     fn filter(&mut self, packet: Vec<u8>) -> Vec<u8> {
-        // Behind the packet's header: OK, then an event: 4 bytes of time, its kind.
+        // The packet's header is followed by an OK byte, then the event: 4 bytes of time, then its type.
         match packet.get(9) {
             Some(&HEARTBEAT) if !self.muted => {
                 self.heartbeat = Some(packet.clone());
@@ -118,7 +118,7 @@ impl Shared {
     }
 }
 
-/// A packet with its header; None at the end.
+/// Reads a packet with its header; `None` at the end of the stream.
 fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
     let mut packet = vec![0; 4];
     from.read_exact(&mut packet).ok()?;
@@ -131,7 +131,7 @@ fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
 over_each!(a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes: mariadb, mysql);
 fn a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes(db: Db) {
     let flavor = db.flavor().expect("a binlog");
-    // Nobody else writes to it: heartbeats come when nothing else does.
+    // Use a separate server that no other test writes to: heartbeats come only when the log is idle.
     let server = OwnServer::mysql(flavor, "");
     let bed = MysqlBed::on(flavor, &server);
     let url = mysql_async::Opts::from_url(&bed.database.mysql.url).expect("a MySQL URL");

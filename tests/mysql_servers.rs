@@ -1,4 +1,4 @@
-//! The MySQL and MariaDB servers that `tools/servers.sh` starts: what every test about a binlog takes for granted.
+//! Checks the MySQL and MariaDB servers that `tools/servers.sh` starts, on which all binlog tests rely.
 
 use crate::support::mysql::{Database, Engine, Flavor, Mysql, Script, connect};
 use crate::support::server::OwnServer;
@@ -39,7 +39,7 @@ fn a_script_fails_with_its_first_statement_that_fails() {
     assert_eq!(tables, ["a"]);
 }
 
-/// A new server has no transaction yet, takes options, and has after a SIGKILL all that it has committed.
+/// A new server has no transactions, accepts options, and keeps all committed transactions after a SIGKILL.
 fn own_server(flavor: Flavor, gtids: &str) {
     let server = OwnServer::mysql(flavor, "--server-id=7");
     let gtids = |url: &str| connect(url).query_first::<String, _>(gtids).unwrap();

@@ -1,5 +1,4 @@
-//! What a binlog holds beside rows that were committed: statements in place of rows, what was rolled back, definitions in
-//! between.
+//! Binlog contents other than committed rows: statements instead of rows, rolled-back changes, and DDL between rows.
 
 use mysql_async::{Opts, OptsBuilder, WhiteListFsHandler};
 
@@ -11,7 +10,7 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
 
-/// A bed on a server of its own, whose binlog has nobody else's changes, and a relay of all its outbox tables.
+/// A bed on its own server, whose binlog has no other test's changes, and a relay of all its outbox tables.
 fn own(db: Db, options: &str) -> (MysqlBed, Relay, OwnServer) {
     let binlog = match db.flavor() {
         Some(Flavor::Mariadb) => Binlog::Mariadb,
@@ -55,7 +54,7 @@ fn an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_oper
     let table = format!("table `{}.outbox`", bed.name);
     relay.wait_halted(&["`INSERT`", &table, &place, "binlog_format", "--accept-gap"]);
     assert_eq!(values(&bed, 1), ["1"]);
-    // Another start is no operator's word.
+    // A second start without the flag halts too.
     relay.start();
     relay.wait_halted(&[&table, &place]);
 
@@ -63,7 +62,7 @@ fn an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_oper
     relay.wait_published(1);
     assert_eq!(relay.skipped("statement_form"), 1);
     assert_eq!(values(&bed, 2), ["1", "3"]);
-    // What comes after that start is no gap that was accepted.
+    // `--accept-gap` does not cover statements that are written after that start.
     wrong.run("REPLACE INTO outbox (payload) VALUES (4)").unwrap();
     let place = end_of_statement(&bed, "REPLACE INTO outbox");
     relay.wait_halted(&["`REPLACE`", &table, &place, "--accept-gap"]);
@@ -76,7 +75,7 @@ fn an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_oper
 }
 over_each!(an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_operators_word: mysql, mariadb);
 
-/// The forms in which an INSERT of an outbox row comes as text.
+/// The forms in which an INSERT of an outbox row can be logged as a statement.
 fn each_form_of_a_statement_that_writes_an_outbox_row_halts(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
     relay.rewrite(
@@ -95,7 +94,7 @@ fn each_form_of_a_statement_that_writes_an_outbox_row_halts(db: Db) {
         "PREPARE p FROM 'INSERT INTO outbox (payload) VALUES (?)'; SET @payload = 1; EXECUTE p USING @payload",
     ] {
         println!("{statement}");
-        // What came before is nobody's.
+        // Ignore everything that was logged before.
         relay.start_with(&["--from-slot"]);
         relay.wait_ready();
         wrong.run(&statement.replace("<name>", &bed.name)).unwrap();
@@ -172,8 +171,8 @@ fn rows_of_triggers_procedures_and_functions_arrive(db: Db) {
 }
 over_each!(rows_of_triggers_procedures_and_functions_arrive: mysql, mariadb);
 
-/// Transactions of which some is undone, or all: what is kept is below 100, what is undone above. `tail` is where MyISAM
-/// is in between, which MySQL refuses with GTIDs.
+/// Transactions that are rolled back in part or in full. Payloads below 100 are kept, and those above are rolled back.
+/// Later transactions in the list also write to MyISAM, which MySQL refuses with GTIDs.
 const UNDONE: [&str; 14] = [
     "BEGIN; INSERT INTO outbox (payload) VALUES (101); ROLLBACK",
     "BEGIN; INSERT INTO kept_outbox (payload) VALUES (102); ROLLBACK",
@@ -182,7 +181,8 @@ const UNDONE: [&str; 14] = [
     "BEGIN; INSERT INTO kept_outbox (payload) VALUES (3); SAVEPOINT a; INSERT INTO outbox (payload) VALUES (4); \
      SAVEPOINT b; INSERT INTO kept_outbox (payload) VALUES (104); ROLLBACK TO b; RELEASE SAVEPOINT b; \
      SAVEPOINT a; INSERT INTO outbox (payload) VALUES (105); ROLLBACK TO a; COMMIT",
-    // A temporary table's making or end can't be undone, so servers write what comes before it though it is.
+    // Creating or dropping a temporary table cannot be rolled back, so the server also logs the rolled-back rows before
+    // it.
     "BEGIN; INSERT INTO outbox (payload) VALUES (106); INSERT INTO kept_outbox (payload) VALUES (107); \
      CREATE TEMPORARY TABLE scratch (i INT); INSERT INTO outbox (payload) VALUES (108); ROLLBACK; \
      INSERT INTO outbox (payload) VALUES (5)",
@@ -192,10 +192,10 @@ const UNDONE: [&str; 14] = [
      INSERT INTO kept_outbox (payload) VALUES (110); SAVEPOINT b; INSERT INTO outbox (payload) VALUES (111); \
      ROLLBACK TO a; INSERT INTO outbox (payload) VALUES (8); COMMIT; DROP TEMPORARY TABLE scratch",
     "XA START 'undone'; INSERT INTO outbox (payload) VALUES (112); XA END 'undone'; XA ROLLBACK 'undone'",
-    // A statement that fails is undone alone.
+    // If a statement fails, only that statement is rolled back.
     "BEGIN; INSERT INTO unique_outbox (number, payload) VALUES (1, 9); \
      INSERT IGNORE INTO unique_outbox (number, payload) VALUES (1, 113), (2, 10); COMMIT",
-    // MyISAM undoes nothing: its rows are events whatever becomes of the transaction.
+    // MyISAM cannot roll back: its rows are events whatever the transaction's outcome.
     "BEGIN; INSERT INTO fixed_outbox (payload) VALUES (11); INSERT INTO outbox (payload) VALUES (114); ROLLBACK",
     "BEGIN; INSERT INTO outbox (payload) VALUES (13); INSERT INTO fixed_outbox (payload) VALUES (12); SAVEPOINT a; \
      INSERT INTO outbox (payload) VALUES (115); INSERT INTO kept_outbox (payload) VALUES (116); ROLLBACK TO a; \
@@ -213,7 +213,7 @@ const UNDONE: [&str; 14] = [
 ];
 
 fn what_is_undone_never_comes(db: Db) {
-    // With GTIDs MySQL refuses MyISAM in transactions, which is how it could be otherwise.
+    // Run MySQL without GTIDs: with them, it refuses MyISAM in transactions.
     let binlog = match db.flavor() {
         Some(Flavor::Mariadb) => Binlog::Mariadb,
         _ => Binlog::Files,
@@ -263,7 +263,7 @@ fn what_is_undone_never_comes(db: Db) {
     assert_eq!(found, (1..=18).collect::<Vec<_>>());
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    // From the beginning once more: the same.
+    // Reading again from the beginning gives the same events.
     let mut again = bed.relay(
         &pipeline
             .replace("<topic>", "<name>.again")
@@ -275,7 +275,7 @@ fn what_is_undone_never_comes(db: Db) {
 }
 over_each!(what_is_undone_never_comes: mysql + mariadb);
 
-/// What was handed on before its end can only be told.
+/// Rows that were handed over before the rollback was seen cannot be recalled, so the relay can only report them.
 #[test]
 fn an_undone_transaction_that_was_too_large_to_be_held_halts_and_is_passed_at_the_operators_word() {
     let (bed, mut relay, _server) = own(Db::Mariadb, "");
@@ -322,7 +322,7 @@ fn all_that_may_stand_between_events_is_passed_over(db: Db) {
         "INSERT INTO scratch VALUES (2)".to_owned(),
         "INSERT INTO outbox (payload) SELECT payload FROM scratch".to_owned(),
         "DROP TEMPORARY TABLE scratch".to_owned(),
-        // Its rows come as those of an INSERT, and its name is an outbox's.
+        // The table has an outbox's name, and its rows are logged like those of an INSERT.
         "CREATE TABLE made_outbox AS SELECT 3 AS payload".to_owned(),
         "CREATE TABLE made AS SELECT 3 AS payload".to_owned(),
         format!("CREATE USER '{user}'@'%' IDENTIFIED BY 'between-pw'"),
@@ -389,7 +389,7 @@ fn a_number_that_blackhole_gives_again_leaves_events_with_ids_of_their_own(db: D
     again.start_with(&["--once"]);
     assert_eq!(again.wait_exit(DEADLINE), 0, "{}", again.log());
     assert_eq!(ids("again"), derived);
-    // What is asked for is done: each statement begins at 1.
+    // An explicitly mapped id column is used, although BLACKHOLE numbers each statement's rows from 1.
     let mapped = pipeline
         .replace("<name>.again", "<name>.mapped")
         .replace("raw_payload: true", "raw_payload: true, columns: {event_id: number}");

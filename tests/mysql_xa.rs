@@ -1,4 +1,4 @@
-//! XA transactions: their rows are in the binlog before it is known what becomes of them.
+//! XA transactions, whose rows are in the binlog before their outcome is known.
 
 use crate::support::binlog::{Binlog, insert, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::Script;
@@ -7,7 +7,7 @@ use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, found};
 
-/// Prepares a transaction with these payloads and leaves it.
+/// Prepares a transaction with these payloads, and disconnects.
 fn prepare(bed: &MysqlBed, table: &str, xid: &str, payloads: &[u32]) {
     let mut app = bed.admin();
     app.run(&format!("XA START {xid}")).unwrap();
@@ -18,13 +18,14 @@ fn prepare(bed: &MysqlBed, table: &str, xid: &str, payloads: &[u32]) {
     app.run(&format!("XA END {xid}; XA PREPARE {xid}")).unwrap();
 }
 
-/// Ends a prepared one from another connection, which can take it once its own is gone.
+/// Commits or rolls back a prepared transaction from another connection. This works once the original connection is
+/// gone.
 fn decide(admin: &mut Conn, outcome: &str, xid: &str) {
     let statement = format!("XA {outcome} {xid}");
     found(DEADLINE, &statement, || admin.run(&statement).ok());
 }
 
-/// With a table that is kept besides the one that is not.
+/// Adds an InnoDB outbox beside the BLACKHOLE one, and returns a relay of both.
 fn with_tables(bed: &MysqlBed) -> Relay {
     bed.app()
         .run("CREATE TABLE kept_outbox LIKE outbox; ALTER TABLE kept_outbox ENGINE = InnoDB")
@@ -38,7 +39,7 @@ fn rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback(binlog: Binlog) 
     relay.start();
     relay.wait_ready();
     let mut admin = bed.admin();
-    // Several at once, named in each way.
+    // Several prepared transactions at once, with each form of XID.
     prepare(&bed, "kept_outbox", "'a'", &[5, 6]);
     prepare(&bed, "kept_outbox", "'a', 'b'", &[101, 102]);
     prepare(&bed, "outbox", "X'00ff27', X'5c', 7", &[4]);
@@ -54,7 +55,7 @@ fn rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback(binlog: Binlog) 
     decide(&mut admin, "COMMIT", "'a'");
     insert(&bed, 7);
     decide(&mut admin, "COMMIT", "'it''s', '', 2147483647");
-    // Prepared by nobody who writes events, and never prepared.
+    // Transactions that are prepared without events, and one that is never prepared.
     admin
         .run("CREATE TABLE other (i INT); XA START 'o'; INSERT INTO other VALUES (1); XA END 'o'; XA PREPARE 'o'; XA COMMIT 'o'; \
               XA START 'n'; INSERT INTO kept_outbox (payload) VALUES (103); XA END 'n'; XA ROLLBACK 'n'; \
@@ -63,7 +64,7 @@ fn rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback(binlog: Binlog) 
     insert(&bed, 9);
     relay.wait_published(9);
     assert_eq!(values(&bed, 9), ["1", "2", "3", "4", "5", "6", "7", "8", "9"]);
-    // Nothing waits any more, so a restart reads nothing again.
+    // No prepared transaction is pending, so a restart reads nothing again.
     wait_saved_to_the_end(&bed, &relay);
     let saved = relay.saved_mysql().unwrap();
     assert!(saved.reread.is_none() && saved.partial.is_empty(), "{saved:?}");
@@ -74,7 +75,7 @@ fn rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback(binlog: Binlog) 
 }
 over_each_binlog!(rows_wait_from_prepare_to_commit_and_are_dropped_at_rollback: gtids, files, mariadb);
 
-/// Stopped in each state of four transactions; what is published in between comes once, and so do they.
+/// The relay stops in each state of four XA transactions. They arrive once, and so do the events between them.
 fn a_restart_between_prepare_and_outcome_loses_and_doubles_nothing(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     let mut relay = with_tables(&bed);
@@ -107,7 +108,7 @@ fn a_restart_between_prepare_and_outcome_loses_and_doubles_nothing(binlog: Binlo
     assert_eq!(values(&bed, 6), ["1", "2", "3", "4", "5", "6"]);
     stop_in_order(&mut relay);
 
-    // Another life that sees nothing decided.
+    // Another run, during which no XA transaction is decided.
     relay.start();
     insert(&bed, 7);
     relay.wait_published(1);

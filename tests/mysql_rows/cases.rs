@@ -1,6 +1,6 @@
-//! The types that [`super::types`] goes through, and their values.
+//! The column types and values that [`super::types`] tests.
 
-/// How a cell stands in an envelope.
+/// How a cell appears in an envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shown {
     /// The server's text as a JSON number.
@@ -14,7 +14,7 @@ pub(super) enum Shown {
 }
 use Shown::{Bytes, Json, Number, Text};
 
-/// The servers that have the type, each from a version on, as `080023`.
+/// The first version of each server that has the type, such as `080023`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct On {
     pub(super) mysql: Option<u32>,
@@ -44,7 +44,7 @@ const fn mariadb_from(version: u32) -> On {
 
 pub(super) type Case = (&'static str, Shown, On, &'static [&'static str]);
 
-/// Column types, and values as SQL writes them; beside these every column is NULL once.
+/// Column types with values as SQL literals. Every column is also tested with NULL.
 pub(super) const CASES: &[Case] = &[
     ("tinyint", Number, BOTH, &["-128", "-1", "0", "127"]),
     ("tinyint unsigned", Number, BOTH, &["0", "128", "255"]),
@@ -121,7 +121,7 @@ pub(super) const CASES: &[Case] = &[
         ],
     ),
     ("year", Number, BOTH, &["1901", "2000", "2155"]),
-    // No number in JSON begins so.
+    // A JSON number cannot have leading zeros.
     ("year", Text, BOTH, &["0"]),
     (
         "date",
@@ -370,7 +370,7 @@ pub(super) const CASES: &[Case] = &[
             "JSON_OBJECT('large', REPEAT('x', 70000))",
         ],
     ),
-    // A name for LONGTEXT there, which keeps what was written.
+    // On MariaDB, JSON is an alias of LONGTEXT, which keeps the text as written.
     (
         "json",
         Text,
@@ -470,7 +470,7 @@ pub(super) const CASES: &[Case] = &[
         &["DEFAULT"],
     ),
     ("varchar(20) DEFAULT (UPPER('made'))", Text, MARIADB, &["DEFAULT"]),
-    // As the log has them, an INT or a DOUBLE: how many digits are shown is the table's matter alone.
+    // The log has these as a plain INT and DOUBLE. Only the table's definition says how many digits to show.
     ("int zerofill", Number, BOTH, &["4294967295"]),
     ("double(10,2)", Number, BOTH, &["12.25"]),
 ];

@@ -1,4 +1,4 @@
-//! Rows of ordinary tables in the native envelope: what it says of the change and of its place, and the record's key.
+//! Rows of ordinary tables in the native envelope: the change, its position, and the record's key.
 
 use serde_json::{Value, json};
 
@@ -65,7 +65,7 @@ fn each_operation_has_its_envelope_key_and_place(db: Db) {
         gtids.push(gtid.to_owned());
         assert!(source["file"].as_str().unwrap().starts_with("binlog."), "{source}");
         let before = std::mem::replace(&mut pos, source["pos"].as_u64().unwrap());
-        // Rows of one event end together.
+        // Rows of one binlog event have the same end position.
         assert!(before < pos || (before == pos && source["row"] == 1), "{source}");
         assert!(value["ts_ms"].is_u64() && value["ts_ms"] == source["ts_ms"]);
     }
@@ -94,7 +94,7 @@ fn the_commits_time_is_the_servers(db: Db) {
         assert_eq!(*time, record.timestamp_ms);
         match bed.flavor() {
             Flavor::Mysql => assert!((before..=after).contains(time), "{before} {time} {after}"),
-            // Its log has whole seconds, in which the statement began.
+            // MariaDB logs the second in which the statement began.
             Flavor::Mariadb => assert!(time % 1000 == 0 && (before / 1000..=after / 1000).contains(&(time / 1000))),
         }
     }
@@ -143,12 +143,13 @@ fn a_key_is_made_of_the_primary_keys_columns(db: Db) {
 
 over_each!(a_key_is_made_of_the_primary_keys_columns: mysql, mariadb);
 
-/// A functional index is a hidden column of its table, and so is the key that the server makes for a table without one.
+/// A functional index adds a hidden column to its table, and so does the key that the server generates for a table
+/// without one.
 #[test]
 fn columns_that_the_server_made_by_itself_do_no_harm() {
     let bed = bed(Db::Mysql);
     if version(&bed) < 80_030 {
-        return; // no key of the server's own
+        return; // this version generates no primary keys
     }
     bed.admin()
         .run("SET SESSION sql_generate_invisible_primary_key = ON; CREATE TABLE keyless (note VARCHAR(20))")
@@ -167,7 +168,7 @@ fn columns_that_the_server_made_by_itself_do_no_harm() {
     assert_eq!(keys(&records), [Some(r#"{"id":1}"#), Some(r#"{"my_row_id":1}"#)]);
 }
 
-/// MariaDB keeps old rows of such a table in itself, and logs that as it does all else.
+/// MariaDB keeps the old rows of such a table in the table itself, and logs those writes like any other.
 #[test]
 fn a_system_versioned_tables_changes_arrive_as_they_were_logged() {
     let bed = bed(Db::Mariadb);
@@ -188,9 +189,9 @@ fn a_system_versioned_tables_changes_arrive_as_they_were_logged() {
         [
             json!(["c", null, "a"]),
             json!(["u", "a", "b"]),
-            // What it was before.
+            // The old version of the row is inserted as history.
             json!(["c", null, "a"]),
-            // Deleted, which only its last moment says.
+            // The delete is logged as an update that changes only `row_end`.
             json!(["u", "b", "b"]),
         ]
     );
@@ -199,7 +200,7 @@ fn a_system_versioned_tables_changes_arrive_as_they_were_logged() {
     assert_ne!(last["before"]["row_end"], last["after"]["row_end"], "{last}");
 }
 
-/// One record with the new key, and the old one in its old row.
+/// The update gives one record with the new key. The old key is in its `before` row.
 fn an_update_of_the_key_is_one_change(db: Db) {
     let bed = bed(db);
     run(
@@ -219,7 +220,7 @@ over_each!(an_update_of_the_key_is_one_change: mysql, mariadb);
 
 fn rows_that_go_with_their_partition_are_no_changes(db: Db) {
     let bed = bed(db);
-    // It takes the right to drop the table.
+    // Use the administrator: these statements need the DROP privilege.
     bed.admin()
         .run(
             "CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id)

@@ -1,5 +1,5 @@
-//! Changes that the log does not hold as whole rows: parts of rows, differences of documents, statements. What could
-//! become an event with something missing halts instead, behind everything that stands before it.
+//! Changes that the log does not hold as whole rows: partial rows, JSON diffs and statements. A change that would give
+//! an incomplete event halts the pipeline, after all earlier events are sent.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ fn sent(bed: &MysqlBed) -> Vec<String> {
     values.collect()
 }
 
-/// `binlog_row_image` of one connection of the application; the server's own is FULL.
+/// One connection of the application changes its `binlog_row_image`. The server's setting is FULL.
 fn an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event(db: Db) {
     for (image, insert, column) in [
         (
@@ -54,7 +54,7 @@ fn an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event(db: Db) {
         }
         let before = ["before", "all columns", "all columns"];
         assert_eq!(sent(&bed), before, "{image}");
-        // The operator's word passes over it alone.
+        // `--accept-gap` skips only this row.
         relay.start_with(&["--accept-gap"]);
         relay.wait_settled(2);
         assert_eq!(relay.skipped("invalid"), 1, "{image}");
@@ -87,7 +87,7 @@ fn an_ordinary_row_that_the_log_holds_in_part_has_only_what_the_log_has(db: Db) 
         shown,
         [
             json!(["c", null, {"id": 1, "b": null}]),
-            // The key is as it was.
+            // The key is unchanged.
             json!(["u", {"id": 1}, {"id": 1, "a": 2}]),
             json!(["d", {"id": 1}, null]),
         ]
@@ -97,7 +97,7 @@ fn an_ordinary_row_that_the_log_holds_in_part_has_only_what_the_log_has(db: Db) 
 
 over_each!(an_ordinary_row_that_the_log_holds_in_part_has_only_what_the_log_has: mysql, mariadb);
 
-/// `binlog_row_value_options = PARTIAL_JSON` of one connection.
+/// One connection sets `binlog_row_value_options = PARTIAL_JSON`.
 #[test]
 fn differences_of_json_documents_halt_an_ordinary_table_and_are_no_matter_to_an_outbox() {
     let bed = bed(Db::Mysql);
@@ -145,7 +145,7 @@ fn differences_of_json_documents_halt_an_ordinary_table_and_are_no_matter_to_an_
     assert_eq!(reader.exactly(3)[2].value_text(), Some("\"behind\""));
 }
 
-/// Such a connection's other UPDATEs are logged as the same kind of event, with whole rows.
+/// With PARTIAL_JSON, a connection's other UPDATEs are logged as the same type of event, but with whole rows.
 #[test]
 fn only_differences_of_documents_are_unreadable_where_the_log_may_have_them() {
     let bed = bed(Db::Mysql);
@@ -192,7 +192,7 @@ fn only_differences_of_documents_are_unreadable_where_the_log_may_have_them() {
             json!({"id": 1, "v": "another column", "first": null, "document": {"x": x, "z": 0}}),
             json!({"id": 2, "v": "another column", "first": [], "document": null}),
             json!({"id": 1, "v": "another column", "first": [1], "document": {"y": y, "z": 1}}),
-            // Of the statement's first row the log has a difference alone.
+            // The statement's first row is missing: the log has only a diff for it.
             json!({"id": 2, "v": "a part", "first": [], "document": null}),
             json!({"id": 1, "v": "behind", "first": [1], "document": {"y": y, "z": 3}}),
             json!({"id": 1, "first": [2]}),
@@ -201,7 +201,7 @@ fn only_differences_of_documents_are_unreadable_where_the_log_may_have_them() {
     );
 }
 
-/// With `binlog_format = MIXED` a statement is logged as rows only where it could do something else another time.
+/// With `binlog_format = MIXED`, a statement is logged as rows only if it is not deterministic.
 fn what_stands_before_a_halt_is_sent_once_over_any_number_of_starts(db: Db) {
     let bed = bed(db);
     bed.admin()
@@ -220,7 +220,7 @@ fn what_stands_before_a_halt_is_sent_once_over_any_number_of_starts(db: Db) {
     for _ in 0..3 {
         let line = relay.fails();
         assert!(line.contains("binlog_format"), "{line}");
-        // Of a transaction that is not over nothing is sent yet.
+        // Nothing is sent from a transaction that was not read to its end.
         assert_eq!(sent(&bed), ["before"]);
     }
     relay.start_with(&["--accept-gap"]);

@@ -1,4 +1,4 @@
-//! What rows of MySQL and MariaDB become: every type, outbox payloads, altered tables, the native envelope.
+//! The records for rows of MySQL and MariaDB: every type, outbox payloads, altered tables, and the native envelope.
 
 mod cases;
 mod envelope;
@@ -29,7 +29,7 @@ spec:
     - {type: kafka, config: {id: k1, brokers: '<brokers>', topic: '<topic>'}}
 ";
 
-/// The tables named `*_outbox`, payloads as they are.
+/// A pipeline for the tables named `*_outbox`, with unchanged payloads.
 const OUTBOXES: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -42,7 +42,7 @@ spec:
     - {type: kafka, config: {id: k1, brokers: '<brokers>'}}
 ";
 
-/// [`TABLES`] of one table.
+/// [`TABLES`] for only one table.
 fn only(table: &str) -> String {
     TABLES.replace("<schema>.*", &format!("<schema>.{table}"))
 }
@@ -52,7 +52,7 @@ fn bed(db: Db) -> MysqlBed {
     MysqlBed::new(db.flavor().expect("a server with a binlog"))
 }
 
-/// The server's version as a number: 80030 of 8.0.30.
+/// The server's version as a number: 80030 for 8.0.30.
 fn version(bed: &MysqlBed) -> u32 {
     let version: String = bed.app().query_first("SELECT VERSION()").unwrap().unwrap();
     let mut numbers = version
@@ -61,19 +61,19 @@ fn version(bed: &MysqlBed) -> u32 {
     (0..3).fold(0, |version, _| version * 100 + numbers.next().unwrap_or(0))
 }
 
-/// The application does what these statements say, each a transaction.
+/// Runs these statements as the application, each in its own transaction.
 fn run(bed: &MysqlBed, statements: &str) {
     bed.app().run(statements).unwrap();
 }
 
-/// One life, up to the log's end.
+/// Runs the relay once, to the end of the log.
 fn catch_up(relay: &mut Relay) {
     relay.start_with(&["--once"]);
     let code = relay.wait_exit(DEADLINE);
     assert_eq!(code, 0, "{}", relay.log());
 }
 
-/// Relays what was written since the bed was made. Gives the records in order.
+/// Relays everything that was written since the bed was created. Returns the records in order.
 fn relayed(bed: &MysqlBed, pipeline: &str, count: usize) -> Vec<Record> {
     catch_up(&mut bed.relay(pipeline));
     bed.reader(&["events"]).exactly(count).to_vec()
@@ -84,7 +84,7 @@ fn envelopes(records: &[Record]) -> Vec<Value> {
     records.iter().map(parse).collect()
 }
 
-/// The new row of each.
+/// The new row of each record.
 fn after(records: &[Record]) -> Vec<Value> {
     envelopes(records)
         .into_iter()
@@ -96,7 +96,7 @@ fn keys(records: &[Record]) -> Vec<Option<&str>> {
     records.iter().map(Record::key_text).collect()
 }
 
-/// An envelope's `before` or `after`, each cell as it stands there.
+/// An envelope's `before` or `after`, with each cell as raw JSON.
 fn cells(record: &Record, side: &str) -> Option<BTreeMap<String, Box<RawValue>>> {
     let text = record.value_text().expect("an envelope");
     let envelope: BTreeMap<String, Box<RawValue>> = serde_json::from_str(text).expect("an object");

@@ -27,7 +27,7 @@ fn a_json_payload_is_the_servers_text(db: Db) {
     ];
     let bed = bed(db);
     let mut app = bed.app();
-    // InnoDB, so that the server can be asked what it has.
+    // Use InnoDB, so that the test can query the stored rows.
     app.run("SET NAMES utf8mb4; CREATE TABLE t_outbox (id INT AUTO_INCREMENT PRIMARY KEY, payload JSON)")
         .unwrap();
     for document in documents {
@@ -45,7 +45,7 @@ fn a_json_payload_is_the_servers_text(db: Db) {
 
 over_each!(a_json_payload_is_the_servers_text: mysql + mariadb);
 
-/// A type that holds texts, in what charset, or bytes; and how long it makes them.
+/// Text and binary column types of various lengths and character sets. The flag is true for text types.
 const PAYLOADS: [(&str, bool); 12] = [
     ("VARCHAR(200)", true),
     ("TINYTEXT", true),
@@ -140,7 +140,7 @@ fn ten_megabytes_arrive_whole(db: Db) {
         .unwrap();
     app.run("INSERT INTO a_outbox VALUES ('small')").unwrap();
     let records = relayed(&bed, OUTBOXES, 3);
-    // Not assert_eq, which would print them.
+    // Not `assert_eq`, which would print the large values.
     let expected = [text.as_bytes(), &bytes, b"small"];
     assert!(values(&records) == expected.map(Some));
 }
@@ -198,7 +198,7 @@ fn numbers_and_other_cells_are_exact_in_keys_and_headers(db: Db) {
     let records = relayed(&bed, &pipeline, 1);
     let document = match bed.flavor() {
         Flavor::Mysql => "text",
-        // A text there.
+        // MariaDB's JSON is text.
         Flavor::Mariadb => "\"text\"",
     };
     let headers = [
@@ -241,7 +241,7 @@ fn mariadbs_own_types_are_ids_by_their_text() {
     assert_eq!(records[0].value_text(), Some("ffffffff-ffff-4fff-bfff-ffffffffff00"));
 }
 
-/// Columns that the application need not name, and whose values the server makes.
+/// Columns that an INSERT need not name, and whose values the server supplies.
 fn generated_and_invisible_columns_are_fields_as_others_are(db: Db) {
     let bed = bed(db);
     if version(&bed) < 80_023 {

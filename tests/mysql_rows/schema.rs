@@ -1,5 +1,5 @@
-//! Tables that change while their rows are in the log: each row is read as its table was when it was written, or not at
-//! all.
+//! Tables that are altered while their rows are in the log. A row is read with the columns that its table had when the
+//! row was written, or not at all.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, Db, over_each};
 
-/// Statements that change a table, and of those that write a row, its key and the row.
+/// Statements that change a table. Those that write a row come with the expected key and row.
 fn alterations() -> Vec<(&'static str, Option<(&'static str, Value)>)> {
     vec![
         ("CREATE TABLE t (id INT PRIMARY KEY, a VARCHAR(20), b INT)", None),
@@ -56,7 +56,7 @@ fn alterations() -> Vec<(&'static str, Option<(&'static str, Value)>)> {
                 json!({"renamed": "\\xff00", "first": "yes", "id": 7, "c": "text"}),
             )),
         ),
-        // The same columns, with other strings.
+        // The same columns, but other ENUM values.
         (
             "ALTER TABLE t DROP first, ADD first ENUM('never', 'always') AFTER renamed",
             None,
@@ -94,7 +94,7 @@ fn alterations() -> Vec<(&'static str, Option<(&'static str, Value)>)> {
     ]
 }
 
-/// Both while the table changes and afterwards, when it is another one long since.
+/// Checked both while the table changes, and later, when it has a different definition.
 fn a_row_is_read_by_the_columns_that_its_table_had_then(db: Db) {
     let bed = bed(db);
     let pipeline = TABLES.replace("<schema>.*", "<schema>.t");
@@ -158,7 +158,7 @@ fn an_update_after_an_alter_has_the_new_columns_on_both_sides(db: Db) {
 
 over_each!(an_update_after_an_alter_has_the_new_columns_on_both_sides: mysql, mariadb);
 
-/// As tools do that change a table beside the running application: the new table takes the old one's name.
+/// Like online schema change tools: the new table takes the name of the old one.
 fn a_table_counts_by_the_name_that_it_has_when_a_row_is_written(db: Db) {
     let bed = bed(db);
     run(
@@ -184,7 +184,7 @@ fn a_table_counts_by_the_name_that_it_has_when_a_row_is_written(db: Db) {
 
 over_each!(a_table_counts_by_the_name_that_it_has_when_a_row_is_written: mysql, mariadb);
 
-/// A log without names: they come from the database and from the DDL in the log.
+/// If the log has no column names, they come from the database and from the DDL in the log.
 fn a_log_without_names_is_read_by_what_the_database_says(db: Db) {
     // NO_LOG is MariaDB's default.
     let (flavor, settings) = match db {
@@ -204,7 +204,7 @@ fn a_log_without_names_is_read_by_what_the_database_says(db: Db) {
         an_alteration_is_seen_live(&MysqlBed::on(flavor, &server));
         a_row_from_before_an_alteration_has_its_old_columns(&MysqlBed::on(flavor, &server));
     }
-    // Told to, it names them from then on.
+    // With FULL, the server logs column names from then on.
     let bed = MysqlBed::on(flavor, &server);
     set("FULL");
     run(
@@ -253,7 +253,7 @@ fn an_alteration_is_seen_live(bed: &MysqlBed) {
     live.wait_ready();
     let steps = [
         ("CREATE TABLE t (id INT, a INT)", "(1, 2)", json!({"id": 1, "a": 2})),
-        // To the log the table looks as before.
+        // In the log, the table looks unchanged.
         ("ALTER TABLE t RENAME COLUMN a TO b", "(3, 4)", json!({"id": 3, "b": 4})),
         (
             "ALTER TABLE t MODIFY id INT AFTER b",
@@ -279,7 +279,7 @@ fn an_alteration_is_seen_live(bed: &MysqlBed) {
     ];
     for (at, (statement, row, _)) in steps.iter().enumerate() {
         run(bed, &format!("{statement}; INSERT INTO t VALUES {row}"));
-        // The database is asked while it still has the table so.
+        // Wait, so that the relay queries the database while the table still has this definition.
         live.wait_published(at as u64 + 1);
     }
     let mut reader = bed.reader(&["events"]);
@@ -311,7 +311,7 @@ fn a_row_from_before_an_alteration_has_its_old_columns(bed: &MysqlBed) {
 
 over_each!(a_log_without_names_is_read_by_what_the_database_says: mariadb, mysql);
 
-/// Its log has UUID, INET4, INET6 and BINARY alike, also where it names the columns.
+/// In MariaDB's log, UUID, INET4, INET6 and BINARY look the same, even if it names the columns.
 #[test]
 fn mariadbs_fixed_bytes_are_what_the_database_says() {
     let bed = bed(Db::Mariadb);
@@ -351,7 +351,7 @@ fn mariadbs_fixed_bytes_are_what_the_database_says() {
     assert_eq!(after(reader.exactly(steps.len())), steps.map(|(_, row)| row));
 }
 
-/// What it was, nobody can tell any more: 16 bytes, which are ids and keys as a UUID's are.
+/// The column's type is no longer known. As an id or key, its 16 bytes are still formatted as a UUID.
 #[test]
 fn ids_of_a_table_that_is_gone_are_the_same() {
     let bed = bed(Db::Mariadb);
@@ -371,7 +371,7 @@ fn ids_of_a_table_that_is_gone_are_the_same() {
 const FIRST: &str = "123e4567-e89b-12d3-a456-426655440000";
 const SECOND: &str = "123e4567-e89b-12d3-a456-426655440001";
 
-/// Read when the table is another one already.
+/// The row is read after the table was altered.
 #[test]
 fn a_column_that_is_gone_is_bytes_and_says_so_and_the_others_stay() {
     let bed = bed(Db::Mariadb);
@@ -414,7 +414,7 @@ fn a_column_that_is_gone_is_bytes_and_says_so_and_the_others_stay() {
     }
 }
 
-/// Another form is another key, and another partition.
+/// Another format would be another key, which goes to another partition.
 #[test]
 fn a_key_whose_form_nobody_knows_any_more_halts() {
     for (change, behind) in [
@@ -451,7 +451,8 @@ fn a_key_whose_form_nobody_knows_any_more_halts() {
     }
 }
 
-/// No later row of it can have another form: nothing is gained by a halt, which no change of the database ends.
+/// The table can have no later row with another key format. A halt would not help, and no change to the database could
+/// end it.
 #[test]
 fn a_key_of_a_table_that_is_gone_is_bytes_and_says_so() {
     for change in ["DROP TABLE t", "RENAME TABLE t TO moved"] {
@@ -481,7 +482,7 @@ fn a_key_of_a_table_that_is_gone_is_bytes_and_says_so() {
     }
 }
 
-/// A table that the user may not see is not gone.
+/// A table that the user may not see must not be treated as dropped.
 #[test]
 fn a_key_of_a_table_that_is_hidden_halts_until_it_is_shown() {
     let bed = bed(Db::Mariadb);
@@ -517,7 +518,7 @@ fn a_key_of_a_table_that_is_hidden_halts_until_it_is_shown() {
     assert_eq!(keys(reader.exactly(1)), [Some(key.as_str())]);
 }
 
-/// To the log the column is as before.
+/// In the log, the column looks unchanged.
 #[test]
 fn a_key_that_becomes_another_type_of_its_width_halts_once_and_other_columns_are_told_of() {
     let bed = bed(Db::Mariadb);
@@ -557,7 +558,7 @@ fn a_key_that_becomes_another_type_of_its_width_halts_once_and_other_columns_are
 
 fn a_listed_table_that_is_not_there_is_told_of(db: Db) {
     let bed = bed(db);
-    // A table that keeps its history is one as well, by another name of its kind.
+    // A system-versioned table counts as a table too, although the server lists it with another type.
     let history = if db == Db::Mariadb {
         "WITH SYSTEM VERSIONING"
     } else {

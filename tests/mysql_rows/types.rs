@@ -1,4 +1,4 @@
-//! Each column type, with its extremes: what arrives is what the server itself prints.
+//! Each column type, with its extreme values, arrives as the server itself prints it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{TABLES, bed, cells, relayed, version};
 use crate::support::mysql::Flavor;
 use crate::support::{Db, over_each};
 
-/// What JSON the server's text becomes.
+/// The JSON that is expected for the server's text.
 fn expected(shown: Shown, text: Option<String>) -> String {
     match (shown, text) {
         (_, None) => "null".to_owned(),
@@ -20,7 +20,7 @@ fn expected(shown: Shown, text: Option<String>) -> String {
 /// The server's own text for a column, or its bytes in hexadecimal digits.
 fn oracle(kind: &str, shown: Shown, column: &str) -> String {
     match shown {
-        // HEX takes a number's digits.
+        // Without the cast, HEX would treat the value as a number.
         Shown::Bytes if kind.starts_with("bit") => format!("HEX(CAST({column} AS BINARY))"),
         Shown::Bytes => format!("HEX({column})"),
         _ => format!("CAST({column} AS CHAR)"),
@@ -98,7 +98,7 @@ fn every_type_arrives_as_the_server_prints_it(db: Db) {
                 let expected = expected(*shown, printed.get(at).unwrap());
                 let found = match found.get(&columns[at]) {
                     Some(cell) => cell.get(),
-                    // MariaDB 11.8 logs them only where they were computed.
+                    // MariaDB 11.8 logs generated columns only if it computed them.
                     None if image != "INSERT" && kind.contains(" AS (") && bed.flavor() == Flavor::Mariadb => continue,
                     None => "nothing",
                 };
