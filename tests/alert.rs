@@ -1,4 +1,4 @@
-//! `tailpost alert check`: what it finds, its exit codes, and the webhook, which is a real HTTP server.
+//! `tailpost alert check`: its alerts, its exit codes, and its webhook, tested against a real HTTP server.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,7 +15,7 @@ fn check(http: &str, more: &[&str]) -> Ended {
     tailpost(["alert", "check", "--http", http].iter().chain(more))
 }
 
-/// Takes one POST, answers with this code, and gives what was sent.
+/// Starts a server that answers one POST with this status. Its thread returns the request's body.
 fn webhook(answer: &'static str) -> (String, JoinHandle<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/hooks/secret", listener.local_addr().unwrap());

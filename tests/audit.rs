@@ -1,5 +1,5 @@
-//! The audit ledger and dispatch records: what they have of each event, over kills, rewinds and a disk that is full, and whether
-//! the ledger is as it was written.
+//! The audit log and dispatch records: what they record about each event, also after kills, rewinds and a full disk,
+//! and how changes to the audit log are detected.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
@@ -38,7 +38,7 @@ fn lines(path: &Path) -> Vec<Value> {
         .collect()
 }
 
-/// Lines of events, in all files of the ledger.
+/// The event lines in all files of the audit log.
 fn event_lines(relay: &Relay) -> Vec<Value> {
     let path = ledger(relay);
     let folder = fs::read_dir(path.parent().expect("a folder")).expect("the folder");
@@ -158,7 +158,7 @@ fn a_ledger_that_was_tampered_with_is_found_at_the_line() {
         app.emit(&Event::of("1").id(format!("e{number}")).key("7"));
     }
     relay.wait_published(5);
-    // While it is written.
+    // The audit log can be verified while the relay writes it.
     assert!(verified(&relay).contains("5 lines in order"));
     drain(&mut relay);
     let path = ledger(&relay);
@@ -196,7 +196,7 @@ fn a_ledger_that_was_tampered_with_is_found_at_the_line() {
         assert!(expected.contains(fault["kind"].as_str().expect("a word")), "{found}");
     }
 
-    // What is cut off at the end is only missed by who knows what was there.
+    // Lines that were removed from the end are noticed only if the expected last hash is given.
     fs::write(&path, all[..4].concat()).expect("cut off");
     assert_eq!(verify(&path, [""; 0]).code, 0);
     let ended = verify(&path, ["--expect-last", &last]);
@@ -215,7 +215,8 @@ fn a_ledger_that_was_tampered_with_is_found_at_the_line() {
     assert_eq!(verify(Path::new("/nowhere/l.jsonl"), [""; 0]).code, 1);
 }
 
-/// Every line and record of an event that has one says so, and none whose event was delivered once. Gives how many lines do.
+/// Checks that each repeated audit line or dispatch record is marked as a duplicate, and that none is marked for an
+/// event that was delivered once. Returns the number of marked lines.
 fn assert_repeats_are_told(relay: &Relay, delivered: &HashMap<String, usize>) -> usize {
     let records = dispatches(relay);
     let records = records
@@ -253,7 +254,7 @@ over_each!(killed_between_ack_and_save_it_tells_what_comes_again);
 fn killed_between_ack_and_save_it_tells_what_comes_again(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
-    // PostgreSQL keeps nothing for a slot that is not made yet.
+    // PostgreSQL keeps no log for a slot that does not exist yet.
     relay.start();
     relay.wait_ready();
     relay.sigkill();
@@ -364,7 +365,7 @@ fn while_the_disk_is_full_nothing_counts(db: Db) {
     let mut reader = bed.reader(&["events"]);
     assert_eq!(reader.exactly(3).len(), 3, "the sink has them");
     assert_eq!(relay.published(), 0);
-    // Rows of other tests' tables wait behind them, of a binlog.
+    // In a binlog, rows of other tests' tables wait after these three.
     assert!(relay.metric("tailpost_in_flight_events", &[]) >= 3.0);
     fs::remove_file(&path).expect("make room");
     relay.wait_published(3);
@@ -387,11 +388,11 @@ fn full_files_are_followed() {
     drain(&mut relay);
     let all = verified(&relay);
     assert!(all.contains("in 4 files\nbegins after line "), "{all}");
-    // As a shell gives them.
+    // The files are listed as a shell would list them.
     let full = event_files(&relay);
     let ended = verify(&ledger(&relay), &full);
     assert_eq!((ended.code, &ended.stdout), (0, &all), "{ended:?}");
-    // One alone, and one that is gone from between.
+    // A single file is valid, but a missing file in the middle is found.
     let ended = verify(&full[1], [""; 0]);
     assert_eq!(ended.code, 0, "{ended:?}");
     fs::remove_file(&full[1]).expect("take it away");
@@ -400,7 +401,7 @@ fn full_files_are_followed() {
     assert!(ended.code == 1 && ended.stderr.starts_with(&place), "{ended:?}");
 }
 
-/// The full files.
+/// The rotated files of the audit log, in order.
 fn event_files(relay: &Relay) -> Vec<PathBuf> {
     let folder = fs::read_dir(relay.state_dir().join("audit")).expect("the folder");
     let mut full: Vec<PathBuf> = folder

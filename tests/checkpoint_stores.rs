@@ -1,4 +1,4 @@
-//! What every store of checkpoints keeps to, and what the one in Kafka has in addition.
+//! The rules that every checkpoint store follows, and the additional behaviour of the Kafka store.
 
 use rdkafka::producer::{BaseRecord, Producer};
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
@@ -14,7 +14,7 @@ use crate::support::positions::{Positions, runtime};
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, eventually, found, unique_name, variable};
 
-/// Where stores of one kind keep what they keep.
+/// The folder or topic in which the stores of one test keep their checkpoints.
 enum Shelf {
     File(TempDir),
     Kafka { kafka: Kafka, topic: String },
@@ -39,7 +39,7 @@ impl Shelf {
         })
     }
 
-    /// Puts something in the place of a pipeline's checkpoint.
+    /// Overwrites a pipeline's checkpoint with these bytes.
     fn put(&self, pipeline: &str, value: &[u8]) {
         match self {
             Self::File(folder) => std::fs::write(folder.path().join(format!("{pipeline}.json")), value).unwrap(),
@@ -66,7 +66,7 @@ impl Drop for Shelf {
     }
 }
 
-/// Makes tests of a function of a [`Shelf`]: `sentence::file` and `sentence::kafka`.
+/// Generates `sentence::file` and `sentence::kafka` from a function that takes a [`Shelf`].
 macro_rules! over_each_store {
     ($sentence:ident) => {
         mod $sentence {
@@ -120,7 +120,7 @@ fn the_last_save_is_what_a_later_instance_finds(shelf: &Shelf) {
     drop(store);
     let mut store = shelf.open("p").unwrap();
     assert_eq!(load(&runtime, &mut store), Some(at(20)));
-    // Also one that is behind: the relay decides what comes after what.
+    // An older position is saved too: the order of positions is the relay's business.
     save(&runtime, &mut store, 5);
     assert_eq!(load(&runtime, &mut store), Some(at(5)));
 }
@@ -183,12 +183,12 @@ fn of_two_instances_only_one_can_save(shelf: &Shelf) {
         Ok(second)
     });
     match second {
-        // It was kept out.
+        // The second store was locked out.
         Err(error) => {
             assert!(matches!(shelf, Shelf::File(_)), "{error}");
             save(&runtime, &mut first, 2);
         }
-        // It has shut the first one out.
+        // The second store has fenced the first.
         Ok(mut second) => {
             save(&runtime, &mut second, 2);
             let error = runtime.block_on(first.save(&at(9))).unwrap_err();
@@ -222,7 +222,7 @@ fn a_position_far_from_the_end_of_a_busy_topic_is_found() {
     let positions = shelf.positions();
     let neighbour = positions.kafka.transactional_producer(&unique_name());
     neighbour.init_transactions(ANSWER).unwrap();
-    // More than the first two windows, by commits and by an abort, which leaves records that nobody sees.
+    // Write more records than the first two search windows cover. The abort leaves records that no reader sees.
     for (count, commits) in [(9_000, true), (3_000, false)] {
         neighbour.begin_transaction().unwrap();
         for number in 0..count {
@@ -260,7 +260,8 @@ fn behind_another_pipelines_open_transaction_the_position_is_waited_for_and_not_
         .payload("{}");
     neighbour.send(record).map_err(|(error, _)| error).unwrap();
     neighbour.flush(ANSWER).unwrap();
-    // Committed, and behind the open one: a plain reader of committed records does not see it yet.
+    // This save is committed, but after the open transaction, so a plain reader of committed records does not see it
+    // yet.
     save(&runtime, &mut store, 2);
     let error = positions.saved("p").unwrap_err();
     assert!(
@@ -286,7 +287,7 @@ fn a_checkpoint_that_was_there_and_is_gone_is_no_first_start() {
         eventually(DEADLINE, "the topic is gone", || {
             positions.kafka.ends(&positions.topic).is_empty()
         });
-        // As the start of a pipeline does.
+        // Create the topic again, as the start of another pipeline does.
         load(&runtime, &mut Store::Kafka(positions.store("q", WrittenBy::Own)));
         let error = runtime.block_on(store.load()).unwrap_err();
         assert!(
@@ -299,7 +300,7 @@ fn a_checkpoint_that_was_there_and_is_gone_is_no_first_start() {
     }
 }
 
-/// A store that is read through a proxy, and a position that is saved in it.
+/// A broker behind a proxy, and a store on it that holds a saved position.
 fn behind_a_proxy(runtime: &Runtime) -> (OwnServer, BrokerProxy, Shelf) {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
@@ -404,8 +405,8 @@ fn a_save_whose_outcome_was_not_known_is_settled_before_the_next() {
         "{error}"
     );
     frozen.thaw();
-    // A broker that was away for long leads its partitions again once its controller has seen it; until then a save is tried
-    // again, as the saver does.
+    // After a long absence, a broker leads its partitions only once its controller has seen it. Until then, retry the
+    // save as the saver does.
     eventually(DEADLINE, "the next is saved", || {
         let saved = runtime.block_on(store.save(&at(3)));
         saved.map_err(|error| assert!(error.can_heal(), "{error}")).is_ok()

@@ -1,4 +1,4 @@
-//! The command line: exit codes, what is said where, and several pipelines in one process.
+//! The command line: exit codes, what goes to which output stream, and several pipelines in one process.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -181,7 +181,7 @@ fn a_reader_that_goes_away_changes_no_exit_code() {
             .stderr(full)
             .output()
             .expect("run tailpost");
-        // What `check` counts changes beside other tests.
+        // Do not compare the text: the counts that `check` prints change while other tests run.
         assert_eq!(
             (unheard.status.code(), unheard.stdout.is_empty()),
             (Some(heard.code), heard.stdout.is_empty()),
@@ -271,7 +271,7 @@ fn check_of_what_can_run_ends_with_0_and_of_what_cannot_with_1() {
     }
 }
 
-/// All that is in a folder, with how much.
+/// All paths under a folder, with their sizes.
 fn contents(folder: &Path) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -349,7 +349,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
             .trim_start()
             .to_owned()
     };
-    // The one folder that is not made.
+    // This is the only folder that the relay does not create.
     let said = check(1);
     assert!(line_of(&said, &places[0].0).starts_with("FAIL  file "), "{said}");
     fs::create_dir(lines.parent().unwrap()).unwrap();
@@ -362,7 +362,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
         );
     }
     assert!(!lines.exists());
-    // What a run made can be written by the next.
+    // The next run can write to the files that this run creates.
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     let said = check(0);
@@ -388,7 +388,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
 fn once_ends_with_0_when_it_has_caught_up() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
-    // The first time there is nothing.
+    // The first run finds no events.
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     let messages: Vec<String> = (0..5000).map(|number| format!(r#"{{"payload": {number}}}"#)).collect();
@@ -406,7 +406,7 @@ fn once_ends_with_0_when_it_has_caught_up() {
 fn of_two_pipelines_in_one_process_one_halts_and_the_other_goes_on() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
-    // It halts at an event without a topic; the other's names differ.
+    // The second pipeline has its own name, slot and prefix, and halts at an event without a topic.
     let second = OUTBOX
         .replace("name: <name>", "name: <name>-second")
         .replace("slot: <slot>", "slot: <slot>2")

@@ -1,4 +1,5 @@
-//! Ways in: each transport, sslmode and log-in that servers ask for, and what is said of those that are refused.
+//! Connections to PostgreSQL: each transport, sslmode and authentication method, and the errors for refused
+//! connections.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -14,13 +15,13 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
 
-/// A server with every way in, and a slot and publication that any role can read.
+/// A server that offers every way to connect, with a slot and a publication that any role can read.
 struct Door {
     bed: TestBed,
     port: String,
     socket_dir: String,
     tls: String,
-    /// Last, for the bed needs it at its end.
+    /// Declared last, because dropping the bed needs the server.
     server: OwnServer,
 }
 
@@ -50,7 +51,8 @@ impl Door {
         self.bed.relay(&pipeline)
     }
 
-    /// A message arrives by this way, and all connections to the server are encrypted or none is.
+    /// Checks that a message arrives with this DSN, and that either all connections to the server are encrypted or none
+    /// is.
     fn lets_in(&self, dsn: &str, encrypted: bool) {
         println!("{dsn}");
         let mut relay = self.relay(dsn);
@@ -94,7 +96,7 @@ fn each_sslmode_trusts_what_it_says_and_no_more() {
         ("host=127.0.0.1 sslmode=prefer".to_owned(), true),
         ("host=127.0.0.1 sslmode=require".to_owned(), true),
         (format!("host=127.0.0.1 sslmode=verify-ca {ca}"), true),
-        // The certificate is of 127.0.0.1 and localhost.
+        // The certificate is for 127.0.0.1 and localhost.
         (format!("host=127.0.0.2 sslmode=verify-ca {ca}"), true),
         (format!("host=127.0.0.1 sslmode=verify-full {ca}"), true),
         (format!("host=localhost sslmode=verify-full {ca}"), true),
@@ -241,7 +243,7 @@ fn kafka_is_reached_by_tls_and_each_sasl_mechanism_and_refusals_end_the_pipeline
     }
 }
 
-/// Makes a certificate of X.509 version 1. Subject and issuer are each a common name and a key file.
+/// Creates an X.509 version 1 certificate. Subject and issuer are each a common name and a key file.
 fn version_1_certificate(subject: (&str, &str), issuer: (&str, &str)) -> Vec<u8> {
     let [(subject, key), (issuer, issuer_key)] = [subject, issuer].map(|(common_name, key_file)| {
         let mut name = X509Name::builder().unwrap();

@@ -1,8 +1,8 @@
-//! Connectors as teams have them, converted: what the pipeline file and the report say, and what the pipeline does.
+//! Converts realistic Debezium connectors, checks the pipeline file and the report, and runs the pipeline.
 //!
-//! The connectors are in `tests/convert`, each with the pipeline file and the report that it gives: `NAME.pipeline.yaml`,
-//! `NAME.report.txt`. After a change that is meant, `TAILPOST_TEST_ACCEPT=1` writes these anew, to be read before they are
-//! committed.
+//! The connectors are in `tests/convert`, each with its expected pipeline file and report: `NAME.pipeline.yaml` and
+//! `NAME.report.txt`. After an intended change, `TAILPOST_TEST_ACCEPT=1` rewrites these files. Read them before you
+//! commit them.
 
 use std::env;
 use std::fs;
@@ -19,27 +19,27 @@ use crate::support::relay::Relay;
 struct Sample {
     file: &'static str,
     worker: Option<&'static str>,
-    /// 0, or 1 where something is left to do by hand.
+    /// The exit code: 0, or 1 if manual work remains.
     code: i32,
-    /// Its database, or the schema of its tables.
+    /// The connector's database, or the schema of its tables.
     home: &'static str,
     ddl: &'static [&'static str],
     inserts: &'static [&'static str],
     records: &'static [Expected],
 }
 
-/// A record that its pipeline publishes.
+/// A record that a sample's pipeline publishes.
 struct Expected {
     topic: &'static str,
     key: Option<&'static str>,
-    /// With `…` at its end, how it begins.
+    /// If the text ends with `…`, only the beginning is compared.
     value: Option<&'static str>,
     headers: &'static [(&'static str, &'static str)],
 }
 
 const ID: &str = "00000000-0000-4000-8000-000000000001";
 
-/// Variables that the files ask for.
+/// The environment variables that the pipeline files use.
 const VARIABLES: [&str; 9] = [
     "DATABASE_PASSWORD",
     "DATABASE_USER",
@@ -56,7 +56,7 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/convert")
 }
 
-/// Converts it, and holds what comes against what is kept. Gives the pipeline file's text.
+/// Converts a sample, and compares the output with the expected files. Returns the pipeline file's text.
 fn converted(sample: &Sample) -> String {
     let path = |name: &str| folder().join(name);
     let mut arguments = vec!["convert".into(), "debezium".into(), path(sample.file)];
@@ -106,7 +106,7 @@ fn converted(sample: &Sample) -> String {
     pipeline
 }
 
-/// The file on the test's servers: other addresses and names, all else as it is.
+/// Adapts the pipeline file to the test's servers. Only addresses and names change.
 fn moved(sample: &Sample, pipeline: &str) -> String {
     let mut text = String::new();
     for line in pipeline.lines() {
@@ -122,7 +122,7 @@ fn moved(sample: &Sample, pipeline: &str) -> String {
             "server_id" => continue,
             "replacement" | "topic" => format!("'<name>.{}'", value.trim_matches('\'')),
             "tables" => value.replace(&format!("{}.", sample.home), "<schema>."),
-            // The broker asks for no name.
+            // The test's broker needs no login.
             "client_conf" => break,
             _ => {
                 text.extend([line, "\n"]);
@@ -185,7 +185,7 @@ fn runs_on_postgres(sample: &Sample) {
 
 fn runs_on_mysql(flavor: Flavor, sample: &Sample) {
     let bed = MysqlBed::new(flavor);
-    // Only what comes from now on: the shared server's log is long.
+    // Read only new events: the shared server's log is long.
     let pipeline =
         moved(sample, &converted(sample)).replacen("      outbox:\n", "      start: <start>\n      outbox:\n", 1);
     let run = |statements: &[&str]| {

@@ -1,8 +1,9 @@
-//! What a conversion makes of single options, and of what stands beside them: taken over, told of, and never lost without a word.
+//! How the converter treats single options and their combinations: each is converted or reported, and never silently
+//! dropped.
 
 use crate::support::cli::{Ended, tailpost_reading};
 
-/// A connector for PostgreSQL with these options, converted: exit code, pipeline file and report.
+/// Converts a PostgreSQL connector with these options. Returns the exit code, the pipeline file and the report.
 fn with_options(options: serde_json::Value) -> Ended {
     let mut connector = serde_json::json!({
         "name": "c",
@@ -313,7 +314,7 @@ fn what_validate_would_refuse_is_never_said_to_be_taken_over() {
     }
 }
 
-/// A connector of one outbox table, with one more option.
+/// Converts a connector that has one outbox table and this additional option.
 fn with_option(name: &str, value: serde_json::Value) -> Ended {
     with_options(serde_json::json!({"table.include.list": "public.outbox", name: value}))
 }

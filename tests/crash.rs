@@ -1,4 +1,5 @@
-//! Ends that nobody asked for. Whatever the moment, nothing is lost and order is kept; what comes again was not saved yet.
+//! Crashes. Whenever the process dies, nothing is lost, order is kept, and only events after the checkpoint are
+//! repeated.
 
 use std::time::Duration;
 
@@ -11,14 +12,14 @@ use crate::support::mysql::Flavor;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
 
-/// For the rest of a large load on a machine that others use too.
+/// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
 
-/// How a database is loaded, and how often the connector is killed meanwhile.
+/// The load on a database, and how often the relay is killed during it.
 struct Trial {
     plan: Plan,
     lives: u64,
-    /// Messages in one transaction among the others.
+    /// Number of messages in one additional large transaction.
     large: u64,
 }
 
@@ -36,7 +37,7 @@ fn trial(db: Db) -> Trial {
     Trial { plan, lives, large }
 }
 
-/// MariaDB's binlog compresses by the server's settings.
+/// MariaDB needs its own server, because its binlog compression is a server setting.
 fn server(db: Db) -> Option<OwnServer> {
     let compressing = "--log-bin-compress=ON --log-bin-compress-min-len=10";
     (db == Db::Mariadb).then(|| OwnServer::mysql(Flavor::Mariadb, compressing))
@@ -48,7 +49,7 @@ fn doors(bed: &Bed) -> Vec<Door> {
     if let Bed::Mysql(bed) = bed
         && bed.flavor() == Flavor::Mysql
     {
-        // The administrator's, whom the server lets do so.
+        // Use the administrator, who has the privilege to change this setting.
         let mut compressing = Door::new(Db::Mysql, &bed.database.mysql.admin_url);
         compressing.settings = "SET SESSION binlog_transaction_compression = ON".to_owned();
         doors.push(compressing);
@@ -73,7 +74,8 @@ fn sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved(d
         if life == lives / 2 {
             load.add_transaction(large);
         }
-        // At most what this life was allowed in addition, so that it comes to it whatever the former ones left.
+        // Stay below the messages that were added for this run, so that it reaches the count whatever earlier runs
+        // left.
         let enough = rand::rng().random_range(0..plan.messages / lives);
         eventually(DEADLINE, &format!("{enough} published in life {life}"), || {
             relay.published() >= enough

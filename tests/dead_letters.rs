@@ -1,5 +1,5 @@
-//! What cannot go its way is parked with its bytes and the reason, and the others go theirs. A dead letter that cannot be
-//! parked is a stop, not a loss.
+//! An event that cannot be delivered is dead-lettered with its bytes and the reason, and the other events are
+//! delivered. If a dead letter cannot be stored, the pipeline stops and loses nothing.
 
 use std::collections::HashSet;
 
@@ -41,7 +41,7 @@ fn payload(size: usize) -> String {
     format!(r#""cell-1 {noise}""#)
 }
 
-/// No topic of Kafka's can have this name.
+/// An event whose topic name is not valid in Kafka.
 fn unroutable() -> Event {
     Event {
         topic: Some("kept".to_owned()),
@@ -53,7 +53,7 @@ fn unroutable() -> Event {
     }
 }
 
-/// It lacks what `strict` asks for.
+/// An event that lacks a field that `strict` requires.
 fn invalid() -> Event {
     Event::of(r#"{"cell-1": 2}"#).event_type("events").key("5")
 }
@@ -86,13 +86,13 @@ fn pipeline(bed: &Bed, oversized: &str, client_conf: &str) -> String {
         .replace("<client_conf>", client_conf)
 }
 
-/// The same with records, dead letters and position in one transaction.
+/// Changes a pipeline to write records, dead letters and position in one transaction.
 fn transactional(bed: &Bed, pipeline: &str) -> String {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     pipeline.replace("id: k1", "id: k1, exactly_once: true") + &bed.fill(checkpoint)
 }
 
-/// The numbers of records in the order of their first times, and how many came again.
+/// The records' numbers in the order of their first delivery, and the number of repeated deliveries.
 fn first_times(records: &[Record], number: impl Fn(&Record) -> usize) -> (Vec<usize>, usize) {
     let mut seen = HashSet::new();
     let numbers = records.iter().map(number);
@@ -105,7 +105,7 @@ fn payload_number(record: &Record) -> usize {
     record.value_text().unwrap().parse().expect("a number")
 }
 
-/// Topics of these limits, and the connector, ready.
+/// Creates the event topic and the dead-letter topic with these size limits, and starts the relay.
 fn started(bed: &Bed, limits: [usize; 2], pipeline: &str) -> Relay {
     for (topic, limit) in ["events", "dead"].into_iter().zip(limits) {
         let limit = limit.to_string();
@@ -120,23 +120,23 @@ fn started(bed: &Bed, limits: [usize; 2], pipeline: &str) -> Relay {
 
 const ROOMY: usize = 1_000_000;
 
-/// The numbers that arrived, each as a payload.
+/// The payloads that arrived, parsed as numbers.
 fn arrived(bed: &Bed, count: usize) -> Vec<usize> {
     let mut reader = bed.reader(&["events"]);
     reader.exactly(count).iter().map(payload_number).collect()
 }
 
-/// The dead letters, which must be this many.
+/// The dead letters, of which there must be exactly `count`.
 fn letters(bed: &Bed, count: usize) -> Vec<Record> {
     bed.reader(&["dead"]).exactly(count).to_vec()
 }
 
-/// What the headers of these names say, each a `tailpost-dlq-` one.
+/// The values of these `tailpost-dlq-` headers.
 fn said<'a, const N: usize>(letter: &'a Record, names: [&str; N]) -> [Option<&'a str>; N] {
     names.map(|name| letter.header(&format!("tailpost-dlq-{name}")))
 }
 
-/// The headers that every letter has, but for its error; gives that.
+/// Checks the headers that every dead letter has, and returns the text of its error header.
 fn assert_common<'a>(bed: &Bed, letter: &'a Record, why: [&str; 3]) -> &'a str {
     let [reason, detail, attempts] = why.map(Some);
     assert_eq!(
@@ -149,14 +149,14 @@ fn assert_common<'a>(bed: &Bed, letter: &'a Record, why: [&str; 3]) -> &'a str {
         "{time}"
     );
     assert!(!position.is_empty());
-    // As the record has it, or would have.
+    // The same id that the record has, or would have had.
     assert_eq!(letter.header("df-event-id"), Some(event_id));
     assert!(!error.contains("cell-"), "the payload is in the error: {error}");
     assert!(letter.timestamp_ms > 1_600_000_000_000, "{}", letter.timestamp_ms);
     error
 }
 
-/// The letter of an event that no record could be made of has all of it.
+/// Checks that the dead letter contains the whole event, as it must if the event never became a record.
 fn assert_whole(bed: &Bed, letter: &Record, event: &Event) {
     let value = letter.value_text().unwrap();
     match bed.db() {
@@ -202,7 +202,7 @@ fn three_poison_messages_among_ten_thousand_are_parked_and_the_others_arrive_in_
     assert_eq!(relay.published(), COUNT as u64);
     let reasons = ["poison_message", "permanent_failure", "schema_validation_failed"];
     assert_eq!(reasons.map(|reason| relay.dead_lettered(reason)), [1, 1, 1]);
-    // What was too large was known before it was sent: no batch was refused.
+    // The large record was detected before it was sent, so no batch was refused.
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
     assert_eq!(arrived(&bed, COUNT), (0..COUNT).collect::<Vec<_>>());
 
@@ -229,7 +229,7 @@ fn three_poison_messages_among_ten_thousand_are_parked_and_the_others_arrive_in_
     assert!(error.contains("`aggregate_type`"), "{error}");
     assert_whole(&bed, &letters[2], &invalid());
     assert_eq!(said(&letters[2], ["topic"]), [Some(events.as_str())]);
-    // Its id is its place, as an event's without an id of its own always is.
+    // The event has no id of its own, so its id is its position.
     let [position, event_id] = said(&letters[2], ["position", "event-id"]);
     assert_eq!(position, event_id);
 
@@ -292,15 +292,15 @@ fn changes_of_ordinary_tables_are_parked_in_their_envelope(db: Db) {
     );
 }
 
-/// Of a run of records the broker refuses some, and with them all that travels in their batches. `meanwhile` is done once
-/// the topic is known to the connector.
+/// The broker refuses some of many records, and with them the rest of their batches. `meanwhile` runs once the relay
+/// knows the topic.
 fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), culprit: fn() -> Event, why: [&str; 2]) {
     const COUNT: usize = 1000;
     write(bed, &[good(0)]);
     relay.wait_published(1);
     meanwhile();
     let mut events: Vec<Event> = (1..COUNT).map(good).collect();
-    // One, and two in a row, with others of their key around them.
+    // One refused record alone and two in a row, surrounded by other records of their key.
     let culprits = [culprit(), culprit(), culprit()];
     for (at, event) in [800, 500, 500].into_iter().zip(&culprits) {
         events.insert(at, event.clone());
@@ -313,7 +313,7 @@ fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), cu
         relay.metric("tailpost_events_failed_total", &[]) > 3.0,
         "no batch was refused"
     );
-    // What was acked since the last boundary comes again; the first times are in order.
+    // Records that were acknowledged since the last boundary are repeated, but the first deliveries are in order.
     let (numbers, _) = first_times(bed.reader(&["events"]).all(), payload_number);
     assert_eq!(numbers, (0..COUNT).collect::<Vec<_>>());
     let letters = letters(bed, 3);
@@ -322,16 +322,16 @@ fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), cu
         assert_eq!(letter.value_text(), event.payload.as_deref());
         assert_eq!(letter.key_text(), event.aggregate_id.as_deref());
     }
-    // It has come to rest: what comes later goes in batches again.
+    // The search has ended: later records are sent in batches again.
     let restarts = relay.metric("tailpost_restarts_total", &[]);
-    // For each: its batch, groups of the root of that and of the root of those, and itself.
+    // Each refused record can fail four times: in its batch, in two rounds of square-root-sized groups, and alone.
     assert!(restarts <= 12.0, "{restarts} lives for three culprits");
     write(bed, &(0..COUNT).map(good).collect::<Vec<_>>());
     relay.wait_published(2 * COUNT as u64);
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), restarts);
 }
 
-/// Batches become larger than one record.
+/// A setting that makes batches hold more than one record.
 const GATHERING: &str = "linger.ms: 5";
 
 #[test]
@@ -350,7 +350,7 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_parked(db
     let lower = || {
         bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", &limit)]);
     };
-    // By then the limit is known anew.
+    // One attempt only: by the time the record is sent alone, the relay has read the new limit.
     refused_in_batches(&bed, &mut relay, lower, too_large, ["too_large", "1"]);
 }
 
@@ -358,7 +358,7 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_parked(db
 fn a_record_that_the_broker_refuses_is_found_and_parked() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", GATHERING).replace("strict: true", "strict: false");
-    // Records without a key are of no use in such a topic.
+    // A compacted topic refuses records without a key.
     bed.kafka
         .create_topic(&bed.events(), 1, &[("cleanup.policy", "compact")]);
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
@@ -376,7 +376,7 @@ fn a_partition_that_is_missing_is_parked(exactly_once: bool) {
     if exactly_once {
         pipeline = transactional(&bed, &pipeline);
     }
-    // Each has one partition.
+    // Each topic has one partition.
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline);
     let mut events: Vec<Event> = (0..100).map(|number| good(number).key("0")).collect();
     events.insert(50, good(1000).key("1"));
@@ -395,7 +395,7 @@ fn a_partition_that_is_missing_is_parked(exactly_once: bool) {
             .contains("the partition that the event names does not exist"),
         "{error:?}"
     );
-    // What comes later is not held up.
+    // Later events are not held up.
     write(&bed, &[good(100).key("0")]);
     relay.wait_published(101);
 }
@@ -410,7 +410,8 @@ fn an_event_that_names_a_partition_that_is_missing_is_parked_in_a_transaction() 
     a_partition_that_is_missing_is_parked(true);
 }
 
-/// A letter that is too large for its topic as well, in the middle of one transaction: a stop, until the topic takes it.
+/// A dead letter in the middle of a transaction is too large for the dead-letter topic too. The pipeline stops until
+/// the topic accepts it.
 fn halts_until_there_is_room(client_conf: &str, limit: usize, make_room: impl FnOnce(&Bed, &mut Relay), text: &str) {
     let bed = Bed::new(Db::Postgres);
     let mut relay = started(&bed, [TOPIC_LIMIT, limit], &pipeline(&bed, "halt", client_conf));
@@ -423,7 +424,7 @@ fn halts_until_there_is_room(client_conf: &str, limit: usize, make_room: impl Fn
     let error = relay.wait_halted(&texts);
     assert!(error.contains(&format!("topic `{}`", bed.topic("dead"))), "{error}");
     assert_eq!(arrived(&bed, 50), (0..50).collect::<Vec<_>>());
-    // It stays so, and nothing is repeated.
+    // A restart halts again, and repeats nothing.
     relay.start();
     relay.wait_halted(&texts);
     arrived(&bed, 50);
@@ -457,7 +458,7 @@ fn a_record_that_is_over_the_producers_limit_halts_until_that_is_raised() {
     );
 }
 
-/// Parks a stub in the middle of others.
+/// Dead-letters an event as a stub, in the middle of other events.
 fn parks_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
     let bed = Bed::new(Db::Postgres);
     let mut pipeline = pipeline(&bed, "stub", client_conf);
@@ -469,7 +470,7 @@ fn parks_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
     let mut events: Vec<Event> = (0..100).map(good).collect();
     events.insert(50, large.clone());
     write(&bed, &events);
-    // At least once, a letter that is sent before the refusal is known comes again.
+    // Wait first: in at-least-once mode, a dead letter that is sent before the refusal is known would be repeated.
     relay.wait_settled(101);
     write(&bed, &[unroutable()]);
     relay.wait_settled(102);
@@ -561,7 +562,7 @@ fn a_dead_letter_topic_that_is_not_there_is_waited_for() {
     let missing = format!("topic `{}` does not exist", bed.topic("dead"));
     relay.wait_not_ready(&missing);
     assert!(relay.wait_log(&missing).contains("create"), "{}", relay.log());
-    // Nothing overtakes it, and nothing is lost with the process.
+    // No event overtakes the dead letter, and a kill loses nothing.
     assert_eq!(arrived(&bed, 1), [0]);
     relay.sigkill();
     relay.start();
@@ -575,7 +576,7 @@ fn a_dead_letter_topic_that_is_not_there_is_waited_for() {
     let records = reader.until("the last event", |records| {
         records.iter().any(|record| record.value_text() == Some("1"))
     });
-    // The first again, if the kill came before it was saved.
+    // The first event is repeated if the kill came before its position was saved.
     let values: Vec<_> = records.iter().map(|record| record.value_text().unwrap()).collect();
     assert!(values == ["0", "1"] || values == ["0", "0", "1"], "{values:?}");
     assert_whole(&bed, &letters(&bed, 1)[0], &unroutable());
@@ -605,11 +606,12 @@ fn a_dead_letter_topic_that_may_not_be_written_stops_it_until_it_may() {
     assert_whole(&bed, &letters(&bed, 1)[0], &unroutable());
 }
 
-/// Killed at each of these points, with every third event a dead letter. Gives how many records and letters came again.
+/// Kills the relay at each of these failpoints, while every third event is a dead letter. Returns how many records and
+/// dead letters were repeated.
 fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usize {
     const COUNT: usize = 300;
     let mut relay = started(bed, [TOPIC_LIMIT, ROOMY], pipeline);
-    // PostgreSQL keeps nothing for a slot that is not made yet.
+    // PostgreSQL keeps no log for a slot that does not exist yet.
     relay.sigkill();
     let is_dead = |number: usize| number.is_multiple_of(3);
     let event = |number: usize| match number {
@@ -650,7 +652,8 @@ fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usi
 over_each!(killed_around_dead_letters_it_repeats_or_keeps_them_and_loses_none: postgres, mysql);
 fn killed_around_dead_letters_it_repeats_or_keeps_them_and_loses_none(db: Db) {
     let bed = Bed::new(db);
-    // Sends are of both kinds: killed behind a dead letter, before one, and at what follows the acks.
+    // `send` counts records and dead letters. The kills come after a dead letter, before one, and in the steps that
+    // follow the acknowledgements.
     let points = [
         "send:1",
         "send:2",

@@ -1,5 +1,5 @@
-//! The same rows as Debezium's event router had, by its connector's configuration as `tailpost convert` makes a pipeline of it, and
-//! the same records as it made of them.
+//! Compares tailpost with golden records from Debezium's event router. Each test converts the connector's configuration
+//! with `tailpost convert`, writes the same rows, and expects the same records.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::plot::Plot;
 use crate::support::relay::Relay;
 
-/// The worker in which the golden records were made.
+/// The settings of the worker that produced the golden records.
 const WORKER: &str = "key.converter=org.apache.kafka.connect.storage.StringConverter
 value.converter=org.apache.kafka.connect.storage.StringConverter
 ";
@@ -68,17 +68,17 @@ impl Hex {
 
 type Bytes = Option<Vec<u8>>;
 
-/// What a consumer sees of a record.
+/// The parts of a record that a consumer sees.
 #[derive(Debug, PartialEq, Eq)]
 struct Seen {
     key: Bytes,
     value: Bytes,
     headers: Vec<(String, Bytes)>,
-    /// Where a column gives it.
+    /// Set only if a column supplies the timestamp.
     timestamp_ms: Option<i64>,
 }
 
-/// Those of each partition, in order.
+/// The records of each partition, in order.
 type Partitions = BTreeMap<(String, i32), Vec<Seen>>;
 
 fn case(name: &str) -> Case {
@@ -89,7 +89,7 @@ fn case(name: &str) -> Case {
         .expect("a case")
 }
 
-/// Without what Connect adds of its own.
+/// The golden records, without the headers that Kafka Connect adds itself.
 fn expected(records: &[GoldenRecord]) -> Partitions {
     let bytes = |hex: &Option<Hex>| hex.as_ref().map(Hex::bytes);
     let mut partitions = Partitions::new();
@@ -109,7 +109,7 @@ fn expected(records: &[GoldenRecord]) -> Partitions {
     partitions
 }
 
-/// As [`expected`]: times count only where they do there.
+/// The delivered records, in the form of [`expected`]. A timestamp is kept only if the expected record has one.
 fn arrived(records: &[Record], own: &str, expected: &Partitions) -> Partitions {
     let mut partitions = Partitions::new();
     for record in records {
@@ -134,7 +134,7 @@ fn arrived(records: &[Record], own: &str, expected: &Partitions) -> Partitions {
     partitions
 }
 
-/// The pipeline of a case's connector, which these options put into the test's own place.
+/// Converts a case's connector. The options in `place` point it at the test's own database.
 fn converted(plot: &Plot, case: &Case, place: &[(&str, String)]) -> String {
     const REPLACEMENT: &str = "transforms.outbox.route.topic.replacement";
     let mut connector = case.connector.clone();
@@ -152,7 +152,7 @@ fn converted(plot: &Plot, case: &Case, place: &[(&str, String)]) -> String {
     let worker = worker.to_str().unwrap();
     let ended = tailpost_reading(&connector, ["convert", "debezium", "-", "--worker", worker]);
     assert!(ended.stdout.contains("apiVersion"), "{}", ended.stderr);
-    // One of the rows has no topic here.
+    // One of the rows has no topic in tailpost.
     format!("{}  errors: {{unroutable: skip}}\n", ended.stdout)
 }
 
@@ -183,7 +183,7 @@ fn same_on_postgres(name: &str, change: impl FnOnce(&mut Case)) {
     assert_same(&bed, relay, &case, || run_on_postgres(&bed, &case.sql));
 }
 
-/// Rows of which no record is made there, since Debezium's task ends at them: each is skipped here, for this reason.
+/// Rows that make Debezium's task fail, so there are no golden records. tailpost must skip each with this reason.
 fn skipped_on_postgres(name: &str, reason: &str) {
     let case = case(name);
     let (bed, mut relay) = on_postgres(&case);
@@ -195,7 +195,7 @@ fn skipped_on_postgres(name: &str, reason: &str) {
     assert_eq!(relay.skipped(reason), count, "{name}");
 }
 
-/// A place with a case's tables, and its connector converted.
+/// A bed with a case's tables, and a relay with the case's converted connector.
 fn on_postgres(case: &Case) -> (TestBed, Relay) {
     let bed = TestBed::new();
     run_on_postgres(&bed, &case.ddl);
@@ -247,7 +247,8 @@ fn same_on_mysql(name: &str, change: impl FnOnce(&mut Case)) {
         ("table.include.list", format!("{}.{name}", bed.name)),
     ];
     let pipeline = converted(&bed, &case, &place);
-    // Only what comes from now on: the shared server's log is long. An id of this reader's own, on a server that others read.
+    // Read only new events: the shared server's log is long. Drop the fixed `server_id`: other tests read this server
+    // too.
     let own = |line: &str| match line.trim_start().split(':').next() {
         Some("server_id") => "      start: <start>\n".to_owned(),
         _ => format!("{line}\n"),
@@ -284,7 +285,7 @@ fn the_json_converter_puts_schemas_around() {
     same_on_postgres("p07", as_it_is);
 }
 
-/// Debezium's task ended at these rows, which `errors.tolerance` then lost.
+/// Adds the records of rows on which Debezium's task failed, and which `errors.tolerance` then dropped.
 fn with_what_cannot_be_expanded_there(case: &mut Case) {
     for (number, value) in [
         (4, "[1,2]"),
@@ -340,7 +341,7 @@ fn columns_are_placed_in_headers_and_give_the_partition() {
 
 #[test]
 fn columns_stand_beside_the_payload() {
-    // The digits of a numeric are Base64 there, of its unscaled bytes.
+    // Debezium writes a numeric as the Base64 of its unscaled bytes.
     same_on_postgres("p15", |case| {
         for value in case.records.iter_mut().filter_map(|record| record.value.as_mut()) {
             let text = String::from_utf8(value.bytes())
@@ -351,8 +352,8 @@ fn columns_stand_beside_the_payload() {
     });
 }
 
-/// A column of this type that each row has, last, with this JSON, placed as a header or beside the payload: not in the golden records,
-/// but by the converters' rule that JSON is a text.
+/// Adds a last column of this type, with this JSON in each row, placed in a header or beside the payload. The golden
+/// records lack this case, so the expectation follows the converters' rule that JSON is text.
 fn with_json(case: &mut Case, (kind, json): (&str, &str), places: &[&str], text: &str) {
     const PLACEMENT: &str = "transforms.outbox.table.fields.additional.placement";
     let known = case
@@ -402,7 +403,7 @@ fn a_column_gives_the_time() {
 
 #[test]
 fn a_regular_expression_gives_the_topic() {
-    // Debezium makes a topic of what does not match; here it is unroutable.
+    // Debezium uses a value that does not match as the topic name. In tailpost that event is unroutable.
     same_on_postgres("p20", |case| case.records.retain(|record| record.topic != "nodots"));
 }
 
@@ -418,13 +419,13 @@ fn keys_have_the_partitions_of_java_s_partitioner() {
 
 #[test]
 fn a_payload_in_a_message_loses_its_quotes() {
-    // Its second message stopped Debezium's task.
+    // The case's second message stopped Debezium's task.
     same_on_postgres("m01", |case| case.sql.truncate(1));
 }
 
 #[test]
 fn mysql_s_blobs_keys_and_times_are_the_same() {
-    // A BINARY(16) is a UUID here, and Base64 there.
+    // tailpost writes a BINARY(16) as a UUID, and Debezium as Base64.
     same_on_mysql("y03", |case| {
         for (name, value) in case.records.iter_mut().flat_map(|record| &mut record.headers) {
             if name == "id" {
@@ -434,7 +435,7 @@ fn mysql_s_blobs_keys_and_times_are_the_same() {
     });
 }
 
-/// A record of our own, where Debezium made none or a spoilt one.
+/// An expected record for a row of which Debezium produced no record, or a corrupt one.
 fn ours(case: &str, number: usize, key: &str, value: Option<&[u8]>, timestamp_ms: Option<i64>) -> GoldenRecord {
     let hex = |bytes: &[u8]| Hex {
         hex: bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -455,7 +456,7 @@ fn ours(case: &str, number: usize, key: &str, value: Option<&[u8]>, timestamp_ms
 
 #[test]
 fn what_its_converters_spoil_is_sent_as_it_is() {
-    // `Struct{b=1}` there.
+    // Debezium sends `Struct{b=1}`.
     same_on_postgres("p09", |case| {
         let payload = |statement: &String| {
             let fields = statement.trim_end_matches(')');
@@ -475,7 +476,7 @@ fn what_its_converters_spoil_is_sent_as_it_is() {
         });
         case.records = records.collect();
     });
-    // The name of a Java object there.
+    // Debezium sends the name of a Java object.
     same_on_postgres("p13", |case| {
         case.records = vec![ours("p13", 1, "42", Some(b"\x00\xff{}\x80"), None)];
     });
@@ -486,7 +487,7 @@ fn rows_at_which_its_task_ends_have_an_outcome() {
     let at = Some(1_577_934_245_678);
     same_on_postgres("p19", |case| case.records = vec![ours("p19", 1, "42", Some(b"x"), at)]);
     same_on_mysql("y04", |case| case.records = vec![ours("y04", 1, "42", Some(b"x"), at)]);
-    // Only the first has no topic.
+    // Only the first row has no topic.
     same_on_postgres("p24", |case| {
         case.records = vec![ours("p24", 2, "43", Some(b"{}"), None)]
     });
@@ -494,7 +495,7 @@ fn rows_at_which_its_task_ends_have_an_outcome() {
     skipped_on_postgres("m04", "unroutable");
 }
 
-/// Its task ends where there is no column of an id.
+/// Debezium's task fails if the table has no id column.
 #[test]
 fn without_a_column_of_its_own_an_id_is_the_event_s_place() {
     let case = case("p25");
@@ -512,7 +513,7 @@ fn without_a_column_of_its_own_an_id_is_the_event_s_place() {
     let [(name, Some(id))] = &record.headers[..] else {
         panic!("one header: {:?}", record.headers)
     };
-    // An event of one transaction by itself: the end of its commit, and the change's place.
+    // The id is derived from the locations of the commit and of the change.
     let id = std::str::from_utf8(id).expect("text");
     let digits = |part: &str| part.chars().all(|digit| digit.is_ascii_hexdigit() || digit == '/');
     assert!(

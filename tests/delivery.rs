@@ -1,4 +1,4 @@
-//! What comes out for what went in.
+//! The records that are delivered for the events that were written.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +10,7 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, TestBed, over_each, variable};
 
-/// The contract's first example, as it stands there.
+/// The contract's first example, unchanged.
 const EXAMPLE: &str = r#"apiVersion: deltaforge/v1
 kind: Pipeline
 metadata:
@@ -50,7 +50,8 @@ fn the_example_runs_unchanged_in_our_own_version() {
     the_example_runs(&EXAMPLE.replace("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"));
 }
 
-/// Its slot's name is fixed, so it has a server of its own; its topics' names too, so each run is told by its order.
+/// The example has a fixed slot name, so the test has its own server. Its topic names are fixed too, so each test run
+/// recognises its records by the order's id.
 fn the_example_runs(pipeline: &str) {
     let server = OwnServer::postgres("-c track_commit_timestamp=on");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -66,7 +67,7 @@ fn the_example_runs(pipeline: &str) {
     relay.wait_ready();
     assert_eq!(relay.count_log("CONFWARN"), 0, "nothing to warn of: {}", relay.log());
 
-    // White space, number text and a duplicate key: bytes that a parser would not give back.
+    // White space, number formatting and a duplicate key: parsing and printing the JSON would change these bytes.
     let payload = r#"{"total" : 12.50, "items":[ ], "a":1, "a":2}"#;
     let mut transaction = app.transaction().unwrap();
     transaction
@@ -92,7 +93,7 @@ fn the_example_runs(pipeline: &str) {
     );
     rolled_back.rollback().unwrap();
     app.emit("other", r#"{"payload": "of a foreign prefix"}"#);
-    // Without a type there is no topic but the default one.
+    // Without an event type, the event goes to the default topic.
     app.emit(
         "outbox",
         &format!(r#"{{"aggregate_id": "{order}", "payload": {{"n": 1}}}}"#),
@@ -163,7 +164,7 @@ fn the_example_runs(pipeline: &str) {
     assert_eq!(rows[2]["after"], Value::Null);
 }
 
-/// The contract's example of several outboxes, as it stands there.
+/// The contract's example with several outboxes, unchanged.
 const TWO_OUTBOXES: &str = r#"apiVersion: deltaforge/v1
 kind: Pipeline
 metadata:
@@ -196,7 +197,8 @@ fn the_example_of_two_outboxes_runs_unchanged_in_our_own_version(db: Db) {
     );
 }
 
-/// Its database's name is fixed, so it has a server of its own; its topics' names too, so each run is told by its order.
+/// The example has a fixed database name, so the test has its own server. Its topic names are fixed too, so each test
+/// run recognises its records by the order's id.
 fn the_example_of_two_outboxes_runs(db: Db, pipeline: &str) {
     let flavor = db.flavor().expect("a binlog");
     let server = OwnServer::mysql(flavor, "");
@@ -218,7 +220,7 @@ fn the_example_of_two_outboxes_runs(db: Db, pipeline: &str) {
         let order = format!("{}-{engine:?}", bed.name);
         let (before, after) = write_to_two_outboxes(&mut app, engine, &order);
         relay.wait_published(published);
-        // MariaDB notes whole seconds.
+        // MariaDB logs whole seconds.
         let before = if db == Db::Mariadb {
             before / 1000 * 1000
         } else {
@@ -230,11 +232,11 @@ fn the_example_of_two_outboxes_runs(db: Db, pipeline: &str) {
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 }
 
-/// White space, number text and a duplicate key: bytes that a parser would not give back.
+/// White space, number formatting and a duplicate key: parsing and printing the JSON would change these bytes.
 const TOLD: &str = r#"{"total" : 12.50, "items":[ ], "a":1, "a":2}"#;
 
-/// An order with its events, one that is rolled back, and changes of the order. Gives the server's time before and after
-/// the first transaction.
+/// Writes an order with its events, an order that is rolled back, and changes of the first order. Returns the server's
+/// time before and after the first transaction.
 fn write_to_two_outboxes(app: &mut App, engine: Engine, order: &str) -> (i64, i64) {
     app.run(&format!(
         "DROP TABLE IF EXISTS orders_outbox, payments_outbox;
@@ -274,7 +276,7 @@ fn assert_two_outboxes_arrived(bed: &MysqlBed, app: &mut App, order: &str, commi
     let created = of_order("orders.created");
     assert_eq!(created.len(), 1, "{created:?}");
     assert_eq!(created[0].key_text(), Some(order));
-    // What the server stores as JSON it prints so; MariaDB stores the text.
+    // MySQL parses JSON and prints it in its own form. MariaDB stores the text.
     let printed = app.text(match bed.flavor() {
         Flavor::Mysql => r#"SELECT CAST(CAST('{"total" : 12.50, "items":[ ], "a":1, "a":2}' AS JSON) AS CHAR)"#,
         Flavor::Mariadb => r#"SELECT '{"total" : 12.50, "items":[ ], "a":1, "a":2}'"#,
@@ -298,7 +300,7 @@ fn assert_two_outboxes_arrived(bed: &MysqlBed, app: &mut App, order: &str, commi
     assert_eq!(asked.len(), 1, "{asked:?}");
     assert_eq!(asked[0].value_text(), Some(TOLD));
     assert_eq!(asked[0].timestamp_ms, created[0].timestamp_ms);
-    // No column is named so: the id is of the place in the log.
+    // The table has no id column, so the id is derived from the position in the log.
     let id = asked[0].header("df-event-id").expect("an event id");
     assert!(id.ends_with("/shop.payments_outbox/1"), "{id}");
 
@@ -354,7 +356,7 @@ fn an_event_comes_whole_and_what_is_rolled_back_does_not_come(db: Db) {
             header("df-event-type", "created"),
         ]
     );
-    // MariaDB notes whole seconds.
+    // MariaDB logs whole seconds.
     let before = if db == Db::Mariadb {
         before / 1000 * 1000
     } else {
@@ -364,7 +366,7 @@ fn an_event_comes_whole_and_what_is_rolled_back_does_not_come(db: Db) {
         (before..=after).contains(&created.timestamp_ms),
         "{before} {after} {created:?}"
     );
-    // Without fields there are no headers but the id, which is derived, and no key.
+    // An event without fields has no key, and its only header is the derived id.
     let bare = of("events");
     assert_eq!((bare.key_text(), bare.value_text()), (None, Some("[]")));
     let names: Vec<&str> = bare.headers.iter().map(|(name, _)| name.as_str()).collect();

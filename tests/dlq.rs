@@ -1,5 +1,5 @@
-//! `tailpost dlq`: dead letters in a file and in a topic are listed, shown, sent again, counted, exported and purged, beside the
-//! pipeline that parks them.
+//! `tailpost dlq` lists, shows, replays, counts, exports and purges dead letters in a file or a topic, while their
+//! pipeline runs.
 
 use std::ffi::OsString;
 
@@ -34,17 +34,17 @@ spec:
 
 const LIMIT: usize = 2_000;
 
-/// A pipeline that runs and has parked four letters: three that its target does not take yet, and between them an event that no
-/// record could be made of.
+/// A running pipeline with four dead letters: three that its target does not accept yet, and between them an event that
+/// never became a record.
 struct Parked {
-    /// Ended before its place is cleared away.
+    /// Declared first, so that the relay ends before its bed is deleted.
     relay: Relay,
     bed: Bed,
-    /// None: the target is a topic, and the letters are in one.
+    /// `None` if the target is a topic. The dead letters are then in a topic too.
     http: Option<Target>,
 }
 
-/// A payload that is refused until [`Parked::mend`]: too large for the topic.
+/// An event that is refused until [`Parked::mend`] is called. It is too large for the topic.
 fn refused(name: &str, event_type: &str, key: &str) -> Event {
     let noise: String = (0..2 * LIMIT)
         .map(|_| char::from(rand::random_range(b'a'..=b'z')))
@@ -88,7 +88,7 @@ impl Parked {
             refused("4", "placed", "a"),
             taken("good-5", "placed", "a"),
         ];
-        // One after the other, so that they are parked in this order whatever the target is.
+        // Write one at a time, so that they are dead-lettered in this order with any target.
         for (before, event) in events.iter().enumerate() {
             app.emit(event);
             relay.wait_settled(before as u64 + 1);
@@ -107,7 +107,7 @@ impl Parked {
         ended.stdout
     }
 
-    /// Ids of the letters that these arguments of `list` mean.
+    /// The ids of the dead letters that `list` selects with these arguments.
     fn ids(&self, arguments: &[&str]) -> Vec<String> {
         let text = self.done("list", &[arguments, &["--json"]].concat());
         let all: Vec<Value> = serde_json::from_str(&text).unwrap();
@@ -116,7 +116,7 @@ impl Parked {
             .collect()
     }
 
-    /// From here on the target takes everything.
+    /// Makes the target accept everything from now on.
     fn mend(&self) {
         match &self.http {
             Some(target) => target.behave(|_, _| Answer::Status(200)),
@@ -127,7 +127,7 @@ impl Parked {
         }
     }
 
-    /// What came of replays: the event's id, and the headers that say so.
+    /// For each replayed record: the event's name, its `tailpost-replay-of` header, and whether it has a replay time.
     fn replays(&self) -> Vec<(String, Option<String>, bool)> {
         let name = |text: &str| text.trim_matches('"').split(' ').next().unwrap().to_owned();
         match &self.http {
@@ -323,7 +323,7 @@ fn letters_are_sent_again_in_their_order_and_not_twice(parked: &mut Parked) {
     assert_eq!(replays, [replay("bad-1"), replay("bad-2"), replay("bad-4")]);
     let replayed = [0, 1, 3].map(|index| ids[index].clone());
     assert_eq!(parked.ids(&["--replayed", "yes"]), replayed);
-    // Marks are no letters.
+    // The marks that record a replay are not listed as dead letters.
     assert_eq!(parked.ids(&[]), ids);
 
     let said = parked.done("replay", &["--reason", "permanent_failure"]);
@@ -340,7 +340,7 @@ fn letters_are_sent_again_in_their_order_and_not_twice(parked: &mut Parked) {
         ["bad-1", "bad-2", "bad-4", "bad-1"]
     );
 
-    // The pipeline went on all the while.
+    // The pipeline kept running all the time.
     parked.bed.app().emit(&taken("good-6", "placed", "a"));
     parked.relay.wait_published(2);
     assert_eq!(parked.relay.metric("tailpost_restarts_total", &[]), restarts);
@@ -380,7 +380,7 @@ fn letters_go_elsewhere_with_other_headers_where_that_is_said() {
         "x=1=2",
     ];
     let said = parked.done("replay", &arguments);
-    // Also the event that no record could be made of, as it is.
+    // The event that never became a record is published too, unchanged.
     assert!(said.ends_with("4 published, 0 failed, 0 left out\n"), "{said}");
     let mut reader = parked.bed.reader(&["mended"]);
     let records = reader.exactly(4);
@@ -474,7 +474,7 @@ fn a_target_that_does_not_answer_ends_the_replay_and_marks_nothing() {
     fails(&parked.run("replay", &["--all"]), 1, "answers 401");
     parked.relay.sigterm();
     assert_eq!(parked.relay.wait_exit(DEADLINE), 0);
-    // Without the pipeline, too.
+    // A replay also works while the pipeline is stopped.
     parked.mend();
     let said = parked.done("replay", &["--reason", "permanent_failure"]);
     assert!(said.ends_with("3 published, 0 failed, 0 left out\n"), "{said}");

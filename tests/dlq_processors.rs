@@ -1,4 +1,5 @@
-//! `tailpost dlq replay` takes an event that never became a record through the processors of the mended pipeline file.
+//! `tailpost dlq replay` passes an event that never became a record through the processors of the corrected pipeline
+//! file.
 
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventua
 
 const IN_TOPIC: &str = "  dead_letter: {type: kafka, config: {topic: '<name>.dead'}}\n";
 
-/// The envelope shows the event's place and time. The mask would change a value that it has changed before.
+/// The envelope shows the event's position and time. The mask would change a value again if it were applied twice.
 const MENDED: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -48,7 +49,8 @@ fn assert_is_replay_of(replayed: &Record, first: &Record) {
     );
 }
 
-/// The second sink of the pipeline takes what the first cannot route, which gives the first delivery to compare with.
+/// The pipeline's second sink accepts the events that the first cannot route. This gives a first delivery to compare
+/// the replay with.
 fn a_replay_equals_a_first_delivery(bed: &Bed, outbox: &str, store: &str, write: fn(&Bed, &[Event])) {
     let sinks = |topic: &str| {
         format!(
@@ -90,7 +92,7 @@ fn a_replay_equals_a_first_delivery(bed: &Bed, outbox: &str, store: &str, write:
         assert_eq!(replayed.header("tailpost-replay-of"), first.header("df-event-id"));
     }
 
-    // The event without a key stays, with the reason of the last attempt.
+    // The event without a key remains a dead letter, with the reason from the last attempt.
     relay.rewrite(&file(", topic: '<topic>'").replace("[aggregate_id]", "[event_type]"));
     replay(&relay, &sink, 1, "0 published, 1 failed, 0 left out");
     let left = relay

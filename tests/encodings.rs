@@ -1,4 +1,4 @@
-//! Text arrives as UTF-8 whatever the database's encoding. Text that has no UTF-8 costs at most its own event.
+//! Text arrives as UTF-8 whatever the database's encoding. Text that cannot be converted affects at most its own event.
 
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, Emit, TestBed, message, over_each};
@@ -76,7 +76,7 @@ fn text_without_utf8_costs_only_an_event_that_needs_it() {
 over_each!(a_text_that_its_charset_does_not_have_costs_one_event: mariadb, mysql);
 fn a_text_that_its_charset_does_not_have_costs_one_event(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
-    // Half of a surrogate pair, and bytes without a character.
+    // Half of a surrogate pair, and bytes that stand for no character.
     for (charset, bytes) in [("ucs2", "D800"), ("greek", "D2"), ("cp1250", "81")] {
         bed.run(&format!("SET sql_mode = ''; DROP TABLE outbox; CREATE TABLE outbox (aggregate_id TEXT, payload TEXT, unused TEXT) CHARSET {charset}; \
             INSERT INTO outbox (payload) VALUES (X'{bytes}'); INSERT INTO outbox (payload, unused) VALUES ('°', X'{bytes}')"));

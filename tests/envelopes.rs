@@ -1,5 +1,5 @@
-//! What stands around changes of ordinary tables and outbox payloads: Debezium's envelope and CloudEvents, the same bytes
-//! whoever reads the log.
+//! Debezium's envelope and CloudEvents, for changes of ordinary tables and for outbox payloads. Every reader of the log
+//! produces the same bytes.
 
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ fn new_bed(db: Db) -> Bed {
     bed
 }
 
-/// The records of what is written, as two connectors make them that know nothing of each other. They are the same.
+/// Relays the writes with two independent relays, checks that both produce the same records, and returns the records.
 fn relayed(bed: &Bed, envelope: &str, raw: bool, write: impl FnOnce(&mut App), count: usize) -> Vec<Record> {
     let pipeline = PIPELINE
         .replace("<envelope>", envelope)
@@ -45,7 +45,7 @@ fn relayed(bed: &Bed, envelope: &str, raw: bool, write: impl FnOnce(&mut App), c
             assert_eq!(code, 0, "{}", relay.log());
         }
     };
-    // Slots are made, before there is anything to read.
+    // Create the slots before there is anything to read.
     catch_up();
     write(&mut bed.app());
     catch_up();
@@ -59,7 +59,7 @@ fn relayed(bed: &Bed, envelope: &str, raw: bool, write: impl FnOnce(&mut App), c
     records
 }
 
-/// An order's life, and an event beside it.
+/// Inserts, updates and deletes an order, truncates its table, and writes an outbox event.
 fn write(app: &mut App) {
     app.run(
         "INSERT INTO orders VALUES (1, 'placed');
@@ -92,12 +92,12 @@ fn parsed(record: &Record) -> Value {
     serde_json::from_str(record.value_text().expect("a value")).expect("JSON")
 }
 
-/// Where ordinary tables are: what stands before the dot.
+/// The schema or database of the ordinary tables.
 fn schema(bed: &Bed) -> String {
     bed.fill("<schema>")
 }
 
-/// Where events come from: a message's prefix, or the table `outbox`.
+/// The source of outbox events: a message prefix, or the table `outbox`.
 fn outbox(bed: &Bed) -> String {
     match bed.db() {
         Db::Postgres => "outbox".to_owned(),
@@ -135,13 +135,13 @@ fn assert_debezium(bed: &Bed, payload: &Value, record: &Record) {
         (&source["name"], &source["snapshot"]),
         (&json!("src1"), &json!("false"))
     );
-    // What Debezium's connectors have beside; where it is not known here, as null.
+    // The additional members that Debezium's connectors have. They are null if tailpost does not know the value.
     match bed.db() {
         Db::Postgres => {
             let sequence: Value = serde_json::from_str(source["sequence"].as_str().expect("text")).expect("JSON");
             let lsn = source["lsn"].to_string();
             assert_eq!(sequence[1], lsn);
-            // The transaction before, if any: never behind this one.
+            // The previous transaction, if there is one, is never later than this one.
             let before = sequence[0].as_str().map(|text| text.parse::<u64>().expect("a number"));
             assert!(before <= source["lsn"].as_u64(), "{source}");
             assert_eq!(source.get("xmin"), Some(&Value::Null));
@@ -203,7 +203,7 @@ fn debezium_s_envelope_is_wrapped_or_bare(db: Db) {
     }
 }
 
-/// Milliseconds of a time such as `2026-11-28T05:17:01.124000Z`.
+/// Checks that a time such as `2026-11-28T05:17:01.124000Z` equals the record's timestamp to the millisecond.
 fn assert_time(text: &str, record: &Record) {
     let time: jiff::Timestamp = text.parse().expect("a time by RFC 3339");
     assert_eq!(time.as_millisecond(), record.timestamp_ms);

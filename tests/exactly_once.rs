@@ -15,11 +15,11 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each};
 
-/// For the rest of a large load on a machine that others use too.
+/// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
 
-/// The bed's outbox events to the topics that they name, with the positions in a topic of the bed's own. `<more>` are
-/// further options of the sink, `<spec>` of the pipeline.
+/// A pipeline that sends the bed's outbox events to the topics that they name, with the checkpoint in the bed's own
+/// topic. `<more>` stands for more options of the sink, and `<spec>` for more options of the pipeline.
 const EXACTLY_ONCE: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -41,7 +41,7 @@ fn event(payload: impl Into<String>) -> Event {
     Event::of(payload).key("1").event_type("events")
 }
 
-/// Writes an event of a transaction of its own.
+/// Writes an event in its own transaction.
 fn emit(bed: &Bed, payload: &str) {
     bed.app().emit(&event(payload));
 }
@@ -53,7 +53,7 @@ fn committed(bed: &Bed) -> Vec<String> {
     records.map(|record| record.value_text().unwrap().to_owned()).collect()
 }
 
-/// Records in the topic with those that were aborted, and the ends of transactions.
+/// Number of offsets used in the topic, including aborted records and transaction markers.
 fn written(bed: &Bed) -> i64 {
     bed.kafka.ends(&bed.events()).values().sum()
 }
@@ -101,7 +101,7 @@ fn of_a_transaction_that_a_kill_cut_short_nothing_is_ever_visible() {
     let _alone = heavy();
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
-    // Transactions as large as they may be: they end when the reader has to wait for the database.
+    // Make Kafka transactions as large as possible: they end only when the reader has to wait for the database.
     let text = pipeline(
         "",
         "  delivery: {transaction_interval: 30s, max_in_flight_events: 100000}",
@@ -120,7 +120,7 @@ fn of_a_transaction_that_a_kill_cut_short_nothing_is_ever_visible() {
     load.add_transaction(90_000);
     let load = load.finish();
     let open = || bed.kafka.ends(&bed.events()) > bed.kafka.committed_ends(&bed.events());
-    // It may have been between two transactions.
+    // Repeat, because a kill may fall between two transactions.
     found(DEADLINE, "one killed in the middle of a transaction", || {
         eventually(DEADLINE, "an open transaction", open);
         relay.sigkill();
@@ -187,7 +187,7 @@ fn while_only_a_neighbour_is_busy_positions_are_committed_alone(db: Db) {
     assert_eq!(committed(&bed), ["1", "2"]);
 }
 
-/// Takes a transactional id again and again, as an instance does that is alive elsewhere.
+/// Takes the pipeline's transactional id again and again, like a running instance on another machine.
 struct Rival {
     is_over: Arc<AtomicBool>,
     thread: Option<thread::JoinHandle<()>>,
@@ -236,7 +236,7 @@ fn one_that_is_shut_out_once_takes_its_right_back_and_doubles_nothing() {
     assert!(line.contains("the brokers aborted the Kafka transaction"), "{line}");
     assert_eq!(relay.count_log("standing by"), 0, "{}", relay.log());
     assert_eq!(committed(&bed), ["1", "2"]);
-    // The other one can write nothing any more.
+    // The other producer can no longer write.
     other.begin_transaction().unwrap();
     let record = BaseRecord::<str, str>::to(&events).payload("3");
     other.send(record).map_err(|(error, _)| error).unwrap();
@@ -244,8 +244,8 @@ fn one_that_is_shut_out_once_takes_its_right_back_and_doubles_nothing() {
     assert_eq!(committed(&bed), ["1", "2"]);
 }
 
-/// Writes events until it is so, that the connector always has something to commit: whether the rival is faster is a matter
-/// of chance each time. Gives their number.
+/// Writes events until the condition holds, and returns their number. The relay must always have something to commit,
+/// because the rival wins each race only by chance.
 fn emit_until(bed: &Bed, what: &str, mut is_so: impl FnMut() -> bool) -> u64 {
     let mut app = bed.app();
     let mut count = 0;
@@ -257,7 +257,7 @@ fn emit_until(bed: &Bed, what: &str, mut is_so: impl FnMut() -> bool) -> u64 {
     count
 }
 
-/// Whether the payloads begin with 0 and go on by one.
+/// Asserts that the payloads are 0, 1, 2 and so on.
 fn assert_a_prefix(payloads: &[String]) {
     let expected: Vec<String> = (0..payloads.len()).map(|number| number.to_string()).collect();
     assert_eq!(payloads, expected);
@@ -273,7 +273,7 @@ fn one_that_is_shut_out_again_at_once_stands_by_until_the_other_is_gone() {
     let count = emit_until(&bed, "one that stands by", || relay.count_log("standing by") > 0);
     relay.wait_not_ready("standing by: the brokers aborted the Kafka transaction of");
     rival.end();
-    // It comes back by itself, at a slow pace.
+    // The relay resumes by itself, after a long pause.
     relay.wait_published(count);
     let payloads = committed(&bed);
     assert_eq!(payloads.len() as u64, count);
@@ -288,13 +288,13 @@ fn one_that_is_shut_out_again_at_once_stops_where_that_is_asked_for() {
     relay.wait_ready();
     let rival = Rival::of(&bed);
     emit_until(&bed, "one that has stopped", || !relay.runs());
-    // A record's own delivery can be what is refused first.
+    // The first thing that the broker refuses may be a record, not the commit.
     relay.wait_halted(&["another instance took over"]);
     rival.end();
     assert_a_prefix(&committed(&bed));
 }
 
-/// Load over a broker of the test's own that fails again and again.
+/// Runs a load while the test's own broker fails repeatedly.
 fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     let _alone = heavy();
     let broker = OwnServer::kafka("");
@@ -313,7 +313,7 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     let times = 4;
     for time in 1..=times {
         load.allow(plan.messages / times);
-        // What is committed in the database moves on meanwhile, so that a commit is under way at any moment.
+        // The application keeps committing meanwhile, so a Kafka commit can be in progress at any moment.
         let enough = plan.messages / times * (time - 1) + 100;
         eventually(DEADLINE, &format!("{enough} published"), || relay.published() >= enough);
         fail(&broker);
@@ -359,7 +359,7 @@ fn a_record_over_the_topics_limit_among_others_is_found_and_skipped(db: Db) {
     let bed = Bed::new(db);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", "60000")]);
-    // What it will be in bytes is not known before: the broker finds it.
+    // With compression the record's size is not known in advance, so the broker is the one that refuses it.
     let compressing = ", client_conf: {compression.type: lz4, linger.ms: 50}";
     let mut relay = bed.relay(&pipeline(compressing, "  errors: {rejected: skip}"));
     relay.start();
@@ -410,7 +410,7 @@ fn a_topic_with_a_smaller_limit_in_the_middle_of_a_transaction_loses_and_doubles
         .collect();
     seen.sort_unstable();
     assert_eq!(seen, (0..300).collect::<Vec<_>>());
-    // A life for each smaller limit, which the next ones keep to: no more.
+    // At most one restart for each smaller limit: later sessions keep to the limit.
     let restarts = relay.metric("tailpost_restarts_total", &[]);
     assert!(restarts <= 2.0, "{restarts} restarts:\n{}", relay.log());
 }

@@ -1,5 +1,5 @@
-//! The examples that are not docker-compose.yml's: what their READMEs promise. Names that a shared server or broker would have only
-//! once are the test's own.
+//! Checks what the READMEs of the examples promise, except for the example of docker-compose.yml. Names that would
+//! collide on a shared server or broker are replaced with the test's own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ fn text(example: &str, file: &str) -> String {
     fs::read_to_string(folder(example).join(file)).unwrap_or_else(|error| panic!("{example}/{file}: {error}"))
 }
 
-/// A pipeline of PostgreSQL whose slot and publication are the bed's.
+/// An example's PostgreSQL pipeline, with the bed's slot and publication.
 fn postgres_pipeline(example: &str, names: &str) -> String {
     text(example, "pipeline.yaml")
         .replace(&format!("{names}_slot"), "<slot>")

@@ -1,5 +1,5 @@
-//! A database server that dies, and a replica of it that is gone on with: without loss where it has all that was done, and
-//! not at all, but at the operator's word, where it has not.
+//! The primary dies and a replica takes over. If the replica has all transactions that were relayed, the pipeline
+//! continues without loss. If not, it halts until the operator accepts the gap.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
 
-/// A server that applications write to, and one that replicates from it.
+/// A primary and its replica.
 struct Pair {
     db: Db,
     /// On the primary.
     bed: MysqlBed,
-    /// The replica, in the bed's database.
+    /// The replica's URLs, with the bed's database.
     replica: Mysql,
     replica_server: OwnServer,
     primary_server: OwnServer,
@@ -53,12 +53,12 @@ impl Pair {
         connect(&self.replica_server.mysql_addresses(self.bed.flavor()).admin_url)
     }
 
-    /// Lets the replica begin with all that the primary has.
+    /// Starts replication from the beginning of the primary's binlog.
     fn replicate(&self) {
         replicate(&self.bed.database.mysql, &mut self.replica_admin());
     }
 
-    /// Waits until the replica has all that the primary has.
+    /// Waits until the replica has caught up with the primary.
     fn wait_replicated(&self) {
         let end = self.bed.gtids();
         let mut admin = self.replica_admin();
@@ -67,7 +67,7 @@ impl Pair {
         });
     }
 
-    /// Ends replication; what the primary writes from now on the replica lacks.
+    /// Stops replication, so the replica lacks the primary's later writes.
     fn part(&self) {
         let statement = match self.bed.flavor() {
             Flavor::Mysql => "STOP REPLICA",
@@ -76,7 +76,7 @@ impl Pair {
         self.replica_admin().run(statement).unwrap();
     }
 
-    /// The primary is dead: the replica takes its place.
+    /// Promotes the replica after the primary has died.
     fn promote(&self) {
         let statements = match self.bed.flavor() {
             Flavor::Mysql => "STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF",
@@ -99,7 +99,7 @@ impl Pair {
         self.relay_by(&format!("127.0.0.1:{}", self.primary_port()))
     }
 
-    /// A relay that reaches the primary by this address.
+    /// A relay that reaches the primary at this address.
     fn relay_by(&self, primary: &str) -> Relay {
         let dsn = format!(
             "mysql://tailpost:tailpost-pw@{primary},127.0.0.1:{}/",
@@ -117,7 +117,7 @@ impl Pair {
             .collect()
     }
 
-    /// Waits until all that the replica has logged is saved as done.
+    /// Waits until the saved position covers everything that the replica has logged.
     fn wait_saved_to_the_end_of_the_replica(&self, relay: &Relay) {
         let end = gtids(self.bed.flavor(), &mut self.replica_admin());
         eventually(DEADLINE, &format!("saved up to {end}"), || {
@@ -125,7 +125,7 @@ impl Pair {
         });
     }
 
-    /// Started with the operator's word, it relays what the new primary gets, and a later start needs no word.
+    /// Checks that a start with `--accept-gap` relays the new primary's events, and that a later start needs no flag.
     fn goes_on_at_the_operators_word(&self, relay: &mut Relay, values: &[&str]) {
         relay.start_with(&["--accept-gap"]);
         relay.wait_ready();
@@ -166,7 +166,7 @@ fn a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_come
     let load = Load::start_held_by(&[door], plan);
     load.allow(2000);
     eventually(DEADLINE, "2000 committed", || load.committed() >= 2000);
-    // So much, and over so slow a way, that the primary dies in the middle.
+    // Write so much, and read it over so slow a link, that the primary dies while the relay is still reading.
     bed.door.open().unwrap().write_elsewhere(10);
     load.allow(2000);
     eventually(DEADLINE, "4000 committed", || load.committed() >= 4000);
@@ -201,7 +201,7 @@ fn a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica(db: Db)
     let mut app = pair.bed.app();
     app.run("BEGIN").unwrap();
     for row in 0..ROWS {
-        // Too large, all together, to be held until the transaction's end is seen.
+        // Together, the rows are too large to be buffered until the transaction ends.
         app.run(&format!(
             "INSERT INTO outbox (aggregate_id, payload) VALUES ('k', CONCAT('[{row}, \"', REPEAT('x', 900000), '\"]'))"
         ))
@@ -245,7 +245,7 @@ fn a_replica_that_lacks_what_was_relayed_halts_and_names_it(db: Db) {
     relay.wait_not_ready("none of the DSN's servers");
     pair.promote();
     relay.wait_halted(&["does not have", &missing, "--accept-gap"]);
-    // What the new primary does meanwhile makes it no better.
+    // New writes on the new primary do not close the gap.
     pair.app_of_replica().emit(&Event::of("3"));
     relay.start();
     relay.wait_halted(&["does not have", &missing, "--accept-gap"]);
@@ -273,7 +273,7 @@ fn a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it(db: Db) {
     let newest: String = files.last().expect("a file").get(0).unwrap();
     pair.primary_server.kill();
     pair.promote();
-    // A server leaves what it still uses itself, and says no word of it.
+    // Repeat, because a server silently keeps the files that it still uses.
     eventually(DEADLINE, "the older files are purged", || {
         admin.run(&format!("PURGE BINARY LOGS TO '{newest}'")).unwrap();
         let files: Vec<mysql_async::Row> = admin.query("SHOW BINARY LOGS").unwrap();
@@ -293,7 +293,7 @@ fn a_replica_of_mariadb_that_began_as_a_copy_is_gone_on_with() {
     emit(&pair.bed, "1");
     relay.wait_published(1);
     pair.wait_replicated();
-    // As one that was made of a backup: it knows where the primary stood, and its own log has nothing of it.
+    // Like a server restored from a backup: the replica knows the primary's position, but its own binlog is empty.
     pair.part();
     let position = pair.bed.gtids();
     pair.replica_admin()
@@ -309,7 +309,7 @@ fn a_replica_of_mariadb_that_began_as_a_copy_is_gone_on_with() {
     relay.wait_ready();
 }
 
-/// `uuid:7` of `uuid:1-7`, `0-1-7` of MariaDB.
+/// The last GTID: `uuid:7` for `uuid:1-7`, or `0-1-7` on MariaDB.
 fn last_of(gtids: &Gtids) -> String {
     let text = gtids.to_string();
     match text.rsplit_once(':') {
@@ -318,7 +318,7 @@ fn last_of(gtids: &Gtids) -> String {
     }
 }
 
-// The last transaction's time is compared on the replica, and this one has several times.
+// The relay compares the last transaction's time on the replica, and this transaction's events have different times.
 over_each!(a_semi_synchronous_replica_is_followed_after_a_long_transaction: mariadb, mysql);
 fn a_semi_synchronous_replica_is_followed_after_a_long_transaction(db: Db) {
     let pair = Pair::new(db);

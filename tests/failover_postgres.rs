@@ -1,5 +1,5 @@
-//! A standby that is promoted: the pipeline goes on without loss where its slot came along, and says why not where it did
-//! not.
+//! A standby is promoted. If it has the synchronised slot, the pipeline continues without loss. If not, the pipeline
+//! says why it cannot continue.
 
 use std::collections::BTreeSet;
 use std::thread::{self, JoinHandle};
@@ -25,7 +25,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Servers that keep slots in step, which the host's own may be too old for.
+    /// Servers that can synchronise slots. The host's own version may be too old for that.
     fn in_step() -> Self {
         let kind = std::env::var("TAILPOST_TEST_PG_FAILOVER_KIND").unwrap_or_else(|_| "pg17".to_owned());
         Self::of(OwnServer::start(&kind, &[]), STANDBY)
@@ -37,12 +37,12 @@ impl Pair {
         Self { primary, standby, bed }
     }
 
-    /// The standby's addresses, in the bed's database.
+    /// The standby's URLs, with the bed's database.
     fn other(&self) -> Postgres {
         self.standby.addresses().in_database(&self.bed.name)
     }
 
-    /// With both servers in the DSN, the primary first.
+    /// A pipeline with both servers in its DSN, the primary first.
     fn pipeline(&self) -> String {
         let host = |url: &str| url.rsplit(['@', '/']).nth(1).expect("a host").to_owned();
         let (first, second) = (host(&self.bed.postgres.url), host(&self.other().url));
@@ -57,7 +57,7 @@ impl Pair {
         relay
     }
 
-    /// Lets no event be relayed before the standby has it.
+    /// Makes the primary hold each event back until the standby has it.
     fn relay_what_the_standby_has(&self) {
         let slot = self.standby.standby_slot();
         let mut admin = self.bed.admin();
@@ -66,7 +66,8 @@ impl Pair {
         admin.execute("SELECT pg_reload_conf()", &[]).unwrap();
     }
 
-    /// Waits until the slot can be used after a promotion: when the primary's has moved past what the standby needs.
+    /// Waits until the slot is usable after a promotion. For that, the primary's slot must have moved past what the
+    /// standby needs.
     fn wait_in_step(&self) {
         let (mut primary, mut standby) = (self.bed.admin(), connect(&self.other().admin_url));
         let ready = "SELECT synced AND NOT temporary AND invalidation_reason IS NULL FROM pg_replication_slots WHERE slot_name = $1";
@@ -78,7 +79,7 @@ impl Pair {
         });
     }
 
-    /// Keeps the standby from what its primary writes from now on.
+    /// Stops the standby from receiving the primary's later writes.
     fn cut_off(&self) {
         let mut standby = connect(&self.other().admin_url);
         standby.batch_execute("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
@@ -89,7 +90,7 @@ impl Pair {
         });
     }
 
-    /// Ends the primary by a crash and makes the standby the primary. Gives a connection of the application to it.
+    /// Kills the primary and promotes the standby. Returns a connection of the application to the new primary.
     fn fail_over(&self) -> Client {
         self.primary.kill();
         let mut standby = connect(&self.other().admin_url);
@@ -103,7 +104,7 @@ fn payload(connection: u64, number: u64) -> String {
     format!(r#"{{"aggregate_id": "{connection}", "payload": {{"c": {connection}, "n": {number}}}}}"#)
 }
 
-/// Writes events and, in the same transactions, their numbers into a table, until the server is gone.
+/// Writes events until the server is gone. Each transaction also stores its event's number in a table.
 fn write_until_the_end(url: &str, connection: u64) -> JoinHandle<u64> {
     let mut app = connect(url);
     thread::spawn(move || {
@@ -146,7 +147,7 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
     relay.wait_published(500);
     let mut app = pair.fail_over();
     let tried: Vec<u64> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
-    // What is written before the pipeline is back counts as well.
+    // Events that are written before the pipeline is back must arrive too.
     for number in 0..200 {
         app.emit("outbox", &payload(9, number));
     }
@@ -167,7 +168,7 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
             (value["c"].as_u64().unwrap(), value["n"].as_u64().unwrap())
         })
         .collect();
-    // As many as there are, so each once.
+    // The number of records equals the size of the set, so each event arrived once.
     assert_eq!(found.iter().copied().collect::<BTreeSet<_>>(), expected);
     for connection in [0, 1, 2, 9] {
         let of_key = found.iter().filter(|(c, _)| *c == connection);
@@ -175,7 +176,7 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
     }
     assert_eq!(relay.metric("tailpost_accepted_gaps_total", &[]), 0.0);
 
-    // The old primary comes back as if nothing had been, and is the first in the DSN.
+    // The old primary comes back, still as a primary, and is the first server in the DSN.
     pair.primary.up();
     let mut old = bed.app();
     old.emit("outbox", &payload(99, 0));
@@ -185,7 +186,7 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
     app.emit("outbox", &payload(9, 200));
     reader.exactly(expected.len() + 1);
     assert_eq!(relay.saved().map(|saved| saved.timeline), Some(2));
-    // Alone it is no server to go on from, whatever the operator accepts.
+    // The pipeline refuses to continue on the old primary alone, even with `--accept-gap`.
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     relay.rewrite(&bed.fill(OUTBOX));
@@ -306,7 +307,7 @@ fn a_server_that_waits_for_a_standby_is_named_as_the_reason_and_its_connection_k
     set(&mut admin, "ALTER SYSTEM SET synchronized_standby_slots = 'absent'");
     bed.app().emit("outbox", r#"{"payload": 1}"#);
     relay.wait_not_ready("standbys in synchronized_standby_slots (absent) have received them");
-    // It looks each second, says so once, and stays.
+    // The relay checks each second, logs the cause once, and keeps its connection.
     let before: f64 = relay.metric("tailpost_source_lag_bytes", &[]);
     bed.app().emit("outbox", r#"{"payload": 2}"#);
     eventually(DEADLINE, "the monitor has looked again", || {
@@ -333,7 +334,7 @@ fn a_server_process_that_stands_still_for_no_reason_costs_its_connection_and_is_
     rustix::process::kill_process(still, Signal::STOP).unwrap();
     bed.app().emit("outbox", r#"{"payload": 1}"#);
     relay.wait_log("the cause is unknown");
-    // The slot is still that process's.
+    // The suspended process still holds the slot.
     relay.wait_not_ready(&format!("active for pid {walsender}"));
     rustix::process::kill_process(still, Signal::CONT).unwrap();
     relay.wait_settled(1);
@@ -355,7 +356,7 @@ fn an_address_that_leads_to_a_standby_for_a_while_is_waited_out() {
         address.heal();
     };
     let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.url.replace(&primary_at, &address.address())));
-    // At the first start, while it runs, and at a later start.
+    // The address leads to a standby at the first start, while the relay runs, and at a later start.
     for round in 1..=3 {
         if round == 3 {
             relay.stop();

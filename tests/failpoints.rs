@@ -1,12 +1,13 @@
-//! Ends between each two of send, ack, save and confirm, or of send, commit and ack, one after another. Nothing is lost, order
-//! is kept, and what was saved does not come again: exactly once, nothing does.
+//! Kills the relay between each two steps of send, ack, save and confirm, or of send, commit and ack. Nothing is lost,
+//! order is kept, and no event before the checkpoint is repeated. In exactly-once mode, no event at all is repeated.
 
 use crate::support::lives::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, over_each};
 
-/// Each with the number of the hit: first ones meet what a start does, later ones the load.
+/// Failpoints, each with the number of the hit that kills. The first hits occur during the start, later ones under
+/// load.
 const POINTS: &[&str] = &[
     "send:1",
     "send:37",
@@ -18,7 +19,7 @@ const POINTS: &[&str] = &[
     "after_save:1",
     "after_save:3",
 ];
-/// MySQL and MariaDB are told nothing.
+/// Only for PostgreSQL: MySQL and MariaDB take no confirmations.
 const CONFIRMING: &[&str] = &[
     "before_confirm:1",
     "before_confirm:2",
@@ -35,7 +36,7 @@ const COMMITTING: &[&str] = &[
     "ack:1",
     "ack:4",
 ];
-/// Ends with plenty left: what is not written while something is killed is written afterwards.
+/// Large enough to outlast all kills. The rest is written afterwards.
 const PLAN: Plan = Plan {
     connections: 3,
     keys: 60,
@@ -78,19 +79,19 @@ fn exactly_once_killed_between_send_commit_and_ack_it_repeats_nothing(db: Db) {
     assert_ids_stay(records);
 }
 
-/// What a life has come to.
+/// The stage that a run of the relay has reached.
 enum Life<'a> {
-    /// It is to be started.
+    /// The run is about to start.
     Begins,
-    /// At this point.
+    /// The run was killed at this failpoint.
     Killed(&'a str),
 }
 
-/// Has one life after another killed at these points under load, and lets the last one drain. `look` is called in between.
+/// Kills one run after another at these failpoints under load, and lets the last run drain. Calls `look` between runs.
 fn killed_at_each(bed: &Bed, pipeline: &str, points: &[&str], mut look: impl FnMut(Life<'_>, &Relay)) -> Committed {
     bed.kafka.create_topic(&bed.events(), 4, &[]);
     let mut relay = bed.relay(pipeline);
-    // PostgreSQL keeps nothing for a slot that is not made yet.
+    // PostgreSQL keeps no log for a slot that does not exist yet.
     relay.start();
     relay.wait_ready();
     relay.sigkill();
@@ -115,7 +116,7 @@ fn killed_at_each(bed: &Bed, pipeline: &str, points: &[&str], mut look: impl FnM
     committed
 }
 
-/// What the slot has confirmed, where there is one.
+/// The slot's confirmed position; `None` if there is no slot.
 fn confirmed(bed: &Bed) -> Option<u64> {
     match bed {
         Bed::Postgres(bed) => bed.confirmed().map(|confirmed| confirmed.0),
@@ -123,7 +124,7 @@ fn confirmed(bed: &Bed) -> Option<u64> {
     }
 }
 
-/// Whether save and confirmation stand as they must at a point.
+/// Checks the saved and the confirmed position after a kill at this failpoint.
 fn assert_killed_at(point: &str, bed: &Bed, relay: &Relay, start: &Start, confirmed_before: Option<u64>) {
     let (saved, confirmed) = (relay.position(), confirmed(bed));
     let place = saved.as_ref().map(|saved| saved.log_place().offset);

@@ -1,4 +1,4 @@
-//! Which changes of ordinary tables go on, and where to.
+//! Which changes of ordinary tables pass a filter, and where they are sent.
 
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
@@ -25,7 +25,7 @@ fn started(bed: &Bed, filter: &str) -> Relay {
          CREATE TABLE items (id INT PRIMARY KEY, status VARCHAR(20))",
     );
     if bed.db() == Db::Postgres {
-        // As MySQL has it: the old row of a DELETE is in the log.
+        // Log the whole old row of a DELETE, as MySQL does.
         app.run("ALTER TABLE items REPLICA IDENTITY FULL");
     }
     let mut relay = bed.relay(&PIPELINE.replace("<filter>", filter));
@@ -34,7 +34,7 @@ fn started(bed: &Bed, filter: &str) -> Relay {
     relay
 }
 
-/// Keys tell what arrived; an outbox event has its aggregate's id.
+/// The keys show which events arrived. An outbox event's key is its aggregate id.
 fn keys(records: &[Record]) -> Vec<&str> {
     records
         .iter()
@@ -105,7 +105,7 @@ fn changes_that_do_not_meet_the_conditions_are_counted_and_not_sent(db: Db) {
     }
 }
 
-/// The value of a column that is not in the log may be one to keep.
+/// If a column's value is not in the log, it might match the filter, so the change is kept.
 #[test]
 fn what_postgresql_does_not_log_is_kept() {
     let bed = Bed::Postgres(TestBed::new());

@@ -1,4 +1,5 @@
-//! What a start finds that does not fit what was saved: it halts and names both, and goes on only at the operator's word.
+//! If the server does not match the checkpoint at a start, the pipeline halts and names both sides. It continues only
+//! with an operator's flag.
 
 use std::fs;
 
@@ -34,7 +35,7 @@ fn make_slot(bed: &TestBed) {
         .unwrap();
 }
 
-/// Started with this word, it relays what is written from now on, and a later start needs no word.
+/// Checks that a start with this flag relays new events, and that a later start needs no flag.
 fn goes_on_by(bed: &TestBed, relay: &mut Relay, word: &str, values: &[&str]) {
     relay.start_with(&[word]);
     relay.wait_ready();
@@ -63,7 +64,7 @@ fn a_slot_that_was_dropped_and_made_again_halts_and_names_both_positions() {
     let confirmed = bed.confirmed().unwrap().to_string();
     relay.start();
     relay.wait_halted(&[&bed.slot, &saved, &confirmed, "--accept-gap"]);
-    // A second try is no operator's word.
+    // A second start without the flag halts too.
     relay.start();
     relay.wait_halted(&[&saved, &confirmed]);
     goes_on_by(&bed, &mut relay, "--accept-gap", &[r#""before""#, r#""after""#]);
@@ -121,7 +122,7 @@ fn another_servers_checkpoint_is_refused_by_both_identifiers() {
     fs::write(relay.checkpoint_file(), text.replace(&own, "7000000000000000001")).unwrap();
     relay.start();
     relay.wait_halted(&[&own, "7000000000000000001", "--from-slot"]);
-    // No gap in one server's log is meant by that.
+    // `--accept-gap` accepts a gap in the same server's log, not another server.
     relay.start_with(&["--accept-gap"]);
     relay.wait_halted(&[&own, "7000000000000000001"]);
     goes_on_by(&bed, &mut relay, "--from-slot", &[r#""before""#, r#""after""#]);
@@ -210,7 +211,7 @@ fn started_at_latest_it_leaves_out_what_the_slot_still_has() {
     relay.wait_settled(1);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    // Only the first start is meant.
+    // The `start` setting applies only to the first start.
     app.emit("outbox", r#"{"payload": "while it was away"}"#);
     relay.start();
     relay.wait_settled(1);
@@ -229,7 +230,7 @@ fn started_at_an_lsn_it_leaves_out_what_is_before_it() {
     make_slot(&bed);
     let mut app = bed.app();
     app.emit("outbox", r#"{"payload": "before"}"#);
-    // Behind the commit, and with it a record that is no event.
+    // This message is not an event. Its LSN lies after the commit of the first event.
     let start = app.emit("other", "");
     app.emit("outbox", r#"{"payload": "behind"}"#);
     let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", &format!("start: {{lsn: {start}}}, slot: <slot>")));

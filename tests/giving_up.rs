@@ -1,4 +1,4 @@
-//! Deliveries that end without success: by the event's own retry settings, after a time, or by an operator's word.
+//! Deliveries that are given up: by the event's own retry settings, after a time limit, or by an operator's command.
 
 use serde_json::Value;
 
@@ -53,7 +53,8 @@ over_each!(an_event_has_attempts_and_delays_of_its_own);
 fn an_event_has_attempts_and_delays_of_its_own(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|_, _| Answer::Status(500));
-    // The outbox of the tests has no columns for this, so two others stand in. With the sink's own delay the test would not end.
+    // The test outbox has no columns for these settings, so two others stand in. With the sink's own delay, the test
+    // would not end.
     let columns = "columns: {max_attempts: aggregate_type, base_delay_ms: event_type}";
     let relay = started(
         &bed,
@@ -90,7 +91,7 @@ fn an_event_has_attempts_and_delays_of_its_own(db: Db) {
     assert_eq!(["four", "two", "plain", "wrong"].map(attempts), [4, 2, 1, 0]);
 }
 
-/// The target never accepts an event, in a way that does not count towards `max_attempts`.
+/// The target never accepts an event, and its answer does not count towards `max_attempts`.
 fn is_given_up_after_its_time(answer: Answer, status: &str) {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(move |_, _| answer.clone());

@@ -1,4 +1,4 @@
-//! Events as requests: what a target is sent, in which order, how often, and what becomes of events that it does not take.
+//! The HTTP sink: the requests that a target gets, their order, their retries, and what happens to refused events.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -77,7 +77,7 @@ fn an_event_is_a_request_with_its_own_headers_and_bytes(db: Db) {
 over_each!(a_retry_holds_back_its_own_key_and_no_other);
 fn a_retry_holds_back_its_own_key_and_no_other(db: Db) {
     let bed = Bed::new(db);
-    // Key 1 is refused once, and until the last event of key 2 is there, which can come first.
+    // Key 1 is refused at least once, and then until the last event of key 2 has arrived, which may happen first.
     let (seen, was_refused) = (AtomicBool::new(false), AtomicBool::new(false));
     let target = Target::new(move |request, _| {
         if request.text() == "22" {
@@ -152,7 +152,7 @@ fn what_the_target_does_not_take_is_parked_with_why_and_the_rest_goes_on(db: Db)
     ] {
         assert_eq!(relay.dead_lettered(reason), count, "{reason}");
     }
-    // In their order, and each only behind the one before it.
+    // The events are sent in order, each only after the previous one is settled.
     assert_eq!(bodies(&target.requests()), ["1", "2", "2", "3", "3", "4", "5"]);
     let listed = relay.command(&["dlq", "list"], &["--event-id", "3"]).stdout;
     let position = relay.letters("dead.sqlite").remove(2).letter.position;
@@ -210,7 +210,8 @@ fn without_a_place_for_it_an_event_that_is_refused_stops_the_pipeline_before_it(
     relay.wait_published(2);
     let requests = target.requests();
     let bodies = bodies(&requests);
-    // What was done before it comes again as far as it was not saved; nothing behind it came before it was accepted.
+    // Earlier events are repeated if their position was not saved. No later event was sent before the refused one was
+    // accepted.
     assert!(
         bodies.starts_with(&["1", "2"]) && bodies.ends_with(&["2", "3"]),
         "{bodies:?}"
@@ -247,7 +248,7 @@ fn what_was_under_way_at_a_crash_is_sent_again(db: Db) {
     let requests = target.requests();
     let all: HashSet<&str> = bodies(&requests).into_iter().collect();
     assert_eq!(all.len(), 6, "{all:?}");
-    // What was before the held one was saved, or comes once more.
+    // Events before the held one were either saved or are repeated.
     let held = requests.iter().filter(|request| request.text() == "2").count();
     assert_eq!(held, 2);
 }

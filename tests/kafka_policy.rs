@@ -1,4 +1,4 @@
-//! A cluster with rules for new topics.
+//! A cluster with a policy for new topics.
 
 use crate::support::broker_node::BrokerNode;
 use crate::support::server::Postgres;

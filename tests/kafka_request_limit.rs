@@ -68,7 +68,7 @@ fn a_record_over_the_request_limit_follows_the_policy_and_the_others_go_on() {
     relay.checked(0, &["records up to 49"]);
     relay.stop();
 
-    // Without compression, and without a place for dead letters.
+    // Now without compression and without a dead-letter store.
     relay.rewrite(&bed.fill(ANY_OUTBOX));
     relay.start_ready();
     bed.app().emit(&Event::of("7".repeat(60_000)));

@@ -1,4 +1,4 @@
-//! A webhook is told of dead letters: of each that is parked, once, in few requests, and never in the pipeline's way.
+//! A webhook is notified once of each dead letter, in few requests, and never holds up the pipeline.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ fn started(bed: &Bed, pipeline: &str) -> Relay {
     relay
 }
 
-/// It lacks what `strict` asks for.
+/// An event that lacks a field that `strict` requires.
 fn invalid(number: usize) -> Event {
     Event::of("1")
         .id(format!("e{number}"))
@@ -57,7 +57,7 @@ fn json(request: &Request) -> Value {
     serde_json::from_slice(&request.body).expect("JSON")
 }
 
-/// The ids of the letters in a request.
+/// The event ids of the dead letters in a request.
 fn ids(body: &Value) -> Vec<String> {
     let letters = body["letters"].as_array().expect("a list");
     let id = |letter: &Value| letter["event_id"].as_str().expect("an id").to_owned();
@@ -94,7 +94,7 @@ fn a_webhook_that_is_away_is_told_with_the_next_and_holds_nothing_back() {
         assert_eq!(letter[name], value, "{name} in {body:#}");
     }
     assert_eq!(body["pipeline"], bed.name.as_str());
-    // In many transactions: none waits for the webhook.
+    // Write many transactions. None of them waits for the webhook.
     for number in 1..=20 {
         app.emit(&invalid(number));
     }

@@ -41,7 +41,7 @@ fn a_file_has_each_event_in_its_order_and_none_in_part(db: Db) {
     app.emit(&Event::of("2").key("7"));
     relay.wait_published(2);
     relay.sigkill();
-    // As a crash in the middle of a line would leave it.
+    // Leave an incomplete line, as a crash in the middle of a write would.
     let mut file = OpenOptions::new().append(true).open(&path).expect("the file");
     file.write_all(b"{\"topic\":\"orders").expect("write");
     relay.start();
@@ -54,7 +54,7 @@ fn a_file_has_each_event_in_its_order_and_none_in_part(db: Db) {
     assert!(text.contains(r#""value":{"a": [1, 2]}"#), "{text}");
     let lines = lines(&text);
     let values: Vec<&Value> = lines.iter().map(|line| &line["value"]).collect();
-    // The first life's can come again, as far as their place was not saved.
+    // The first run's lines can be repeated if their position was not saved.
     let last = values.last().expect("a line");
     assert_eq!(**last, json!(3));
     assert_eq!((values[0], values[1]), (&json!({"a": [1, 2]}), &json!(2)));
@@ -87,7 +87,7 @@ fn a_file_is_one_process_s() {
 fn standard_output_has_the_events_and_nothing_else() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&PIPELINE.replace("<sink>", "stdout").replace("<config>", ""));
-    // It makes the slot.
+    // This run creates the slot.
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     let mut app = bed.app();
@@ -106,7 +106,7 @@ fn standard_output_has_the_events_and_nothing_else() {
             .spawn()
             .expect("start tailpost")
     };
-    // Whoever read it is gone: that is no end to what is still to be sent.
+    // The reader of the pipe is gone. The run must fail, and keep the unsent events for the next run.
     let mut broken = run(Stdio::piped());
     drop(broken.stdout.take());
     let output = broken.wait_with_output().expect("it ends");

@@ -1,5 +1,5 @@
-//! Where the checkpoint is shared, the slot is held before it is asked where to begin. The source by itself, over a real
-//! server: the test gives the answers.
+//! With a shared checkpoint, the source holds the slot before it asks where to begin. These tests run the source alone
+//! against a real server, and give the answers themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
 
-/// A source in its first connection of a life.
+/// A source during the first connection of a session.
 struct Life {
     running: JoinHandle<(Result<(), SourceError>, LogChannel)>,
     answer: Option<CheckpointAnswer>,
@@ -73,7 +73,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> Life {
     }
 }
 
-/// One connection over this channel.
+/// Runs one connection of the source over this channel.
 fn connect(
     runtime: &Runtime,
     pipeline: &Pipeline,
@@ -97,7 +97,7 @@ impl Life {
         self.answer.take().expect("not answered yet").give(from);
     }
 
-    /// Batches until their events are so many; gives the events' contents with the position behind each.
+    /// Reads batches until there are `count` events. Returns each event's content and the position after it.
     fn events(&mut self, runtime: &Runtime, count: usize) -> Vec<(String, Position)> {
         let mut found = Vec::new();
         while found.len() < count {
@@ -119,7 +119,7 @@ impl Life {
         ended.expect("it ends").expect("no panic")
     }
 
-    /// Ends it; nothing of what it handed over was saved.
+    /// Aborts the source. None of the events that it handed over was saved.
     fn abandon(mut self, runtime: &Runtime) {
         self.running.abort();
         let ended = runtime.block_on(async { tokio::time::timeout(DEADLINE, &mut self.running).await });
@@ -132,7 +132,7 @@ fn make_slot(bed: &TestBed) {
     bed.admin().execute(statement, &[&bed.slot]).unwrap();
 }
 
-/// How long the slot's walsender has been connected; None: nobody has the slot.
+/// How long the slot's walsender has been connected; `None` if the slot is not in use.
 fn held_for(bed: &TestBed) -> Option<Duration> {
     let statement = "SELECT extract(epoch FROM clock_timestamp() - backend_start)::float8 FROM pg_stat_activity \
          JOIN pg_replication_slots ON active_pid = pid WHERE slot_name = $1";
@@ -145,7 +145,7 @@ fn the_slot_is_held_for_as_long_as_the_answer_takes_and_others_do_not_ask() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     make_slot(&bed);
-    // The server's patience is 3 s, and more than a socket takes waits to be read.
+    // The server's timeout is 3 s, and more data waits to be read than the socket can buffer.
     let impatient = format!("{}?options=-c%20wal_sender_timeout%3D3s", bed.postgres.url);
     let pipeline = pipeline(&bed, &OUTBOX.replace("<dsn>", &impatient));
     let large = "x".repeat(100_000);
@@ -172,7 +172,7 @@ fn the_slot_is_held_for_as_long_as_the_answer_takes_and_others_do_not_ask() {
     assert!(events.iter().map(|(content, _)| content).eq(&contents));
     assert_eq!(bed.active_pid(), holder);
     first.stop.cancel();
-    // Nothing was saved, and nobody will save.
+    // Nothing was saved, and nothing will be.
     drop(first.confirmed.take());
     assert!(first.ended(&runtime).0.is_ok());
     assert_eq!(bed.confirmed(), stands_at);
@@ -242,7 +242,7 @@ fn a_missing_slot_is_made_after_the_answer() {
     life.wait_asked(&runtime);
     assert_eq!(bed.confirmed(), None, "there is no slot yet");
     life.answer(None);
-    // It has a reader from its beginning, and a place that events count from only when it is whole.
+    // The slot is active from the start of its creation, but has a confirmed position only when it is complete.
     eventually(DEADLINE, "the slot made", || bed.confirmed().is_some());
     bed.app().emit("outbox", "0");
     assert_eq!(life.events(&runtime, 1)[0].0, "0");
@@ -260,7 +260,7 @@ fn a_slot_that_another_instance_made_meanwhile_is_a_reason_to_ask_anew() {
     life.answer(None);
     let error = life.ended(&runtime).0.expect_err("the slot is another's");
     assert!(matches!(error, SourceError::TakenOver(_)), "{error}");
-    // The next life finds it.
+    // The next session finds the slot.
     let next = begin(&runtime, &pipeline);
     next.wait_asked(&runtime);
     assert!(bed.active_pid().is_some());

@@ -1,18 +1,19 @@
-//! Behaviour over real servers: one binary, a module a behaviour.
+//! Tests against real servers. All are in one test binary, with one module for each behaviour.
 //!
-//! `make test` starts the servers and runs each behaviour once. `make test-all` adds the tests that are marked as ignored for it:
-//! the other databases, and the long tests. By hand, with servers that stay up:
+//! `make test` starts the servers and tests each behaviour once. `make test-all` adds the tests that are marked as
+//! ignored: the other databases, and the long tests. To run tests by hand, with servers that stay up:
 //!
 //! ```sh
 //! make up && eval "$(tools/servers.sh env)" && cargo test --test main
 //! ```
 //!
-//! Tests run at the same time: each has a database, topics and the like of its own, and those that ruin a server have that
-//! to themselves ([`support::server::OwnServer`]). Heavy ones wait for one another ([`support::heavy`]), so that on a small
-//! machine none waits for its deadline in vain.
+//! Tests run in parallel. Each has its own database and topics, called its bed. A test that damages a server starts its
+//! own ([`support::server::OwnServer`]). Heavy tests wait for each other ([`support::heavy`]), so that none misses its
+//! deadline on a small machine.
 //!
-//! What is the same over all databases is one body in a [`support::Bed`], run over each ([`support::over_each`]); what is of
-//! one kind of server only is in its own bed ([`support::TestBed`], [`support::mysql_bed::MysqlBed`]).
+//! Behaviour that is the same on all databases is written once with a [`support::Bed`], and run on each database
+//! ([`support::over_each`]). Behaviour of one kind of server uses that kind's bed ([`support::TestBed`],
+//! [`support::mysql_bed::MysqlBed`]).
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,5 @@
-//! On a managed service, remedies name its parameter group or flag. Real servers are given the services' marks.
+//! On a managed service, remedies name the service's parameter group or flag. The tests imitate each service on a real
+//! server, with the roles and settings by which it is recognised.
 
 use std::os::unix::fs::symlink;
 
@@ -8,7 +9,7 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, OUTBOX, TestBed, variable};
 
-/// `check` and `run` both fail with this remedy, and with none that the service would refuse.
+/// Checks that `check` and `run` both fail with this remedy, and suggest nothing that the service would refuse.
 fn both_say(relay: &mut Relay, remedy: &str) {
     for said in [relay.checked(1, &[]), relay.fails()] {
         assert!(said.contains(remedy), "no `{remedy}` in {said}");
@@ -23,7 +24,7 @@ fn each_postgres_service_is_told_its_own_switch_for_logical_decoding() {
     let server = OwnServer::start("pg17", &[("OPTS", "-c wal_level=replica")]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let setting = |name: &str| format!("ALTER DATABASE {} SET {name} = off", bed.name);
-    // Each mark outranks those before it.
+    // Each service's marker takes precedence over the markers before it.
     for (mark, remedy) in [
         (
             "CREATE ROLE supabase_admin".to_owned(),

@@ -1,4 +1,4 @@
-//! What must not leave the database does not, and what is not as agreed is parked: over the whole way, dead letters too.
+//! Masked values never leave the database, not even in dead letters. Events that fail validation are dead-lettered.
 
 use std::fs;
 
@@ -37,7 +37,7 @@ spec:
   dead_letter: {type: kafka, config: {topic: '<name>.dead'}}
 "#;
 
-/// What an e-mail address must be when it comes to be checked: a hash.
+/// The schema requires the e-mail address to be a hash by the time it is validated.
 const SCHEMA: &str = r#"{
   "$schema": "https://json-schema.org/draft/2020-12/schema",
   "type": "object",
@@ -56,7 +56,7 @@ fn started(bed: &Bed) -> Relay {
     let mut app = bed.app();
     app.run("CREATE TABLE customers (id INT PRIMARY KEY, name VARCHAR(20), email VARCHAR(40), city VARCHAR(20))");
     if bed.db() == Db::Postgres {
-        // As MySQL has it: old rows are in the log as a whole.
+        // Log whole old rows, as MySQL does.
         app.run("ALTER TABLE customers REPLICA IDENTITY FULL");
     }
     let mut relay = bed.relay(PIPELINE).env("MASK_KEY", KEY);
@@ -93,7 +93,7 @@ fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|err| panic!("{text}: {err}"))
 }
 
-/// A letter's payload, of the event that it is made of.
+/// The payload of the event in a dead letter.
 fn payload(bed: &Bed, letter: &Record) -> Value {
     let mut event = parsed(letter.value_text().unwrap());
     let payload = event["payload"].take();
@@ -136,7 +136,7 @@ fn masked_values_leave_by_no_way_and_what_is_not_as_agreed_is_parked(db: Db) {
     let reasons = ["schema_validation_failed", "poison_message"];
     assert_eq!(reasons.map(|reason| relay.dead_lettered(reason)), [4, 1]);
 
-    // It is meant for the other table, as far as the file says.
+    // Only INFO: from the pipeline file alone, the rule may be meant for the other table.
     let line = relay.wait_log("the table has no such column");
     assert!(line.contains("INFO") && line.contains("path="), "{line}");
 

@@ -1,4 +1,4 @@
-//! Memory is bounded by what may be in flight, never by what waits in the log.
+//! Memory is bounded by the in-flight window, and does not grow with the backlog in the log.
 
 use std::time::Duration;
 
@@ -6,14 +6,16 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy, over_each};
 
-/// Beside the program's code, which a development build has several times that of a release, more with each dependency: 8 MiB
-/// in flight, and what the client and the allocator take, which holds records and the requests that are made of them at once:
-/// 13 to 22 MB were seen where the test ran by itself, and 28 MB beside others that keep the broker busy. The whole of a release is
-/// what `make bench` measures.
+/// The limit for resident memory without the program's code. The code is left out because a development build has
+/// several times as much as a release, and more with each dependency.
+///
+/// The limit covers 8 MiB in flight, the allocator, and the Kafka client, which holds both the records and their
+/// requests. Measured: 13 to 22 MB with the test alone, and 28 MB while other tests kept the broker busy. `make bench`
+/// measures the total for a release build.
 const BOUND: u64 = 32 << 20;
-/// Ten times what may be in flight, and twice the bound; `make bench` drains more.
+/// Ten times the in-flight window, and twice the bound. `make bench` drains a larger backlog.
 const BACKLOG: u32 = 200_000;
-/// For what keeps both cores busy on a machine that others use too.
+/// The deadline for a step that keeps two cores busy, even on a shared machine.
 const LONG: Duration = Duration::from_secs(300);
 
 fn assert_small(relay: &Relay) {
@@ -29,7 +31,7 @@ fn assert_small(relay: &Relay) {
     );
 }
 
-/// `count` events in one transaction each thousand, with a payload of so many bytes.
+/// Writes `count` events with `payload` bytes each, a thousand in each transaction.
 fn fill(bed: &Bed, count: u32, payload: u32) {
     let each = 1000;
     let statement = match bed.db() {
@@ -82,7 +84,7 @@ fn a_gigabyte_that_waits_for_a_broker_takes_little_memory() {
     fill(&bed, 50_000, 20_000);
     wait_full(&relay, &bed);
     assert_small(&relay);
-    // Gone in place of frozen.
+    // Now the broker is dead instead of frozen.
     broker.kill();
     frozen.thaw();
     relay.wait_not_ready("no Kafka broker answers");
@@ -92,9 +94,9 @@ fn a_gigabyte_that_waits_for_a_broker_takes_little_memory() {
     eventually(LONG, "some of it published", || relay.published() >= 10_000);
 }
 
-/// As many bytes are in flight as may be, and stay so while the server hears from us some times.
+/// Waits until the in-flight window is full, and then while the server gets several status updates.
 fn wait_full(relay: &Relay, bed: &Bed) {
-    // The gauge is a turn of work behind.
+    // The gauge lags by one turn of the relay's loop.
     eventually(LONG, "as much in flight as may be", || {
         relay.metric("tailpost_in_flight_bytes", &[]) > 8e6
     });
@@ -119,7 +121,7 @@ fn an_idle_pipeline_keeps_one_kafka_client() {
     relay.wait_ready();
     let one_client = |relay: &Relay| eventually(DEADLINE, "one client is left", || relay.threads("rdk:main") == 1);
     one_client(&relay);
-    // Each new topic is asked about by another client, which is let go.
+    // A separate client asks about each new topic, and is then dropped.
     for count in 1..=2 {
         bed.app().emit(&Event::of("1").event_type(format!("t{count}")));
         relay.wait_published(count);

@@ -1,4 +1,5 @@
-//! A change-over from a Debezium connector that runs, under load. `make test-debezium` fetches it and runs these.
+//! Migration from a running Debezium connector, under load. `make test-debezium` downloads Debezium and runs these
+//! tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,10 +19,10 @@ use crate::support::{DEADLINE, TestBed, eventually};
 const DDL: &str =
     "id char(36) PRIMARY KEY, aggregatetype varchar(255), aggregateid varchar(255), type varchar(255), payload text";
 const KEYS: u64 = 8;
-/// Events before the switch, and after it.
+/// Number of events before the switch, and again after it.
 const SOME: u64 = 500;
 
-/// Inserts one event a transaction, with its number as the payload, until it is stopped.
+/// Inserts one event in each transaction, with its number as the payload, until it is stopped.
 struct Load {
     committed: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -53,7 +54,7 @@ impl Load {
         self.committed.load(Ordering::Relaxed)
     }
 
-    /// How many were committed.
+    /// Stops the load, and returns the number of committed events.
     fn stop(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the load");
@@ -61,7 +62,7 @@ impl Load {
     }
 }
 
-/// The router's options that keep its topics in the plot.
+/// The connector's options, with the router's topics inside the plot.
 fn config(plot: &Plot, own: Value) -> Value {
     let mut config = json!({
         "tasks.max": "1",
@@ -81,7 +82,8 @@ fn number(record: &Record) -> u64 {
     record.value_text().expect("a value").parse().expect("a number")
 }
 
-/// Each event at least once, and of each key the first copies in order. Gives how many came again.
+/// Checks that each event arrived at least once, and that each key's first deliveries are in order. Returns the number
+/// of repeats.
 fn assert_none_lost(records: &[Record], committed: u64) -> usize {
     let mut seen = vec![false; usize::try_from(committed).expect("a count")];
     let mut next: Vec<u64> = (0..KEYS).collect();
@@ -103,7 +105,7 @@ fn assert_none_lost(records: &[Record], committed: u64) -> usize {
     records.len() - seen.len()
 }
 
-/// The connector, converted: the pipeline file's text, with the database's password in it.
+/// Converts the connector. Returns the pipeline file's text, with the database password filled in.
 fn converted(connect: &Connect, password: &str) -> String {
     let worker = connect.worker_file();
     let ended = tailpost([
@@ -122,7 +124,7 @@ fn wait_sent(plot: &Plot, count: u64) {
     reader.until("events of Debezium's", |records| records.len() as u64 >= count);
 }
 
-/// Goes on with tailpost under the same load, and holds both sides' records against what was committed.
+/// Continues with tailpost under the same load, and compares the records of both tools with the committed events.
 fn go_on(plot: &Plot, mut relay: Relay, load: Load) {
     relay.start();
     relay.wait_ready();
@@ -138,7 +140,7 @@ fn go_on(plot: &Plot, mut relay: Relay, load: Load) {
     println!("{committed} events, {repeated} of them again");
 }
 
-/// PostgreSQL's slot is taken over where it stands, even of a worker that was killed.
+/// PostgreSQL's slot is taken over at its current position, even from a worker that was killed.
 #[test]
 #[ignore = "fetches Debezium: make test-debezium"]
 fn a_slot_is_taken_over_under_load() {
@@ -175,7 +177,7 @@ fn a_slot_is_taken_over_under_load() {
     go_on(&bed, relay, load);
 }
 
-/// MySQL's offset is imported from what the worker answers.
+/// MySQL's position is imported from the offsets that the worker reports.
 #[test]
 #[ignore = "fetches Debezium: make test-debezium"]
 fn an_offset_is_taken_over_under_load() {
@@ -203,7 +205,7 @@ fn an_offset_is_taken_over_under_load() {
     });
     let connect = Connect::start(&bed.kafka.brokers, &bed.name, &config(&bed, own));
     let mut observer = bed.admin();
-    // No other reader is the administrator's.
+    // No other binlog reader logs in as the administrator.
     let readers = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{}' AND command LIKE 'Binlog Dump%'",
         admin.user().unwrap()

@@ -48,7 +48,7 @@ fn rows_of_child_tables_arrive_as_the_parents() {
     bed.run("CREATE UNLOGGED TABLE chunks.d () INHERITS (o)");
     relay.wait_not_captured(&["an unlogged table", "SET LOGGED"]);
     relay.stop();
-    // Nothing is left to say whose child it was.
+    // After the drop, the catalog no longer shows the table's parent.
     bed.run(&(insert("chunks.c", 5) + "DROP TABLE chunks.c, chunks.d"));
     relay.start();
     relay.wait_halted(&["`chunks.c`", "was dropped since"]);
@@ -113,7 +113,7 @@ fn an_open_transaction_and_a_restart_cost_a_new_table_no_row() {
     slow.batch_execute(&format!("BEGIN; {}", insert("o_b", 3))).unwrap();
     relay.start();
     relay.wait_log(ADDED);
-    // Only the log has this row. The other outbox is not held up, and takes the checkpoint past it.
+    // Only the log has this row. The other outbox is not held up, and moves the checkpoint past the row.
     bed.run(&(insert("o_b", 4) + "DELETE FROM o_b WHERE payload = '4';" + &insert("o_a", 1)));
     relay.wait_published(1);
     relay.stop();

@@ -1,4 +1,4 @@
-//! An application that updates its outbox, and what the processor's `on_update` says of that.
+//! An application updates its outbox rows, and the processor's `on_update` decides what happens.
 
 use crate::support::cli::tailpost;
 use crate::support::mysql::{Engine, Flavor};
@@ -56,7 +56,7 @@ impl Bed {
         }
     }
 
-    /// The pipeline's file with another word.
+    /// Rewrites the pipeline file with another value of `on_update`.
     fn rewrite(&self, relay: &mut Relay, on_update: &str) {
         let text = match self {
             Self::Postgres(bed) => bed.fill(&pipeline(on_update)),
@@ -96,7 +96,7 @@ fn by_warn_updates_are_counted_and_the_log_says_so_once(db: Db) {
     relay.start();
     relay.wait_ready();
     bed.run(&[THREE, UPDATE, "DELETE FROM outbox WHERE number = 1", FOURTH]);
-    // PostgreSQL leaves out what the publication does.
+    // PostgreSQL does not send the delete, because the publication leaves deletes out.
     let deleted = u64::from(db != Db::Postgres);
     relay.wait_settled(7 + deleted);
     assert_eq!(relay.published(), 4);

@@ -1,4 +1,4 @@
-//! One order: that of the commits, and a key's partition is the one that Java's clients would choose.
+//! Events arrive in commit order, and each key goes to the partition that Java clients would choose.
 
 use tailpost::model::position::LogPlace;
 
@@ -19,7 +19,7 @@ fn interleaved_transactions_come_in_the_order_of_their_commits_and_come_once(db:
         a.begin();
         a.emit(&event(1));
         b.emit(&event(2));
-        // Relayed and done with while the other is open.
+        // This event is relayed and done while the other transaction is still open.
         count += 1;
         relay.wait_published(count);
         done.extend(bed.done(&relay));
@@ -50,7 +50,7 @@ fn interleaved_transactions_come_in_the_order_of_their_commits_and_come_once(db:
     assert_eq!(values, expected);
 }
 
-/// Java's: `org.apache.kafka.common.utils.Utils.murmur2`.
+/// The hash function of Java clients: `org.apache.kafka.common.utils.Utils.murmur2`.
 fn murmur2(data: &[u8]) -> i32 {
     const M: u32 = 0x5bd1_e995;
     let mut h = 0x9747_b28c ^ data.len() as u32;
@@ -73,7 +73,7 @@ fn murmur2(data: &[u8]) -> i32 {
 
 #[test]
 fn a_keys_partition_is_the_one_of_java_clients() {
-    // Vectors of Kafka's own UtilsTest.
+    // Test vectors from Kafka's own UtilsTest.
     for (text, hash) in [
         ("21", -973_932_308),
         ("foobar", -790_332_482),

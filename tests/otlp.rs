@@ -32,7 +32,7 @@ spec:
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-/// The context of a span of that trace with this number.
+/// The `traceparent` of the span with this number in the test's trace.
 fn traceparent(span: u64, flags: &str) -> String {
     format!("00-{TRACE}-{span:016x}-{flags}")
 }
@@ -75,7 +75,7 @@ fn spans(collector: &Target) -> Vec<(Span, BTreeMap<String, String>)> {
     with_attributes.collect()
 }
 
-/// All records that a collector took, and their attributes.
+/// All log records that a collector got, and their attributes.
 fn logs(collector: &Target) -> Vec<(LogRecord, BTreeMap<String, String>)> {
     let mut all = Vec::new();
     for request in collector.requests() {
@@ -267,13 +267,13 @@ fn a_collector_that_does_not_answer_does_not_hold_up_a_stop() {
     relay.wait_log("did not accept the last spans");
 }
 
-/// The pipeline of any database, whose dispatch records go to the collector that is named elsewhere.
+/// A pipeline for any database that exports dispatch records, but does not name the collector.
 fn with_logs() -> String {
     format!("{ANY_OUTBOX}  dispatches: {{type: otlp}}\n")
         .replace("raw_payload: true", "raw_payload: true, columns: {trace: event_type}")
 }
 
-/// The same, to this one.
+/// Like `with_logs`, but names this collector.
 fn with_logs_to(collector: &str) -> String {
     with_logs().replace(
         "{type: otlp}",
@@ -302,7 +302,7 @@ fn each_delivery_is_a_log_record(db: Db) {
     app.emit(&Event::of("2").id("b").key("7").event_type("placed"));
     relay.wait_published(1);
     drain(&mut relay);
-    // PostgreSQL sends nothing again that was confirmed to it.
+    // PostgreSQL never sends confirmed events again, so only MySQL can be rewound.
     let is_rewound = db == Db::Mysql;
     if is_rewound {
         fs::write(relay.checkpoint_file(), before).expect("set it back");
@@ -379,7 +379,7 @@ fn attempts_that_fail_and_replays_are_log_records() {
     };
     let ended = replay(&[]);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
-    // Where the file names no collector, the command line does.
+    // If the file names no collector, the command line must.
     let text = fs::read_to_string(relay.pipeline_file()).expect("the file");
     let named = format!(", config: {{endpoint: '{}'}}", collector.url());
     fs::write(relay.pipeline_file(), text.replace(&named, "")).expect("write the file");
@@ -423,7 +423,7 @@ fn a_collector_of_logs_that_is_away_holds_back_nothing(db: Db) {
     let collector = free_address();
     relay.start_with(&["--otlp", &format!("http://{collector}")]);
     relay.wait_ready();
-    // More than wait in the queue and in one request.
+    // More records than fit in the queue and in one request.
     let events: Vec<Event> = (0..35_000)
         .map(|number| Event::of(number.to_string()).key("7"))
         .collect();
@@ -435,7 +435,7 @@ fn a_collector_of_logs_that_is_away_holds_back_nothing(db: Db) {
     eventually(DEADLINE, "what found no room is counted", || lost(&relay) > 0);
     relay.wait_log("dispatch records are lost");
 
-    // What waited is there when it is.
+    // The queued records arrive once the collector is up.
     let collector = Target::at(collector, |request, before| match request.path.as_str() {
         "/v1/logs" if before < 3 => Answer::Full(503, "retry-after: 0\r\n".to_owned(), String::new()),
         _ => Answer::Status(200),

@@ -1,4 +1,5 @@
-//! Servers that go away, crash or fall silent, and come back: nothing is lost, order is kept, and nobody restarts anything.
+//! Servers stop, crash or fall silent, and come back. Nothing is lost, order is kept, and the relay needs no manual
+//! restart.
 
 use crate::support::broker_proxy::BrokerProxy;
 use crate::support::kafka::Record;
@@ -16,20 +17,20 @@ const PLAN: Plan = Plan {
     batch: 20,
 };
 
-/// One event, by this life as its `count`th.
+/// Writes one event, and waits until the current run has published `count` events.
 fn publish(bed: &Bed, relay: &mut Relay, count: u64) {
     bed.app().emit(&Event::of("{}").key("1"));
     relay.wait_published(count);
 }
 
-/// Lets a share of the load be written and waits until some of it is through.
+/// Allows `more` messages of the load, and waits until some of them are published.
 fn under_way(relay: &Relay, load: &Load, more: u64) {
     load.allow(more);
     let enough = relay.published() + more / 4;
     eventually(DEADLINE, "the load is under way", || relay.published() >= enough);
 }
 
-/// How the log says that the server shuts down.
+/// The log text that shows that the server shuts down.
 fn shutting_down(db: Db) -> &'static str {
     match db {
         Db::Postgres => "the server is shutting down",
@@ -114,7 +115,7 @@ fn a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing(db:
     let broker = OwnServer::kafka("");
     let bed = Bed::with(db, None, Some(&broker));
     bed.kafka.create_topic(&bed.events(), 4, &[]);
-    // Requests run into their timeout, a minute by default, again and again.
+    // Shorten the timeout, which is a minute by default, so that requests time out again and again.
     let impatient = "brokers: '<brokers>', client_conf: {socket.timeout.ms: 2000}";
     let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers: '<brokers>'", impatient));
     relay.start();
@@ -144,7 +145,8 @@ fn a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing(db:
     // At least once allows that; `exactly_once` has its own tests with a killed broker.
     account.assert_sound();
     let repeated = relay.count_log("did not report the offset");
-    // Said once each time, whatever the number of requests that failed; so impatient, it may find a busy broker away too.
+    // Each outage is logged once, however many requests failed. With this short timeout, a busy broker can count as an
+    // outage too.
     assert!(relay.count_log(away) >= 2, "{}", relay.log());
     assert_eq!(
         relay.count_log(away),
@@ -165,7 +167,7 @@ fn a_broker_that_is_away_at_the_start_and_a_topic_that_nobody_makes_are_waited_f
     relay.start();
     let away = format!("no Kafka broker answers at {}", bed.kafka.brokers);
     relay.wait_not_ready(&away);
-    // The slot is made meanwhile.
+    // The slot is created although the broker is down.
     relay.wait_log("streaming");
     bed.app().emit("outbox", &message("Order", "1", "Created", "1"));
     eventually(DEADLINE, "the event is there", || {
@@ -206,7 +208,7 @@ fn a_cluster_that_names_no_broker_for_a_moment_is_found_again_for_transactions()
     nameless_for_a_moment(", exactly_once: true", "Kafka");
 }
 
-/// What clients learn then makes them drop all brokers that they know; `trouble` is what they say when it has come to that.
+/// Metadata without brokers makes clients drop all brokers that they know. `trouble` is the text that they then log.
 fn nameless_for_a_moment(more: &str, trouble: &str) {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
@@ -215,7 +217,7 @@ fn nameless_for_a_moment(more: &str, trouble: &str) {
     for topic in ["events", "more"] {
         bed.kafka.create_topic(&bed.topic(topic), 1, &[]);
     }
-    // The second topic is asked about by the client for topics, which knows its brokers from the first.
+    // The metadata client asks about the second topic. It learned its brokers when it asked about the first.
     let by_key = ANY_OUTBOX
         .replace("topic: '<topic>'", "topic: '<name>.${event_type}'")
         .replace("brokers: '<brokers>'", &format!("brokers: '{}'{more}", proxy.address()));
@@ -239,7 +241,7 @@ fn nameless_for_a_moment(more: &str, trouble: &str) {
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0, "{}", relay.log());
 }
 
-/// A partition that is just being made refuses one batch and takes the next one.
+/// A partition that is still being created can refuse one batch and accept the next.
 #[test]
 fn topics_that_are_made_on_the_way_get_each_event_once() {
     let bed = Bed::new(Db::Postgres);
@@ -267,7 +269,7 @@ fn topics_that_are_made_on_the_way_get_each_event_once() {
 #[test]
 fn a_batch_that_is_refused_before_one_that_is_taken_is_sent_again() {
     let (ids, restarts) = refused_before_one_that_is_taken("");
-    // The second one was there already.
+    // The second event was already written, so it is repeated.
     assert_eq!(ids, [2, 1, 2]);
     assert_eq!(restarts, 1.0);
 }
@@ -278,7 +280,7 @@ fn a_batch_that_is_refused_before_one_that_is_taken_is_sent_again_in_transaction
     assert_eq!(ids, [1, 2]);
 }
 
-/// The client takes the refused batch for written, since the one behind it was.
+/// The client assumes that the refused batch was written, because the next one was.
 fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
@@ -336,11 +338,11 @@ fn a_silent_server_is_noticed_and_read_again_when_it_wakes(db: Db) {
     relay.start();
     relay.wait_ready();
     publish(&bed, &mut relay, 1);
-    // Its connections stay open, as those of a machine that is gone do.
+    // The server's connections stay open, like those of a machine that has disappeared.
     let frozen = server.freeze();
     relay.wait_log(match db {
         Db::Postgres => "the server was silent for",
-        // The lock's connection is asked more often than the stream can be silent.
+        // The lock's connection is checked more often than the stream's silence timeout, so it notices first.
         Db::Mysql | Db::Mariadb => "the server did not answer for",
     });
     relay.wait_not_ready("waiting: ");

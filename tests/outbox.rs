@@ -1,4 +1,4 @@
-//! What becomes of an outbox message or row: value, key, topic, headers, and what is no event.
+//! How an outbox message or row becomes a record's value, key, topic and headers, and which ones are not events.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ fn started(bed: &TestBed, pipeline: &str) -> Relay {
     relay
 }
 
-/// By the aggregate's id.
+/// The records by key, which is the aggregate id.
 fn by_key(records: &[Record]) -> BTreeMap<&str, &Record> {
     let keyed = records.iter().map(|record| (record.key_text().expect("a key"), record));
     keyed.collect()
@@ -360,7 +360,7 @@ fn several_outboxes_of_one_pipeline_have_processors_and_columns_of_their_own() {
             header("df-event-type", "captured"),
         ]
     );
-    // Without raw_payload it comes in the sink's envelope.
+    // Without raw_payload, the payload arrives in the sink's envelope.
     let envelope: serde_json::Value = serde_json::from_slice(audit.value.as_deref().unwrap()).unwrap();
     assert_eq!(envelope["after"], serde_json::json!({"user": 1}));
     assert_eq!(envelope["op"], "c");
@@ -421,7 +421,7 @@ fn a_column_that_is_null_or_empty_has_the_outcome_of_such_a_member() {
     for other in columns {
         for (json, text) in [("null", "NULL"), (r#""""#, "''")] {
             if (other, text) == ("payload", "''") {
-                continue; // no JSON
+                continue; // not valid JSON
             }
             let value_of = |column: &str| match column {
                 _ if column == other => (json, text),

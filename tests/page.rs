@@ -29,7 +29,7 @@ const PHONE: Screen = Screen {
     ..LIGHT
 };
 
-/// A pipeline to an HTTP target, which tries each event again without end.
+/// A pipeline to an HTTP target that retries each event without limit.
 fn pipeline(bed: &Bed, name: &str, target: &Target) -> String {
     let retry = "{max_attempts: unlimited, base_delay: 100ms, max_delay: 1s}";
     let (url, slot) = (target.url(), format!("<name>_{}", name.replace('-', "_")));
@@ -46,12 +46,12 @@ spec:
     ))
 }
 
-/// The page without its reloading, which would replace it while a test reads it.
+/// The page's address with automatic reloading off. A reload would replace the page while a test reads it.
 fn address(relay: &Relay) -> String {
     format!("http://{}/?refresh=off", relay.http())
 }
 
-/// A header of the page.
+/// A response header of the page.
 fn header(relay: &Relay, name: &str) -> Option<String> {
     let mut stream = TcpStream::connect(relay.http()).expect("it listens");
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("asked");
@@ -62,7 +62,7 @@ fn header(relay: &Relay, name: &str) -> Option<String> {
     })
 }
 
-/// Whether there are such elements, and all are seen without scrolling.
+/// Whether the selector finds elements, and all are visible without scrolling.
 fn are_on_the_screen(browser: &mut Browser, selector: &str) -> bool {
     let boxes = format!("[...document.querySelectorAll('{selector}')].map(e => e.getBoundingClientRect())");
     let is_seen = "b => b.height > 0 && b.top >= 0 && b.bottom <= innerHeight && b.right <= innerWidth";
@@ -124,7 +124,7 @@ fn one_pipeline_shows_where_its_events_wait_and_why() {
     );
     assert_eq!(browser.value("performance.getEntriesByType('resource').length"), 0);
 
-    // The plain address follows the pipeline by itself.
+    // Without `refresh=off`, the page updates itself.
     browser.open(&format!("http://{}/", relay.http()));
     target.behave(|_, _| Answer::Status(200));
     browser.wait_for("document.title == 'tailpost: 1 of 1 ready'");

@@ -1,4 +1,5 @@
-//! Pipelines that an operator holds back: nothing more is published, nothing is lost or doubled, and who may do it.
+//! Pausing a pipeline: nothing more is published, nothing is lost or repeated, and only permitted requests can pause
+//! it.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -132,7 +133,7 @@ fn a_pause_beyond_stall_timeout_gives_the_connection_back_until_it_goes_on(db: D
     relay.start();
     relay.wait_ready();
     pause(&relay, &bed);
-    // More than the way to the relay holds, so that the source finds no room.
+    // More data than the channel to the relay holds, so that the source blocks.
     let large = vec![Event::of(format!("\"{}\"", "x".repeat(20_000))); 100];
     let mut app = bed.app();
     for _ in 0..10 {
@@ -149,7 +150,7 @@ fn a_pause_beyond_stall_timeout_gives_the_connection_back_until_it_goes_on(db: D
     bed.reader(&["events"]).exactly(1000);
 }
 
-/// Sends a pause with these headers; gives the answer's code and text.
+/// Sends a POST request with these headers. Returns the response's status code and body.
 fn post(relay: &Relay, path: &str, headers: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(relay.http()).expect("it listens");
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

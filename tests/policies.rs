@@ -1,4 +1,5 @@
-//! An event that cannot go its way, among many that can: what the policy says happens to it, and nothing to the others.
+//! One undeliverable event among many good ones: the error policy applies to that event, and the others are not
+//! affected.
 
 use crate::support::mysql::{Engine, Script};
 use crate::support::mysql_bed::MysqlBed;
@@ -23,7 +24,7 @@ spec:
 fn pipeline(bed: &Bed, policy: &str, client_conf: &str) -> String {
     let pipeline = match bed.db() {
         Db::Postgres => PIPELINE.to_owned(),
-        // With the table of events that lack a field.
+        // Also select the table for events that lack a field.
         Db::Mysql | Db::Mariadb => PIPELINE.replace("<outbox>", "tables: ['<name>.*']"),
     };
     bed.fill(&pipeline)
@@ -49,7 +50,7 @@ fn unroutable() -> Event {
     Event::of(r#""cell-1""#).event_type("")
 }
 
-/// Without a payload; of a row that means a table without such a column.
+/// An event without a payload. As a row, it goes to a table without a payload column.
 fn invalid() -> Event {
     Event::default().event_type("events").key("cell-2")
 }
@@ -83,7 +84,7 @@ fn write(bed: &Bed, events: &[Event]) {
     app.commit();
 }
 
-/// Batches become as large as they may, which is more than the topic takes unless its limit is known.
+/// A setting that fills batches. A full batch is over the topic's limit, unless the relay knows that limit.
 const GATHERING: &str = "linger.ms: 100";
 
 fn new_bed(db: Db) -> Bed {
@@ -106,7 +107,7 @@ fn started(db: Db, policy: &str) -> (Bed, Relay) {
     (bed, relay)
 }
 
-/// The numbers that arrived, each as a payload.
+/// The payloads that arrived, parsed as numbers.
 fn arrived(bed: &Bed, count: usize) -> Vec<usize> {
     let mut reader = bed.reader(&["events"]);
     let records = reader.exactly(count).iter();
@@ -124,7 +125,7 @@ fn by_skip_the_others_arrive_in_order_and_each_is_counted_by_its_reason(db: Db) 
     events.insert(400, invalid());
     events.insert(200, unroutable());
     write(&bed, &events);
-    // And as transactions of their own, without others around them.
+    // Write the bad events again, each alone in its own transaction.
     for event in [
         unroutable(),
         invalid(),
@@ -217,7 +218,7 @@ fn rows_over_the_sources_limit_are_rejected_only_where_they_are_events(db: Db) {
     for statement in [
         "INSERT INTO outbox (event_type, payload) VALUES ('events', '1')",
         "INSERT INTO outbox (event_type, payload) VALUES ('events', <large>)",
-        // Of three rows the one in the middle.
+        // Only the second of three rows is too large.
         "INSERT INTO outbox (event_type, payload) VALUES ('events', '2'), ('events', <large>), ('events', '3')",
         "UPDATE outbox SET payload = <large> WHERE number = 1",
         "INSERT INTO other (event_type, payload) VALUES ('events', <large>)",
@@ -237,7 +238,7 @@ fn rows_over_the_sources_limit_are_rejected_only_where_they_are_events(db: Db) {
     assert_eq!(values, ["1", "2", "3", "4"]);
 }
 
-/// Halts at the culprit in the middle of one transaction, then goes on behind it by `skip`.
+/// Checks that the pipeline halts at the bad event in the middle of a transaction, and continues after it with `skip`.
 fn halts_exactly_at(db: Db, culprit: Event, reason: &str, texts: &[&str]) {
     let (bed, mut relay) = started(db, "halt");
     let mut events: Vec<Event> = (0..COUNT).map(good).collect();
@@ -246,7 +247,7 @@ fn halts_exactly_at(db: Db, culprit: Event, reason: &str, texts: &[&str]) {
     let policy = format!("policy errors.{reason}: halt");
     relay.wait_halted(&[texts, &[policy.as_str()]].concat());
     assert_eq!(arrived(&bed, 500), (0..500).collect::<Vec<_>>());
-    // It stays so.
+    // A restart halts again.
     relay.start();
     relay.wait_halted(texts);
     arrived(&bed, 500);
@@ -299,7 +300,8 @@ fn a_culprit_that_was_mended_is_sent_and_nothing_is_doubled(db: Db) {
     assert_eq!(lengths, [1, 1, 1, 1, 1, TOPIC_LIMIT + 10_002, 1, 1, 1, 1, 1]);
 }
 
-/// The topic's limit is lowered while it runs, so that the broker refuses whole batches, the innocent with the culprit.
+/// The topic's limit is lowered while the relay runs, so the broker refuses whole batches, including their good
+/// records.
 fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
     let bed = new_bed(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -331,7 +333,7 @@ fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
         assert_eq!(relay.published(), COUNT as u64);
     }
     assert_eq!(relay.skipped("rejected"), 1);
-    // Those that were acked since the last boundary come again; the first times are in order.
+    // Records that were acknowledged since the last boundary are repeated, but the first deliveries are in order.
     let mut reader = bed.reader(&["events"]);
     let mut first_times: Vec<usize> = Vec::new();
     for record in reader.all() {
@@ -343,7 +345,7 @@ fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
     }
     assert_eq!(first_times, (0..COUNT).collect::<Vec<_>>());
     let count = reader.records.len();
-    // It has come to rest: what comes later goes in batches again.
+    // The search has ended: later records are sent in batches again.
     let restarts = relay.metric("tailpost_restarts_total", &[]);
     assert!(restarts <= 6.0, "{restarts} lives for one culprit");
     let published = relay.published();

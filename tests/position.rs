@@ -1,4 +1,5 @@
-//! `tailpost position`: what is saved is shown, moved to another store and set by hand, and a pipeline goes on from there.
+//! `tailpost position` shows the checkpoint, moves it to another store or sets it by hand, and the pipeline continues
+//! from there.
 
 use std::ffi::OsString;
 use std::fs;
@@ -22,19 +23,19 @@ fn position(stdin: &str, command: &str, file: &Path, state: &Path, arguments: &[
     tailpost_reading(stdin, all)
 }
 
-/// The same with the file and the state folder of a connector.
+/// Like `position`, with a relay's pipeline file and state folder.
 fn of(relay: &Relay, stdin: &str, command: &str, arguments: &[&str]) -> Ended {
     position(stdin, command, &relay.pipeline_file(), &relay.state_dir(), arguments)
 }
 
-/// The same, which must go well; gives what it wrote.
+/// Like `of`, but the command must succeed. Returns its output.
 fn done(relay: &Relay, stdin: &str, command: &str, arguments: &[&str]) -> String {
     let ended = of(relay, stdin, command, arguments);
     assert_eq!(ended.code, 0, "{command} {arguments:?}: {ended:?}");
     ended.stdout
 }
 
-/// A pipeline file whose servers are nowhere, for what needs none.
+/// A pipeline file whose servers do not exist, for commands that need none.
 struct Offline {
     folder: tempfile::TempDir,
 }
@@ -119,7 +120,7 @@ fn nothing_saved_is_shown_as_that_and_not_exported() {
         1,
         &["pipeline `orders` has no position in file"],
     );
-    // Looking leaves nothing behind.
+    // Commands that only read create no files.
     assert!(!offline.state("state").exists());
 }
 
@@ -157,7 +158,7 @@ fn what_is_imported_is_shown_and_exported_again_byte_for_byte() {
 fn a_saved_position_is_overwritten_only_on_purpose() {
     let offline = Offline::new();
     assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
-    // The same once more is no change.
+    // Importing the same position again changes nothing, and is allowed.
     assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
     let other = document(0x20);
     refused(
@@ -168,7 +169,7 @@ fn a_saved_position_is_overwritten_only_on_purpose() {
     assert!(offline.export("state").contains("\"0/10\""));
     let replaced = offline.run(&other, "import", "state", &["--replace"]);
     assert!(replaced.stdout.contains("before: 0/10\n") && replaced.stdout.contains("now: 0/20\n"));
-    // One that cannot be read is one, too.
+    // A damaged checkpoint also needs `--replace`.
     let path = offline.state("state").join("orders.json");
     fs::write(&path, "{\"version\"").unwrap();
     refused(&offline.run("", "show", "state", &[]), 1, &["is damaged"]);
@@ -252,7 +253,7 @@ fn setting_needs_the_operators_word_and_one_place_of_the_right_kind() {
         let ended = offline.run("", "set", "state", arguments);
         assert_eq!(ended.code, 2, "{arguments:?}: {ended:?}");
     }
-    // Whose log it is only the server knows; where it cannot be asked, nothing was touched.
+    // Only the server can say which log a position belongs to. If it is unreachable, nothing is changed.
     refused(
         &offline.run("", "set", "state", &["--lsn", "0/10", "--accept-gap"]),
         1,
@@ -291,7 +292,7 @@ fn a_position_that_was_set_is_where_the_pipeline_goes_on(db: Db) {
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     let before = relay.position().or(before).expect("a position was saved").to_string();
 
-    // What was committed while it was stopped, and is passed over.
+    // This event is committed while the relay is stopped, and will be skipped.
     emit("2");
     let place = Place::behind_the_log(&bed);
     emit("3");
@@ -349,7 +350,7 @@ fn a_gap_that_was_accepted_with_a_position_is_said_and_counted_by_the_start_from
     }
 }
 
-/// The bed's events with the checkpoint in a topic of the bed's own, at least once or exactly once.
+/// The bed's pipeline with its checkpoint in the bed's own topic, in at-least-once or exactly-once mode.
 fn kept_in_kafka(exactly_once: bool) -> String {
     let checkpoint = "spec:\n  checkpoint: {type: kafka, config: {topic: <name>.positions, replication_factor: 1}}\n";
     let text = ANY_OUTBOX.replace("spec:\n", checkpoint);
@@ -382,7 +383,7 @@ fn a_position_moves_to_kafka_and_back_and_nothing_is_lost_or_repeated(db: Db) {
     relay.rewrite(&bed.fill(&kept_in_kafka(false)));
     relay.fails();
     assert!(relay.log().contains("tailpost position export"), "{}", relay.log());
-    // It went on since that export.
+    // The pipeline has advanced since that export.
     refused(
         &of(&relay, &early, "import", &[]),
         1,
@@ -455,7 +456,6 @@ fn a_position_in_kafka_is_overwritten_only_on_purpose() {
     assert_eq!(done(&relay, "", "export", &[]), old);
     done(&relay, &other.to_string(), "import", &["--replace"]);
     assert!(done(&relay, "", "export", &[]).contains("\"0/10\""));
-    // Another pipeline's is beside it, and untouched.
     done(&relay, &old, "import", &["--replace"]);
     assert_eq!(done(&relay, "", "export", &[]), old);
 }
@@ -478,7 +478,7 @@ fn an_instance_that_runs_is_shut_out_by_an_import_and_goes_on_from_there() {
                 });
             }
         }
-        // What it says last is not overwritten by the instance, which looks for the position anew.
+        // The running instance does not overwrite the imported position. It reads the checkpoint again.
         done(&relay, &exported, "import", &["--replace"]);
         bed.app().emit(&Event::of("3").key("1"));
         let mut reader = bed.reader(&["events"]);
@@ -524,14 +524,14 @@ fn a_place_in_a_binlog_file_can_be_set(db: Db) {
     assert_eq!(reader.exactly(1)[0].value_text(), Some("2"));
 }
 
-/// A place in the server's log, as `set` takes it.
+/// A position in the server's log, as arguments of `set`.
 struct Place {
     arguments: Vec<String>,
     db: Db,
 }
 
 impl Place {
-    /// Behind all that was committed up to now.
+    /// The position after everything that was committed so far.
     fn behind_the_log(bed: &Bed) -> Self {
         let arguments = match bed {
             Bed::Postgres(bed) => vec!["--lsn".to_owned(), bed.log_end().to_string()],
@@ -543,7 +543,7 @@ impl Place {
         }
     }
 
-    /// One of the same kind that the server does not have.
+    /// A position of the same kind that the server does not have.
     fn that_is_not_there(&self) -> Vec<String> {
         let text = match self.db {
             Db::Postgres => "FFFFFFFF/0".to_owned(),

@@ -31,7 +31,7 @@ fn position_set_asks_the_standby_that_the_pipeline_would_read() {
             making.is_finished()
         });
     });
-    // With its receiver gone, the standby's log ends where it is.
+    // Without its WAL receiver, the standby's log stops growing.
     on_standby
         .batch_execute("ALTER SYSTEM SET primary_conninfo = ''")
         .unwrap();
@@ -48,7 +48,7 @@ fn position_set_asks_the_standby_that_the_pipeline_would_read() {
 
     let refused = set();
     assert!(refused.code != 0 && refused.stderr.contains("beyond"), "{refused:?}");
-    // The pipeline passes over a standby without its slot.
+    // The pipeline skips a standby that lacks its slot.
     on_standby
         .execute("SELECT pg_drop_replication_slot($1)", &[&bed.slot])
         .unwrap();

@@ -16,7 +16,7 @@ fn a_password_of_600000_iterations_logs_in_and_an_absurd_count_is_named() {
     relay.wait_published(1);
     relay.stop();
 
-    // ALTER ROLE would hash this often itself, to see whether the password is empty.
+    // Write the catalog directly: ALTER ROLE would run all iterations itself, to check whether the password is empty.
     let key = format!("{}=", "A".repeat(43));
     administer(&format!(
         "UPDATE pg_authid SET rolpassword = 'SCRAM-SHA-256$2000000000:c2FsdA==${key}:{key}' WHERE rolname = 'repl'"

@@ -28,15 +28,15 @@ fn url_at(bed: &TestBed, port: &str) -> String {
     format!("{url}?sslmode=disable")
 }
 
-/// PgBouncer in front of the bed's server, and the connector's URL through it.
+/// Starts PgBouncer in front of the bed's server. Also returns the relay's URL through it.
 fn pgbouncer(bed: &TestBed, kind: &str, options: &str) -> (OwnServer, String) {
     let pooler = OwnServer::start(kind, &[("TARGET", &server_port(bed).to_string()), ("OPTS", options)]);
     let url = url_at(bed, &pooler.variable("TAILPOST_TEST_PGBOUNCER_PORT"));
     (pooler, url)
 }
 
-/// Forwards to the bed's server as a pooler does: it makes up the process id, and may drop the wish for replication.
-/// Returns the connector's URL through it.
+/// Forwards to the bed's server like a pooler: it invents the process id, and may drop the `replication` parameter.
+/// Returns the relay's URL through it.
 fn disguise(bed: &TestBed, passes_replication: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = url_at(bed, &listener.local_addr().unwrap().port().to_string());
@@ -80,7 +80,7 @@ fn forward(mut client: TcpStream, port: u16, passes_replication: bool) -> std::i
     client.shutdown(Shutdown::Both)
 }
 
-/// Relays over a restart, since only a slot that exists is held before the checkpoint is read.
+/// Relays across a restart, because only an existing slot is held before the checkpoint is read.
 fn relays_over_a_restart(bed: &TestBed, relay: &mut Relay) {
     for _ in 0..2 {
         relay.start_ready();
@@ -127,7 +127,7 @@ fn pgbouncer_carries_a_pipeline_in_session_and_in_transaction_mode() {
         let mut relay = bed.relay(&shared_checkpoint(OUTBOX).replace("<dsn>", &url));
         relay.checked(0, &[finding]);
         relays_over_a_restart(&bed, &mut relay);
-        // The next client of the pool finds the session as the role has it.
+        // The pool's next client finds the session with the role's own settings.
         let settings = "SELECT current_setting('lock_timeout') || ' ' || current_setting('synchronous_commit')";
         assert_eq!(
             connect(&url).query_one(settings, &[]).unwrap().get::<_, &str>(0),
@@ -176,7 +176,7 @@ fn pgbouncer_carries_the_confirmation_of_a_would_be_synchronous_standby() {
     let written = bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));
     relay.wait_published(1);
     relay.wait_log("also matches tailpost");
-    // The confirmation goes out behind START_REPLICATION, before the pooler has seen the server's answer.
+    // The confirmation is sent right after START_REPLICATION, before the pooler has seen the server's answer.
     relay.stop();
     eventually(DEADLINE, "the slot confirmed", || bed.confirmed() >= Some(written));
 }

@@ -10,7 +10,7 @@ fn postgres_19_starts_at_wal_level_replica() {
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     bed.run("CREATE TABLE o (aggregate_id TEXT, payload TEXT)");
     let mut relay = bed.relay(&OUTBOX.replace("prefixes: [outbox]", "prefixes: [outbox], tables: [public.o]"));
-    // This session is older than the switch.
+    // This session begins before logical decoding is enabled.
     let mut app = bed.app();
     for finding in [
         "logical decoding is enabled when the slot is created",
@@ -71,7 +71,7 @@ fn a_row_filter_that_turns_an_update_into_an_event_is_told_with_a_remedy_that_wo
 
 #[test]
 fn a_publication_is_called_too_young_only_if_the_stream_would_end() {
-    // 18 warns where older servers fail.
+    // PostgreSQL 18 warns where older versions fail.
     for kind in ["pg18", "pg17"] {
         let server = OwnServer::start(kind, &[]);
         let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -1,4 +1,4 @@
-//! The publication on PostgreSQL: what it must have of what the pipeline lists, and what is said of what it leaves out.
+//! The PostgreSQL publication must cover the tables that the pipeline lists. Anything that it leaves out is reported.
 
 use postgres::Client;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, OUTBOX, TestBed, eventually, unique_name, variable};
 
-/// What a refusal says is to be done, done.
+/// Runs the statements that an error gives as its remedy.
 fn follow(bed: &TestBed, error: &str) {
     let (_, statements) = error.split_once("ALTER PUBLICATION").unwrap();
     let (statements, _) = statements.split_once(". Rows written before").unwrap();
@@ -69,7 +69,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
     );
     bed.admin().batch_execute(&publish).unwrap();
     app.batch_execute("INSERT INTO o VALUES (2, 'c')").unwrap();
-    // PostgreSQL 14 sends it without the table's description, and has to be asked anew.
+    // PostgreSQL 14 sends this row without the table's description, so the relay has to request the stream again.
     relay.wait_settled(3);
     assert_eq!(values(&bed, 3), ["a", "b", "c"]);
     relay.checked(0, &["has all tables that the pipeline lists"]);
@@ -148,7 +148,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
     relay.wait_settled(1);
     relay.sigterm();
     relay.wait_exit(DEADLINE);
-    // An old outbox that was given up keeps no other from going on, and what it was written before is still read.
+    // An abandoned outbox does not stop the others, and its earlier rows are still read.
     app.batch_execute("INSERT INTO b VALUES ('2'); ALTER TABLE b RENAME TO old; CREATE VIEW b AS SELECT * FROM old")
         .unwrap();
     relay.checked(1, &[r#""public"."b", which the pipeline lists, is a view"#]);
@@ -356,7 +356,8 @@ fn a_publication_that_lacks_a_listed_table_halts_with_the_statement_that_mends_i
     relay.wait_ready();
 }
 
-/// Servers before 18 have none in old rows; later ones refuse UPDATEs where the publication lacks it.
+/// Before PostgreSQL 18, old rows have no generated columns. Later versions refuse UPDATEs if the publication lacks
+/// such a key column.
 #[test]
 fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates() {
     let bed = TestBed::new();
@@ -382,7 +383,8 @@ fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates()
     assert_eq!(keys.collect::<Vec<_>>(), expected);
 }
 
-/// The catalog that a slot keeps is older where others are there, so its age says nothing of one that has been read before.
+/// A slot keeps an older catalog if other slots exist. So the catalog's age says nothing about a slot that has been
+/// read before.
 #[test]
 fn a_publication_that_was_made_before_its_slot_is_not_called_younger_for_another_slot() {
     let bed = TestBed::new();

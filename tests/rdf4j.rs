@@ -1,5 +1,5 @@
-//! RDF4J's server, whose REST interface GraphDB has too, as the target of `pipelines/graphdb-postgres.yaml`: SPARQL updates,
-//! statements and whole graphs.
+//! RDF4J's server as the target of `pipelines/graphdb-postgres.yaml`: SPARQL updates, statements and whole graphs.
+//! GraphDB has the same REST interface.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ const DDL: &str =
 
 const REPOSITORY: &str = "/rdf4j-server/repositories/catalog";
 
-/// The ready file's pipeline, from the bed's outbox, with these changes.
+/// A relay of the shipped pipeline file, on the bed's outbox, with these text replacements.
 fn relay(bed: &Bed, server: &JavaServer, changes: &[(&str, &str)]) -> Relay {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/pipelines/graphdb-postgres.yaml");
     let mut pipeline = fs::read_to_string(path)
@@ -46,7 +46,7 @@ fn event(record: &str, number: u32, payload: &str) -> Event {
         .event_type("record.changed")
 }
 
-/// The values that a query has for `?o`, each as often as it has it.
+/// The values of `?o` in a query's result, including duplicates.
 fn values(server: &JavaServer, query: &str) -> Vec<String> {
     let path = format!("{REPOSITORY}?Accept=application/sparql-results%2Bjson");
     let answer = server.send("POST", &path, "application/sparql-query", query);
@@ -79,7 +79,7 @@ fn updates_of_a_record_are_done_in_order_and_a_malformed_one_is_parked() {
     };
     write(1..=20);
     relay.wait_published(1);
-    // What it answered is on its disk; what it did not answer is done again, and comes to the same.
+    // Updates that the server answered are on its disk. The others are sent again, with the same result.
     server.kill();
     write(21..=30);
     relay.wait_not_ready("Connection refused");
@@ -131,7 +131,7 @@ fn statements_are_added_and_a_repository_that_is_not_there_costs_none() {
     assert!(letter.error.contains("MALFORMED DATA"), "{}", letter.error);
 }
 
-/// A node without a name is another one each time that it is added; a graph that takes the place of itself has it once.
+/// A blank node is a new node each time it is added. Replacing the whole graph leaves only one copy.
 #[test]
 #[ignore = "fetches RDF4J: make test-targets"]
 fn a_graph_takes_the_place_of_the_one_before() {

@@ -1,9 +1,10 @@
-//! What no waiting mends: exit code 1 at once, and one line with what was found, what was expected and what to do.
+//! Errors that waiting cannot fix: exit code 1 at once, and one line with what was found, what was expected and what to
+//! do.
 
 use crate::support::server::OwnServer;
 use crate::support::{OUTBOX, TestBed, variable};
 
-/// The one line that a start with this pipeline ends by, with these texts and no password in the whole log.
+/// Checks that this pipeline fails with one line that has these texts, and that the log has no password.
 fn refused(bed: &TestBed, pipeline: &str, because: &[&str]) {
     let mut relay = bed.relay(pipeline);
     let line = relay.fails();

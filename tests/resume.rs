@@ -1,4 +1,5 @@
-//! Where it goes on: behind what was saved, to the very change. What was saved does not come again, the rest does come.
+//! The relay resumes exactly after the saved change. Events before the checkpoint are not repeated, and all others
+//! arrive.
 
 use std::collections::HashSet;
 
@@ -10,7 +11,8 @@ use crate::support::plot::Plot;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each};
 
-/// Each event to the topic that its field `gate` names. A topic that is not there holds the sink just before the event.
+/// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that
+/// event.
 const GATED: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -24,7 +26,7 @@ spec:
   delivery: {drain_timeout: 1s}
 ";
 
-/// An event of this size fills a batch, so that a position behind it alone is saved.
+/// An event of this size fills a batch, so the position right after it is saved.
 pub(crate) const BATCH: usize = 1_100_000;
 pub(crate) const SMALL: usize = 10;
 
@@ -64,7 +66,7 @@ fn place(record: &Record) -> Place {
     Place::of(record.header("df-event-id").expect("an event id"))
 }
 
-/// The rest comes in a new life, and then every gate's event has come once.
+/// Checks that a new run delivers the rest, so that every gate's event has arrived once.
 fn assert_each_comes_once(bed: &Bed, relay: &mut Relay, gates: &[&str], saved: usize) {
     relay.start();
     relay.wait_published((gates.len() - saved) as u64);
@@ -81,7 +83,8 @@ fn assert_each_comes_once(bed: &Bed, relay: &mut Relay, gates: &[&str], saved: u
     reader.exactly(gates.len());
 }
 
-/// An outbox row, an ordinary row and an outbox row of one transaction, stopped in front of the one with this number.
+/// Writes an outbox row, an ordinary row and an outbox row in one transaction, and stops the relay before the row with
+/// this number.
 fn stopped_between(db: Db, number: usize, stop: impl FnOnce(&mut Relay)) {
     let gates = ["a", "b", "c"];
     let (bed, mut relay) = gated_bed(db);
@@ -118,7 +121,7 @@ fn stopped_between(db: Db, number: usize, stop: impl FnOnce(&mut Relay)) {
     assert_each_comes_once(&bed, &mut relay, &gates, number);
 }
 
-/// Whether a place inside the transaction is behind this many of its events.
+/// Whether a position inside the transaction lies after this many of its events.
 fn is_behind(saved: &Position, first: &Place, events: usize) -> bool {
     match (saved, first) {
         (Position::Postgres(saved), Place::Postgres(_, change, _)) => {
@@ -155,12 +158,13 @@ fn stopped_inside_a_transaction_the_drain_saves_the_place_and_each_comes_once(db
     }
 }
 
-/// The topic of an event of a large transaction: its second half waits for one that is not there before the kill.
+/// The topic for an event of a large transaction. The topic of the second half does not exist before the kill.
 pub(crate) fn half(number: usize, count: usize) -> &'static str {
     if number < count / 2 { "a" } else { "b" }
 }
 
-/// One transaction of numbered events to their [`half`], killed while it is relayed and a place inside it is saved.
+/// Writes one transaction of numbered events, each for its [`half`], and kills the relay once it has saved a position
+/// inside the transaction.
 ///
 /// `pipeline` has `<delivery>` in place of the delivery's options.
 pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count: usize, write: impl FnOnce()) {

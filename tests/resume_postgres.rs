@@ -1,4 +1,4 @@
-//! Where it goes on in PostgreSQL's log, in which changes can share an LSN: behind what was saved, to the very change.
+//! The relay resumes exactly after the saved change in PostgreSQL's log, in which several changes can share an LSN.
 
 use std::io::Write;
 use std::ops::Range;
@@ -11,7 +11,8 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Emit, TestBed, eventually, found, variable};
 
-/// Each event to the topic that its field `gate` names. A topic that is not there holds the sink just before the event.
+/// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that
+/// event.
 const GATED: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -51,7 +52,7 @@ fn wait_saved(relay: &Relay, what: &str, mut condition: impl FnMut(&PostgresPosi
     })
 }
 
-/// The rest comes in a new life, and then every gate's event has come once.
+/// Checks that a new run delivers the rest, so that every gate's event has arrived once.
 fn assert_each_comes_once(bed: &TestBed, relay: &mut Relay, gates: &[&str], saved: usize) {
     relay.start();
     relay.wait_settled((gates.len() - saved) as u64);
@@ -68,7 +69,7 @@ fn assert_each_comes_once(bed: &TestBed, relay: &mut Relay, gates: &[&str], save
     reader.exactly(gates.len());
 }
 
-/// A row, a message and a row of one transaction, stopped in front of the one with this number.
+/// Writes a row, a message and a row in one transaction, and stops the relay before the change with this number.
 fn stopped_between(number: usize, stop: impl FnOnce(&mut Relay)) {
     let gates = ["a", "b", "c"];
     let (bed, mut relay) = gated_bed();
@@ -137,7 +138,8 @@ fn of_two_transactions_back_to_back_the_second_comes_after_a_crash_behind_the_fi
             "SELECT pg_logical_emit_message(true, 'outbox', format('{{\"gate\": \"{gate}\", \"pad\": \"%s\"}}', repeat('x', {size})))"
         )
     };
-    // A large event behind a small one: the save is at the commit. The other way round: it is at the change.
+    // If a large event follows a small one, the saved position is at the commit. In the reverse order, it is at the
+    // change.
     for (first, second, at_commit) in [
         (row("a", SMALL), row("b", BATCH), true),
         (message("a", SMALL), row("b", BATCH), true),
@@ -166,7 +168,8 @@ fn of_two_transactions_back_to_back_the_second_comes_after_a_crash_behind_the_fi
     }
 }
 
-/// (LSN of the commit record, LSN of the change, its number there), of which a derived event id is made.
+/// The parts of a derived event id: the LSN of the commit record, the LSN of the change, and the index of the change at
+/// that LSN.
 fn place(record: &Record) -> (Lsn, Lsn, u32) {
     let id = record.header("df-event-id").expect("an event id");
     let mut parts = id.split('-');
@@ -182,7 +185,8 @@ fn place(record: &Record) -> (Lsn, Lsn, u32) {
 #[test]
 fn of_rows_that_share_one_lsn_the_others_come_after_a_crash_behind_the_first() {
     let (bed, mut relay) = gated_bed();
-    // The second row has no topic: the policy halts, and what is saved then lies between two rows of one LSN.
+    // The second row has no topic, so the pipeline halts, and the saved position lies between two rows with the same
+    // LSN.
     let halting = bed.fill(
         &GATED
             .replace("topic: '<name>.${gate}', ", "")
@@ -204,7 +208,7 @@ fn of_rows_that_share_one_lsn_the_others_come_after_a_crash_behind_the_first() {
         .expect("it stopped inside the transaction");
     assert_eq!(saved.index, 0);
 
-    // Held in front of the second row by a topic that is not there.
+    // A missing topic blocks the relay before the second row.
     let rest = format!("raw_payload: true, default_topic: '{}'", bed.topic("rest"));
     relay.rewrite(&halting.replace("raw_payload: true", &rest));
     relay.start();
@@ -277,7 +281,7 @@ fn killed_inside_a_copy_of_100_000_rows_it_repeats_only_what_was_not_saved() {
 
 #[test]
 fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit() {
-    // One of its own: a slot that is made waits for all transactions that are open on its server.
+    // Use a separate server: creating a slot waits for all open transactions on the server.
     let server = OwnServer::postgres("");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let mut relay = bed.relay(crate::support::OUTBOX);

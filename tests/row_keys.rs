@@ -9,7 +9,7 @@ fn keys(envelopes: &[(Option<String>, String)]) -> Vec<Option<&str>> {
     envelopes.iter().map(|(key, _)| key.as_deref()).collect()
 }
 
-/// What people set who want the old row must not cost them the order of a row's changes.
+/// REPLICA IDENTITY FULL, which people set to get the old row, must not break the order of a row's changes.
 #[test]
 fn a_table_with_whole_old_rows_has_its_primary_key_as_key() {
     let bed = TestBed::new();
@@ -80,7 +80,7 @@ fn the_key_of_whole_old_rows_follows_the_primary_key() {
     for (at, (alteration, change, _)) in steps.iter().enumerate() {
         app.batch_execute(alteration).unwrap();
         app.batch_execute(change).unwrap();
-        // The database is asked while the table is still so.
+        // Wait, so that the relay queries the database while the table still has this definition.
         relay.wait_published(at as u64 + 1);
     }
     let mut reader = bed.reader(&["events"]);
@@ -108,7 +108,7 @@ fn a_table_with_whole_old_rows_that_is_made_later_has_its_key_too() {
         .unwrap();
     app.batch_execute("DELETE FROM tlater").unwrap();
     relay.wait_settled(3);
-    // It is asked for over the connection that there is anyway: a role may be allowed no more.
+    // The relay queries the key over its existing connection, because a role may not be allowed another.
     let connections = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
                        AND backend_type = 'client backend' AND usename = $1";
     let role = bed.postgres.url.split(['/', ':']).nth(3).unwrap();
@@ -164,7 +164,7 @@ fn a_key_that_the_catalog_does_not_know_any_more_is_told_once() {
     assert_eq!((told("trenamed"), told("tgone")), (1, 1), "{log}");
 }
 
-/// Debezium has all columns there.
+/// Debezium has all columns in the old row.
 #[test]
 fn in_debezium_s_envelope_the_old_row_has_null_for_what_is_outside_of_its_identity() {
     let bed = TestBed::new();
@@ -195,7 +195,7 @@ fn in_debezium_s_envelope_the_old_row_has_null_for_what_is_outside_of_its_identi
     );
 }
 
-/// No record without its key, which would go to another partition than the rest of its row.
+/// A record without its key would go to another partition than the row's other changes, so it is not sent.
 #[test]
 fn a_delete_without_the_sink_s_key_is_invalid_until_the_log_has_it() {
     let bed = TestBed::new();

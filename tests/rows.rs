@@ -17,7 +17,7 @@ pub fn pipeline() -> String {
         .replace("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'")
 }
 
-/// Relays what these statements do, each by itself, after the tables were made. Gives the envelopes in order.
+/// Creates the tables, runs each statement separately, and relays the changes. Returns the envelopes in order.
 pub fn relayed(bed: &TestBed, tables: &str, statements: &[&str], count: usize) -> Vec<(Option<String>, String)> {
     let mut app = bed.app();
     app.batch_execute(tables).unwrap();
@@ -47,7 +47,7 @@ fn values(envelopes: &[(Option<String>, String)]) -> Vec<Value> {
         .collect()
 }
 
-/// Types of the test's own.
+/// The test's custom types.
 const TYPES: &str = "CREATE EXTENSION hstore;
     CREATE TYPE mood AS ENUM ('sad', 'ok');
     CREATE TYPE pair AS (a int, b text);
@@ -145,7 +145,7 @@ const CELLS: [(&str, &str); 96] = [
     ("tsvector", "'a fat cat'"),
     ("jsonpath", "'$.a[*]'"),
     ("pg_lsn", "'16/B374D848'"),
-    // By names without a schema where the search path finds them.
+    // These are printed without a schema if the search path finds them.
     ("regclass", "'pg_catalog.pg_class'"),
     ("regtype", "'int4'"),
     ("xid", "'4294967295'"),
@@ -160,7 +160,7 @@ const CELLS: [(&str, &str); 96] = [
     ("datemultirange", "'{[2024-01-01,2024-02-01)}'"),
 ];
 
-/// What JSON the server's text becomes.
+/// The JSON that is expected for the server's text.
 fn expected(kind: &str, text: Option<&str>) -> String {
     let Some(text) = text else { return "null".to_owned() };
     let number = text.parse::<f64>().is_ok_and(f64::is_finite);
@@ -193,7 +193,7 @@ fn every_cell_is_what_the_server_prints() {
         "SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET IntervalStyle = 'postgres'; SET extra_float_digits = 3",
     )
     .unwrap();
-    // A cast to text cuts char's blanks, the type's own output does not.
+    // A cast to text removes the trailing blanks of a `char`, but the type's own output keeps them.
     let printed: Vec<String> = CELLS
         .iter()
         .enumerate()
@@ -307,7 +307,7 @@ fn old_rows_and_keys_are_those_of_the_replica_identity() {
             json!([key("b"), {"a": "a"}, row("b", "x")]),
             json!([key("b"), null, row("b", "y")]),
             json!([key("b"), {"a": "b"}, null]),
-            // Where the whole row is the identity and there is no primary key, no columns are a key.
+            // With REPLICA IDENTITY FULL and no primary key, the record has no key.
             json!([null, null, row("a", "x")]),
             json!([null, row("a", "x"), row("b", "x")]),
             json!([null, row("b", "x"), row("b", "y")]),
@@ -391,10 +391,10 @@ fn a_partitioned_tables_rows_come_under_the_roots_name() {
          CREATE TABLE part2 PARTITION OF t FOR VALUES FROM (10) TO (20)",
         &[
             "INSERT INTO t VALUES (1, 'a'), (11, 'b')",
-            // From one partition to the other.
+            // This moves the row to another partition.
             "UPDATE t SET id = 12 WHERE id = 1",
             "CREATE TABLE part3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21, 'c')",
-            // Not in the log, as is what else takes rows away with their partition.
+            // The log has no changes for rows that are removed together with their partition.
             "TRUNCATE part3",
             "ALTER TABLE t DETACH PARTITION part1; DROP TABLE part2",
             "TRUNCATE t",
@@ -460,7 +460,7 @@ fn names_that_need_quotes_work_everywhere() {
     assert_eq!(envelope["source"]["table"], r#"T "1" ä"#);
 }
 
-/// Servers before 18 never send them; from then on the publication says so.
+/// PostgreSQL before 18 never sends generated columns. From 18 on, the publication decides.
 #[test]
 fn a_generated_column_is_there_where_the_publication_has_it() {
     let bed = TestBed::new();
@@ -488,7 +488,8 @@ spec:
         .unwrap()
         .get(0);
     let sends_generated = version >= 180_000;
-    // The publication that the pipeline made has them; one that leaves them out has its rows without.
+    // The publication that the pipeline created includes generated columns. If a publication leaves them out, the rows
+    // lack them.
     relay.wait_published(1);
     if sends_generated {
         let publish = format!(

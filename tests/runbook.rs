@@ -1,5 +1,5 @@
-//! The commands of docs/troubleshooting.md, "From symptom to command": each is taken from the text and run against a pipeline that has
-//! what it is for, so that none of them can be wrong for long.
+//! Takes each command from "From symptom to command" in docs/troubleshooting.md, and runs it against a pipeline with
+//! the matching symptom. This keeps the documented commands correct.
 
 use std::fs;
 use std::process::Command;
@@ -14,7 +14,7 @@ use crate::support::{DEADLINE, Event, eventually};
 const TEXT: &str = include_str!("../docs/troubleshooting.md");
 const SECTION: &str = "\n## From symptom to command\n";
 
-/// Of a binlog, which can be read again from any place that the server still has.
+/// The source is a binlog, which can be read again from any position that the server still has.
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -51,14 +51,14 @@ fn commands() -> Vec<String> {
     commands
 }
 
-/// Whether it needs the process stopped, or starts it.
+/// Whether the command needs the relay to be stopped, or starts it.
 fn is_for_a_stopped_one(command: &str) -> bool {
     ["tailpost run ", "tailpost position import ", "tailpost position set "]
         .iter()
         .any(|begin| command.starts_with(begin))
 }
 
-/// The command as it is for this process: the pipeline's name, its address, its state folder, and GTIDs that its server has.
+/// Adapts a command to this relay: the pipeline's name, its address, its state folder, and GTIDs that its server has.
 fn fitted(command: &str, bed: &MysqlBed, relay: &Relay) -> String {
     let words = command.split(' ').map(|word| match word {
         "orders" => bed.name.clone(),
@@ -77,7 +77,7 @@ fn fitted(command: &str, bed: &MysqlBed, relay: &Relay) -> String {
     fitted.join(" ")
 }
 
-/// Runs it in a shell, in the folder of the pipeline file; it must end well.
+/// Runs a command in a shell, in the folder of the pipeline file. The command must succeed.
 fn run(command: &str, relay: &Relay) -> String {
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_tailpost"));
     let path = std::env::var("PATH").unwrap_or_default();
@@ -139,7 +139,7 @@ fn each_command_of_the_runbook_does_what_it_is_for() {
     relay.wait_ready();
     let mut app = App::Mysql(bed.app());
     app.emit(&Event::of("1").key("1"));
-    // Rows of other tests' tables are received too, so what is settled is no sign of it.
+    // Rows of other tests' tables are received too, so the count of settled events proves nothing.
     eventually(DEADLINE, "the event is parked", || {
         relay.dead_lettered("max_retries_exceeded") == 1
     });
@@ -159,7 +159,7 @@ fn each_command_of_the_runbook_does_what_it_is_for() {
     }
     assert!(relay.letters("dead.sqlite").is_empty(), "the replayed one was purged");
 
-    // What came since the place that was exported comes again when that is gone back to.
+    // Events after the exported position are repeated when that position is imported.
     app.emit(&Event::of("2").key("1"));
     relay.wait_published(1);
     relay.sigterm();

@@ -1,7 +1,7 @@
-//! Payloads against schemas of a registry: fetched when an event needs them, waited for when the registry is away, and never a
-//! reason to refuse an event because it is.
+//! Validation against the schemas of a registry. A schema is fetched when an event needs it. If the registry is
+//! unreachable, the pipeline waits and refuses no event.
 //!
-//! The registry is a server of the test's own, which answers as Confluent's and Apicurio's do.
+//! The registry is the test's own server, which answers like those of Confluent and Apicurio.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,7 +26,7 @@ spec:
   dead_letter: {type: kafka, config: {topic: '<name>.dead'}}
 ";
 
-/// What is registered: by subject, the versions from 1 on.
+/// The registered schemas: for each subject, its versions from 1 on.
 #[derive(Clone, Default)]
 struct Registered(Arc<Mutex<BTreeMap<String, Vec<Value>>>>);
 
@@ -88,7 +88,7 @@ fn paid(amount: &str) -> Event {
         .key("1")
 }
 
-/// `paid` has a positive amount, as the schema says that it refers to.
+/// A registry in which `paid` requires a positive amount, through a reference to another schema.
 fn with_paid() -> Registered {
     let registered = Registered::default();
     registered.add("amount", &json!({"type": "number", "exclusiveMinimum": 0}), &json!([]));

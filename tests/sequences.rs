@@ -1,4 +1,5 @@
-//! Numbers that go up by one in each aggregate: what is wrong with them is found once, and a restart finds nothing that is not wrong.
+//! Sequence numbers that increase by one in each aggregate. Each fault is reported once, and a restart reports no false
+//! faults.
 
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
@@ -20,7 +21,7 @@ fn event(key: &str, number: usize) -> Event {
     Event::of(format!(r#"{{"n": {number}}}"#)).key(key)
 }
 
-/// The next number of each of some keys, in one transaction, so often.
+/// For each number, writes one transaction with an event of that number for each of three keys.
 fn write(bed: &Bed, numbers: std::ops::Range<usize>) {
     let mut app = bed.app();
     for number in numbers {
@@ -57,7 +58,7 @@ fn a_number_out_of_sequence_is_counted_and_goes_its_way(db: Db) {
     assert_eq!(relay.count_log("out of sequence"), 1, "the gap alone");
 }
 
-/// Kills it at these moments of as many lives, and then looks what the next one finds wrong.
+/// Kills one run at each of these failpoints, and then checks which faults the next run reports.
 fn survives(bed: &Bed, pipeline: &str, moments: &[&str]) {
     let mut relay = bed.relay(pipeline);
     relay.start();
@@ -80,7 +81,7 @@ fn survives(bed: &Bed, pipeline: &str, moments: &[&str]) {
     assert_eq!(faults(&relay), [0; 3]);
     assert_eq!(relay.count_log("out of sequence"), 0);
     assert_eq!(relay.count_log("sequence numbers are learned again"), 0);
-    // What it knows is what was before: the numbers are those of another life.
+    // A new run remembers the numbers that the previous run saw.
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     relay.start();
@@ -124,7 +125,7 @@ fn a_position_that_was_set_by_hand_makes_numbers_be_learned_anew() {
     bed.wait_done_to_the_end(&relay);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    // As another machine would have it, that went on from there.
+    // Restore an old file later, to imitate a pipeline that continued on another machine in between.
     let numbers = relay.state_dir().join(format!("{}.sequences.sqlite", bed.name));
     let old = std::fs::read(&numbers).expect("numbers");
     relay.start();

@@ -1,4 +1,5 @@
-//! Several sinks in one pipeline: what each is given, which of them the position waits for, and what those lose that nothing waits for.
+//! Several sinks in one pipeline: what each gets, which ones the checkpoint waits for, and what the other sinks can
+//! lose.
 
 use std::ffi::OsString;
 use std::fs;
@@ -12,7 +13,8 @@ use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
 
-/// The position is saved where all three have an event: a topic, a target and a file.
+/// A pipeline with a file, an HTTP target and a topic. A position is saved only when all three have the events before
+/// it.
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -26,7 +28,7 @@ spec:
     - {type: kafka, config: {id: topic, brokers: '<brokers>'<topic-sink>}}
 ";
 
-/// `keys` are more of each sink, `more` is more of the file.
+/// `keys` are additional options for each sink. `more` is appended to the pipeline file.
 fn relay(bed: &Bed, target: &Target, keys: [&str; 3], more: &str) -> Relay {
     relay_of(&format!("{PIPELINE}{more}"), bed, target, keys)
 }
@@ -74,7 +76,7 @@ fn saved(relay: &Relay) -> Option<String> {
     relay.position().map(|position| position.to_string())
 }
 
-/// What a command of `tailpost dlq` says.
+/// The output of a `tailpost dlq` command.
 fn dlq(relay: &Relay, command: &str, more: &[&str]) -> String {
     let mut arguments: Vec<OsString> = vec!["dlq".into(), command.into(), relay.pipeline_file().into_os_string()];
     arguments.extend(["--state-dir".into(), relay.state_dir().into_os_string()]);
@@ -120,7 +122,7 @@ fn the_position_waits_for_the_slowest_and_each_has_every_event_in_its_order(db: 
     assert_eq!(of_sink(&relay, "sink_up", "target"), 0);
     let before = saved(&relay);
     assert_eq!(of_sink(&relay, "events_published_total", "target"), 0);
-    // All of it comes again: nothing was saved beyond what the target has.
+    // All events are repeated, because no position was saved beyond what the HTTP target has.
     relay.sigkill();
     relay.start();
     wait_published(&relay, "topic", 20);
@@ -175,7 +177,7 @@ fn a_sink_that_is_not_required_holds_up_nothing_and_counts_what_it_loses(db: Db)
     let lost = sink["lost"].as_u64().expect("a count");
     assert!(lost > 0 && lost < count, "{sink}");
     open.store(true, Ordering::Release);
-    // What it had room for, it gets.
+    // The sink gets the events that it had room for.
     wait_published(&relay, "target", count - lost);
     assert_eq!(of_sink(&relay, "events_lost_total", "target"), lost);
     let text = tailpost(["status", "--http", &relay.http()]).stdout;
@@ -201,7 +203,7 @@ fn a_quorum_goes_on_without_the_others_and_stands_still_without_itself() {
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 
-    // Now all three are to have it, and the target does not: no position is saved behind it.
+    // Now all three sinks are required. The HTTP target lacks the new events, so no position after them is saved.
     let text = fs::read_to_string(relay.pipeline_file()).expect("the pipeline");
     relay.rewrite(&text.replace("quorum: 2", "quorum: 3"));
     relay.start();
@@ -252,7 +254,7 @@ fn a_letter_names_its_sink_and_is_sent_to_that_one_again() {
     for payload in ["1", "2", "3"] {
         bed.app().emit(&event(payload).aggregate_type("Order"));
     }
-    // Of which no record can be made: each sink parks it by itself.
+    // This event cannot become a record, so each sink stores its own dead letter.
     bed.app().emit(&event("4"));
     wait_published(&relay, "topic", 3);
     wait_published(&relay, "target", 2);
@@ -276,7 +278,7 @@ over_each!(records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch: pos
 fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|_, _| Answer::Status(200));
-    // The broker takes no record without a key for it.
+    // The broker refuses records without a key for a compacted topic.
     bed.kafka
         .create_topic(&bed.topic("compacted"), 1, &[("cleanup.policy", "compact")]);
     let dead_letter = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
@@ -286,7 +288,7 @@ fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
         700 | 720 => Event::of(number.to_string()),
         number => Event::of(number.to_string()).key("k"),
     };
-    // The search is not for what came before, which a position is saved behind.
+    // Save a position first, so that the search does not cover earlier events.
     let before = saved(&relay);
     bed.app().emit(&event(0));
     eventually(DEADLINE, "the position saved", || saved(&relay) != before);
@@ -294,7 +296,8 @@ fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
         .emit_all(&(1..=1000).map(event).collect::<Vec<_>>())
         .expect("commit");
     wait_published(&relay, "topic", 1000);
-    // What was found first comes again with the second, since the other sinks hold the position back before both.
+    // The first refused record is sent again with the second, because the other sinks hold the position back before
+    // both.
     eventually(DEADLINE, "two letters", || letters(&relay, &[]).len() == 2);
     wait_published(&relay, "target", 1001);
     let before = saved(&relay);
@@ -317,7 +320,7 @@ fn a_quorum_that_cannot_be_met_without_a_person_ends_the_pipeline() {
     let mut relay = relay(&bed, &target, ["", ", halt_on: [401]", ""], quorum);
     emit(&bed, 1..=2);
     relay.wait_halted(&["sink `target`: delivery failed: ", " answers 401"]);
-    // What it had is not forgotten, and what it did not have comes again.
+    // The sink's earlier events are not forgotten, and the events that it lacks are sent again.
     target.behave(|_, _| Answer::Status(200));
     relay.start();
     wait_published(&relay, "target", 1);

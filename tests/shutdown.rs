@@ -1,4 +1,4 @@
-//! Stops that were asked for: what was sent is waited for, saved and confirmed.
+//! Requested stops: the relay waits for the records in flight, then saves and confirms their position.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn sigterm_under_load_loses_and_doubles_nothing(db: Db) {
         batch: 10,
     };
     relay.start();
-    // PostgreSQL's slot is made at the first start; only what is written from then on is promised.
+    // PostgreSQL's slot is created at the first start. Only later writes are promised to arrive.
     relay.wait_ready();
     let load = Load::start_held(&bed, plan);
     for life in 1..=lives {

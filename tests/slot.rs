@@ -1,4 +1,4 @@
-//! A slot that the server gives up, and one that it is about to give up.
+//! A slot that the server has invalidated, and one that it is about to invalidate.
 
 use crate::support::server::{Frozen, NO_ELECTION, OwnServer};
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
@@ -11,7 +11,7 @@ pub(crate) fn short_of_space() -> OwnServer {
     ])
 }
 
-/// This many MB of log that are of no pipeline.
+/// Writes this many MB of log that no pipeline selects.
 fn write_log(bed: &TestBed, megabytes: i32) {
     let mut admin = bed.admin();
     for _ in 0..megabytes {
@@ -20,14 +20,15 @@ fn write_log(bed: &TestBed, megabytes: i32) {
     }
 }
 
-/// Lets the server throw away what it may. It must be able to: a checkpointer that waits for a reader waits for ever.
+/// Lets the server remove old log. The timeout catches a checkpointer that waits for a reader, which would wait for
+/// ever.
 fn checkpoint(bed: &TestBed) {
     let mut admin = bed.admin();
     admin.batch_execute("SET statement_timeout = '60s'").unwrap();
     admin.batch_execute("CHECKPOINT").unwrap();
 }
 
-/// Has the server give up the slot, which nobody reads.
+/// Makes the server invalidate the slot, which must have no reader.
 pub(crate) fn lose_slot(bed: &TestBed) {
     write_log(bed, 8);
     checkpoint(bed);
@@ -71,7 +72,7 @@ fn an_invalidated_slot_ends_the_pipeline_and_an_accepted_gap_goes_on() {
     relay.wait_published(1);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    // The word was for one start.
+    // `--accept-gap` applied to one start only.
     relay.start();
     relay.wait_ready();
     assert_eq!(relay.metric("tailpost_accepted_gaps_total", &[]), 0.0);
@@ -93,7 +94,7 @@ fn a_stuck_sink_neither_costs_the_slot_nor_hangs_the_checkpointer() {
     bed.app().emit("outbox", &message("Order", "1", "Created", "1"));
     relay.wait_published(1);
 
-    // Closed in time, the slot is still there when there is room again.
+    // The relay closes its connection in time, so the slot still exists when the sink has room again.
     let frozen = get_stuck(&bed, &broker);
     eventually(DEADLINE, "the slot is about to be lost", || {
         write_log(&bed, 1);
@@ -112,9 +113,9 @@ fn a_stuck_sink_neither_costs_the_slot_nor_hangs_the_checkpointer() {
     bed.reader(&["events"]).exactly(101);
     bed.wait_confirmed_to_the_end();
 
-    // Nothing helps: the server goes on without the slot.
+    // This time closing does not help: the server invalidates the slot.
     let frozen = get_stuck(&bed, &broker);
-    // More than all socket buffers take, so that the server's process would wait for us.
+    // More than all socket buffers hold, so that the walsender would block on the relay.
     write_log(&bed, 12);
     eventually(DEADLINE, "the connection closed again", || bed.active_pid().is_none());
     checkpoint(&bed);
@@ -127,7 +128,7 @@ fn a_stuck_sink_neither_costs_the_slot_nor_hangs_the_checkpointer() {
     assert!(relay.log().contains("--accept-gap"), "{}", relay.log());
 }
 
-/// More messages than may be in flight, to a broker that takes none.
+/// Freezes the broker, and writes more messages than the in-flight window holds.
 fn get_stuck<'a>(bed: &TestBed, broker: &'a OwnServer) -> Frozen<'a> {
     let frozen = broker.freeze();
     let messages = vec![message("Order", "1", "Created", "1"); 100];
@@ -161,7 +162,8 @@ fn a_first_start_on_a_standby_says_what_to_run_on_the_primary() {
         .batch_execute(&bed.fill("CREATE PUBLICATION <publication>"))
         .unwrap();
     let standby = OwnServer::standby_of(&primary, "-c hot_standby_feedback=on");
-    // The primary also logs its transactions by itself now and then. This transaction keeps the slot waiting all the same.
+    // The primary also logs its running transactions by itself now and then. This open transaction keeps the slot
+    // waiting even so.
     admin.batch_execute("BEGIN; SELECT txid_current()").unwrap();
     let mut replica = crate::support::postgres::connect(&standby.addresses().admin_url);
     let end: String = admin

@@ -1,4 +1,5 @@
-//! Apache Solr as the target of `pipelines/solr-postgres.yaml`: what it indexes, what it refuses, and what a crash of it costs.
+//! Apache Solr as the target of `pipelines/solr-postgres.yaml`: indexed documents, refused documents, and a crash of
+//! Solr.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +14,7 @@ const DDL: &str =
     "CREATE TABLE outbox (id text PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, topic text,
     payload jsonb)";
 
-/// The ready file's processors and sink behind the bed's outbox, with shorter waits between tries.
+/// A relay with the shipped file's processors and sink, on the bed's outbox, with shorter delays between retries.
 fn relay(bed: &Bed, core: &str) -> Relay {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/pipelines/solr-postgres.yaml");
     let text = fs::read_to_string(path).expect("the ready file");
@@ -41,7 +42,7 @@ fn core(solr: &JavaServer) -> String {
     format!("http://{}/solr/records", solr.address)
 }
 
-/// A state of a record: its document has the number of the state in `rows`.
+/// One version of a record. The document's field `rows` holds the version's number.
 fn state(record: &str, rows: u32) -> Event {
     document(
         record,
@@ -67,7 +68,7 @@ fn documents(solr: &JavaServer) -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// Waits until searches see so many documents, each of them in its last state.
+/// Waits until a search finds `records` documents, each in its last version.
 fn wait_indexed(solr: &JavaServer, records: u32, rows: u32) {
     eventually(DEADLINE, "the last states are found", || {
         let found = documents(solr);
@@ -127,7 +128,7 @@ fn a_refused_document_is_parked_and_its_record_goes_on_from_mysql() {
     a_refused_document_is_parked_and_its_record_goes_on(Db::Mysql);
 }
 
-/// What it acknowledged before was in its own log, and nowhere else: searches did not see it yet.
+/// At the crash, the acknowledged documents are only in Solr's own log, and not yet visible to searches.
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
 fn solr_may_crash_at_any_time() {

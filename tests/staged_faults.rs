@@ -32,7 +32,7 @@ fn to(sink: &str) -> String {
     PIPELINE.replace("<sink>", sink)
 }
 
-/// What a text about a fault must have.
+/// The parts that a text about a fault must contain.
 struct Words<'a> {
     object: &'a str,
     found: &'a str,
@@ -59,7 +59,7 @@ impl Words<'_> {
     }
 }
 
-/// Waits until each place of a running process names a cause. Returns each place with its text.
+/// Waits until every output of a running process names the cause. Returns the name and the text of each output.
 fn told(relay: &mut Relay, pipeline: &str, cause: &str, keeps_from_ready: bool) -> Vec<(&'static str, String)> {
     let mut told = vec![("the log", relay.wait_log(cause))];
     let mut wait = |place, read: &dyn Fn() -> Option<String>| {
@@ -85,7 +85,7 @@ fn told(relay: &mut Relay, pipeline: &str, cause: &str, keeps_from_ready: bool) 
     told
 }
 
-/// What `/readyz` says of one pipeline; `None` unless it answers 503.
+/// One pipeline's line in `/readyz`; `None` unless the endpoint answers 503.
 fn readyz_line(relay: &Relay, pipeline: &str) -> Option<String> {
     let answer = relay.get("/readyz").filter(|answer| answer.code == 503)?;
     let mut lines = answer.body.lines();
@@ -102,7 +102,7 @@ fn page_text(relay: &Relay, path: &str, from: &str, to: &str) -> Option<String> 
     Some(text.replace("&quot;", "\"").replace("&#39;", "'"))
 }
 
-/// What `tailpost status` says about something of one pipeline.
+/// The line with this label that `tailpost status` prints for one pipeline.
 fn status_line(relay: &Relay, pipeline: &str, about: &str) -> Option<String> {
     let ended = tailpost(["status", "--http", &relay.http()]);
     let of_pipeline = ended
@@ -114,7 +114,7 @@ fn status_line(relay: &Relay, pipeline: &str, about: &str) -> Option<String> {
     Some(line.trim_start().to_owned())
 }
 
-/// The line of `tailpost check` that begins so; with an exit code of 1 where it is a failure.
+/// The line of `tailpost check` that begins with `begin`. The exit code must be 1 if any line is a failure.
 fn checked(file: &Path, begin: &str) -> String {
     let state_dir = file.with_file_name("state");
     let ended = tailpost([
@@ -130,7 +130,8 @@ fn checked(file: &Path, begin: &str) -> String {
     line.unwrap_or_else(|| panic!("no `{begin}` in\n{said}")).to_owned()
 }
 
-/// Puts a sound pipeline beside the relay's, so that the process lives on when that one has ended. Gives its file.
+/// Writes a healthy pipeline beside the relay's, so that the process survives when the relay's pipeline ends. Returns
+/// its path.
 fn beside(relay: &Relay, text: &str) -> String {
     let path = relay.pipeline_file().with_file_name("beside.yaml");
     fs::write(&path, text).expect("write a pipeline file");
@@ -279,7 +280,8 @@ fn a_full_disk() {
         remedy: "make room on its disk",
     };
     words.are_told(&mut relay, &bed.name, true);
-    // This device is always full, and what `check` sees is the disk: that it warns of one is shown beside the code.
+    // `check` sees the free space of the disk, not that this device is always full. A unit test covers its warning
+    // about a full disk.
     let line = checked(&relay.pipeline_file(), &format!("ok    file {path}"));
     assert!(line.contains("can be written; free on its disk: "), "{line}");
 }
@@ -288,7 +290,7 @@ fn a_full_disk() {
 fn a_full_disk_of_the_state_folder() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&to(KAFKA));
-    // What a save begins with, before it is renamed.
+    // The temporary file that a save writes and then renames.
     let begun = relay.checkpoint_file().with_extension("json.new");
     fs::create_dir_all(relay.state_dir()).expect("the state folder");
     symlink("/dev/full", &begun).expect("a full disk");
@@ -306,7 +308,7 @@ fn a_full_disk_of_the_state_folder() {
     relay.wait_ready();
 }
 
-/// A pipeline to this target, which tries again without end.
+/// A pipeline to this target that retries without limit.
 fn to_target(bed: &Bed, target: &Target, more: &str) -> Relay {
     let retry = format!("{{max_attempts: unlimited, base_delay: 10ms, max_delay: 50ms{more}}}");
     let url = target.url();
@@ -317,7 +319,7 @@ fn to_target(bed: &Bed, target: &Target, more: &str) -> Relay {
     relay
 }
 
-/// What can be known of a target before an event is sent.
+/// Checks what `check` can know about a target without sending an event.
 fn assert_target_is_checked(relay: &Relay, target: &Target) {
     let subject = format!("ok    HTTP {}", target.address());
     let line = checked(&relay.pipeline_file(), &subject);
@@ -408,7 +410,8 @@ fn a_server_id_that_two_pipelines_have(db: Db) {
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 
-    // Two files of one process are refused; of two processes, the first is ended for the second.
+    // One process refuses two such files. With two processes, the server disconnects the first when the second
+    // connects.
     let named = |other: &str| format!("name: {name}-{other}");
     let sound = bed.fill(ANY_OUTBOX).replace(&format!("name: {name}"), &named("beside"));
     let sound = beside(&relay, &sound);
@@ -432,7 +435,7 @@ fn a_server_id_that_two_pipelines_have(db: Db) {
         ..words
     };
     let file = match &bed {
-        // MariaDB shows its replicas to those only who have REPLICATION MASTER ADMIN.
+        // MariaDB shows its replicas only to users who have REPLICATION MASTER ADMIN.
         Bed::Mysql(bed) if db == Db::Mariadb => {
             let file = relay.pipeline_file().with_file_name("by_admin.yaml");
             let text = text.replace(&bed.database.mysql.url, &bed.database.mysql.admin_url);
@@ -445,7 +448,8 @@ fn a_server_id_that_two_pipelines_have(db: Db) {
 }
 
 /// Checks a fault that keeps a PostgreSQL pipeline from starting. `check` fails beforehand with a line that has these
-/// words, the cause first. The process then says the same words in each place, and the log has the very text of `check`.
+/// words, the cause first. Every output of the process then has the same words, and the log has the exact text of
+/// `check`.
 fn assert_foreseen(bed: &TestBed, relay: &mut Relay, words: &[&str]) {
     let beforehand = checked(&relay.pipeline_file(), "FAIL");
     let sound = OUTBOX.replace("<name>", "<name>-beside");

@@ -26,7 +26,7 @@ fn a_second_instance_stands_by_names_the_holder_and_takes_over_when_that_is_kill
     second.start();
     second.wait_not_ready(&named);
     assert!(second.wait_log("standing by").contains(&named));
-    // It asks each second, and says so once.
+    // The stand-by retries each second, but logs only once.
     publish(&bed, &mut first, 2);
     bed.wait_done_to_the_end(&first);
     assert_eq!(second.count_log("standing by"), 1, "{}", second.log());
@@ -38,8 +38,8 @@ fn a_second_instance_stands_by_names_the_holder_and_takes_over_when_that_is_kill
     bed.reader(&["events"]).exactly(3 + own(db, 2) as usize);
 }
 
-/// Of what the first instance had relayed the second relays so many again: PostgreSQL keeps in the slot how far one came,
-/// the others know nothing of their readers, and this one has a state folder of its own.
+/// How many of the first instance's events the second repeats. PostgreSQL keeps the position in the slot. MySQL and
+/// MariaDB keep none for their readers, and the second instance has its own state folder.
 fn own(db: Db, relayed: u64) -> u64 {
     if db == Db::Postgres { 0 } else { relayed }
 }
@@ -60,7 +60,7 @@ fn a_killed_instance_comes_back_at_once_though_the_server_may_not_know_yet(db: D
     }
 }
 
-/// One event, by this instance as its `count`th.
+/// Writes one event, and waits until this instance has published `count` events.
 fn publish(bed: &Bed, relay: &mut Relay, count: u64) {
     bed.app().emit(&Event::of("{}").key("1"));
     relay.wait_published(count);

@@ -14,7 +14,7 @@ fn status(relay: &Relay, more: &[&str]) -> Ended {
     tailpost(["status", "--http", &http].iter().chain(more))
 }
 
-/// What a pipeline's line says about something; None: it has no such line.
+/// The text of a pipeline's line with this label; `None` if there is no such line.
 fn said<'a>(text: &'a str, about: &str) -> Option<&'a str> {
     let rests = text
         .lines()
@@ -210,7 +210,7 @@ fn the_prefix_of_metrics_and_the_lag_of_readiness_are_as_asked_for() {
     }
 }
 
-/// A target that takes one event, and refuses all others until it is told otherwise; with a sink to it.
+/// A target that accepts only the event `9` until its behaviour is changed, and a sink for it.
 fn refusing(retry: &str) -> (Target, String) {
     let target = Target::new(|request, _| Answer::Status(if request.text() == "9" { 200 } else { 500 }));
     let sink = format!(

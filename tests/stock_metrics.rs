@@ -1,4 +1,4 @@
-//! Metrics about what lies outside the process, and about the attempts that fail.
+//! Metrics about data outside the process, and about failed attempts.
 
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
@@ -14,7 +14,7 @@ fn to_http(target: &Target, retry: &str) -> String {
 }
 
 fn wait_stored(relay: &Relay, open: u32, replayed: u32) {
-    // A topic is counted every 30 seconds.
+    // The dead letters in a topic are counted every 30 seconds.
     eventually(
         DEADLINE * 2,
         &format!("{open} open and {replayed} replayed dead letters"),

@@ -1,5 +1,5 @@
-//! A sink that takes nothing for a while, with events in flight and more to come: the source's connection lives through
-//! it, or is given up in order; nothing is lost and nothing comes twice.
+//! A sink accepts nothing for a while, with events in flight and more to come. The source's connection survives or is
+//! closed cleanly. Nothing is lost or repeated.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +16,12 @@ const PLAN: Plan = Plan {
     batch: 20,
 };
 
-/// With room for this many events.
+/// A pipeline whose in-flight window holds this many events.
 fn with_room(events: u64, more: &str) -> String {
     format!("{ANY_OUTBOX}  delivery: {{max_in_flight_events: {events}{more}}}\n")
 }
 
-/// Some of the load is through, the rest is written and as much as may be is in flight.
+/// Waits until the whole load is written and the in-flight window is full.
 fn wait_stuck(relay: &Relay, load: &Load, events: u64) {
     eventually(DEADLINE, "all written", || load.committed() >= PLAN.messages);
     eventually(DEADLINE, "as much in flight as may be", || {
@@ -48,7 +48,7 @@ fn a_broker_frozen_for_longer_than_wal_sender_timeout_costs_no_connection() {
     let frozen = broker.freeze();
     load.allow(PLAN.messages);
     wait_stuck(&relay, &load, 500);
-    // One status update a second: each that the server notes is one more second for which it was kept waiting.
+    // The relay sends one status update a second, so each update that the server records is another second of waiting.
     let mut admin = bed.admin();
     let mut replies = BTreeSet::new();
     eventually(DEADLINE, "status updates for longer than the timeout", || {
@@ -86,7 +86,7 @@ fn a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection(db: Db)
     app.emit(&Event::of("{}"));
     relay.wait_published(1);
     let frozen = broker.freeze();
-    // More than all buffers in between take, so that the server must wait.
+    // More than all buffers on the way hold, so that the server must wait.
     let large = Event::of(format!("\"{}\"", "x".repeat(500_000)));
     for _ in 0..20 {
         app.emit_all(&vec![large.clone(); 3]).unwrap();
@@ -94,7 +94,7 @@ fn a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection(db: Db)
     eventually(DEADLINE, "as much in flight as may be", || {
         relay.metric("tailpost_in_flight_events", &[]) >= 10.0
     });
-    // Nobody else asks this server for the log's end, and the connector each four seconds.
+    // Only the relay asks this server for the end of its log, every four seconds.
     let listings = || -> u64 {
         let row: Option<(String, u64)> = bed
             .admin()
@@ -170,7 +170,7 @@ fn sigterm_with_a_stuck_sink_ends_when_drain_timeout_is_over_and_a_second_one_at
     relay.rewrite(&bed.fill(&with_room(200, ", drain_timeout: 10m")));
     relay.start();
     relay.wait_ready();
-    // It has not learnt the topic yet, so all that it was given waits.
+    // The new run has no metadata for the topic yet, so all its records wait.
     eventually(DEADLINE, "events in flight", || {
         relay.metric("tailpost_in_flight_events", &[]) > 0.0
     });
@@ -190,6 +190,6 @@ fn sigterm_with_a_stuck_sink_ends_when_drain_timeout_is_over_and_a_second_one_at
     frozen.thaw();
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
-    // What the broker had in its sockets when it was frozen may come twice.
+    // Records that were in the broker's sockets when it was frozen may arrive twice.
     committed.account(bed.reader(&["events"]).all()).assert_sound();
 }

@@ -1,4 +1,4 @@
-//! `tailpost tail`: what a pipeline would publish now, beside the pipeline and without a trace of it.
+//! `tailpost tail` shows what a pipeline would publish now. It runs beside the pipeline and leaves no trace.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -24,11 +24,11 @@ spec:
   checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}
 ";
 
-/// A look that is under way.
+/// A running `tailpost tail`.
 struct Look(Child);
 
 impl Look {
-    /// Begins, and waits until the server streams.
+    /// Starts the command, and waits until the server streams.
     fn start(relay: &Relay, arguments: &[&str]) -> Self {
         let log = relay.state_dir().with_file_name("tail.log");
         let stderr = fs::File::create(&log).expect("a log");
@@ -96,12 +96,12 @@ fn a_look_shows_what_comes_and_leaves_no_trace(db: Db) {
         }
         Bed::Mysql(_) => 0,
     };
-    // Nobody reads it any more: that is its end, at the next line.
+    // When its output is closed, the command ends at the next line.
     drop(look.0.stdout.take());
     app.emit(&event("3"));
     assert_eq!(look.code(), Some(0));
     eventually(DEADLINE, "no slot of it", || slots() == 0);
-    // The pipeline has published each once, and was not disturbed.
+    // The pipeline has published each event once, and was not disturbed.
     relay.wait_published(4);
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), restarts);
     assert_eq!(bed.kafka.committed_reader(&[bed.events()]).exactly(4).len(), 4);

@@ -1,5 +1,5 @@
-//! Two instances of one pipeline on two machines, with the checkpoint where both can have it: one waits, and goes on in the
-//! other's place when that dies, stands still or is cut off. One that comes back from that spoils nothing.
+//! Two instances of one pipeline on two machines, with a shared checkpoint. The stand-by takes over when the active
+//! instance dies, is suspended or is cut off. If the old instance comes back, it damages nothing.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
 
-/// From the death of one instance to the other's readiness.
+/// The longest time from the death of one instance until the other is ready.
 const AT_ONCE: Duration = Duration::from_secs(10);
-/// The same where the first must be missed by the server: it waits for a word for 10 s.
+/// The longest take-over if the server must first notice that the instance is silent, which takes 10 s.
 const MISSED: Duration = Duration::from_secs(40);
 
 /// How records and position are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// The position in a topic, behind the records.
+    /// The position is saved to a topic after the records.
     AtLeastOnce,
-    /// Both in one transaction.
+    /// Records and position are written in one transaction.
     ExactlyOnce,
 }
 
@@ -41,19 +41,19 @@ spec:
   checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}
 ";
 
-/// Messages that are written before and behind the moment that a test is about.
+/// Number of messages that are written before the tested moment, and again after it.
 const HALF: u64 = 1500;
 
-/// A pipeline whose instances come and go.
+/// A pipeline whose instances start and stop.
 struct Trial {
     mode: Mode,
     bed: Bed,
-    /// One for each time that an instance took over.
+    /// One entry for each take-over.
     starts: Vec<Start>,
 }
 
 impl Trial {
-    /// With a load that is held.
+    /// Also returns a load that has not begun to write.
     fn new(db: Db, mode: Mode) -> (Self, Load) {
         let bed = Bed::new(db);
         bed.kafka.create_topic(&bed.events(), 2, &[]);
@@ -86,7 +86,7 @@ impl Trial {
         saved.expect("the positions can be read")
     }
 
-    /// What was known when the next instance took over.
+    /// Records the saved position and the topic's end offsets at a take-over.
     fn note_start(&mut self) {
         let saved = self.saved();
         self.starts.push(Start::at(&self.bed, saved));
@@ -105,7 +105,8 @@ impl Trial {
         });
     }
 
-    /// Nothing is lost or out of order; nothing came twice but what no save had covered, or nothing at all.
+    /// Checks that nothing is lost or out of order. Only events after a checkpoint may be repeated, and none in
+    /// exactly-once mode.
     fn assert_account(&self, committed: &Committed) {
         match self.mode {
             Mode::ExactlyOnce => {
@@ -121,13 +122,13 @@ impl Trial {
         }
     }
 
-    /// What an instance that was overtaken must leave alone: the position that its successor saved at `since`, and with
-    /// PostgreSQL what that confirmed.
+    /// Checks that a replaced instance has not moved back the position that its successor saved at `since`, nor
+    /// PostgreSQL's confirmed position.
     fn assert_unspoilt(&self, since: &Watermark) {
         let now = self.watermark();
         assert!(now.saved >= since.saved, "the saved position went back");
         assert!(now.confirmed >= since.confirmed, "the confirmed position went back");
-        // Read before the saved one, which only grows.
+        // The confirmed position was read first. This is safe because the saved position only grows.
         let saved = self.saved().expect("a position");
         if let (Some(confirmed), Position::Postgres(saved)) = (now.confirmed, saved) {
             assert!(
@@ -149,20 +150,20 @@ impl Trial {
     }
 }
 
-/// How far a pipeline has come.
+/// A pipeline's confirmed and saved positions.
 struct Watermark {
     confirmed: Option<tailpost::model::position::Lsn>,
     saved: Option<tailpost::model::position::LogPlace>,
 }
 
-/// Waits until all is written, relayed and saved, and takes stock.
+/// Waits until the whole load is written, relayed and saved, and checks the delivered records.
 fn take_stock(trial: &Trial, load: Load) {
     let committed = load.finish();
     trial.wait_saved_to_the_end();
     trial.assert_account(&committed);
 }
 
-/// Waits until an instance says of itself that another one has the source.
+/// Waits until an instance reports that it is the stand-by.
 fn wait_stand_by(relay: &mut Relay) {
     relay.wait_not_ready("standing by: ");
 }
@@ -188,7 +189,7 @@ fn takes_over_from_one_that_was_killed(db: Db, mode: Mode) {
     trial.note_start();
     eventually(AT_ONCE, "the second is ready", || is_ready(&second));
     load.allow(HALF);
-    // The first comes back, and waits in its turn.
+    // The first instance comes back, and is now the stand-by.
     first.start();
     wait_stand_by(&mut first);
     take_stock(&trial, load);
@@ -266,7 +267,7 @@ fn an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn
     wait_stand_by(&mut second);
     load.allow(HALF);
     eventually(DEADLINE, "some are published", || first.published() >= HALF / 3);
-    // Its connections seem to live on.
+    // The first instance's connections still look open to it.
     way.half_open();
     trial.note_start();
     eventually(MISSED, "the second is ready", || is_ready(&second));
@@ -281,7 +282,7 @@ fn an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn
     take_stock(&trial, load);
 }
 
-/// The address in the DSN that a bed's pipelines have.
+/// The server address in the DSN of a bed's pipelines.
 fn server_of(bed: &Bed) -> String {
     let url = match bed {
         Bed::Postgres(bed) => &bed.postgres.url,

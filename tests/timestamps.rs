@@ -1,4 +1,4 @@
-//! Kafka deletes and refuses records by their timestamps. No event is lost or held up for its time.
+//! Kafka deletes and refuses records by their timestamps. No event is lost or held up because of its timestamp.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

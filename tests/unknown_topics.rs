@@ -1,4 +1,4 @@
-//! Events for topics that do not exist, and that nobody makes.
+//! Events for topics that do not exist, and that nobody creates.
 
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, Event, eventually};
@@ -20,7 +20,7 @@ fn pipeline(more: &str, errors: &str) -> String {
     PIPELINE.replace("<more>", more).replace("<errors>", errors)
 }
 
-/// A broker that makes no topic by itself, with the topic `events` on it.
+/// A bed with the topic `events`, on a broker that does not create topics automatically.
 fn bed(broker: &OwnServer) -> Bed {
     let bed = Bed::with(Db::Postgres, None, Some(broker));
     bed.kafka.create_topic(&bed.events(), 1, &[]);

@@ -1,4 +1,4 @@
-//! The state that a released version stored opens whole, and its pipeline goes on from there.
+//! The state that a released version stored can be read in full, and its pipeline continues from there.
 
 use std::fs;
 
@@ -74,7 +74,7 @@ impl<'a> Stored<'a> {
         );
     }
 
-    /// The log must have [`NEXT_EVENTS`] behind the stored position.
+    /// The log must have [`NEXT_EVENTS`] after the stored position.
     fn assert_goes_on(&mut self) {
         self.relay.start_ready();
         self.relay.wait_settled(3);
@@ -184,12 +184,12 @@ fn has_fields(old: &Value, new: &Value) -> bool {
     }
 }
 
-/// The stored numbers are 3, so the second event shows a gap. The third is a dead letter.
+/// The stored sequence numbers are 3, so the second event shows a gap. The third event becomes a dead letter.
 const NEXT_EVENTS: &str = "INSERT INTO outbox VALUES ('Order', 'o0', 'Placed', 4, 4), ('Order', 'o1', 'Placed', 5, 5), ('Order', 'o2', NULL, 4, 0)";
 const OUTBOX: &str =
     "CREATE TABLE outbox (aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, seq INT, payload INT)";
 
-/// `restore` makes the server one that was restored to the stored position.
+/// The statements in `restore` make the server look as if it was restored to the stored position.
 fn with_binlog(binlog: Binlog, restore: &str) {
     let (bed, _server) = binlog.own();
     let mut stored = Stored::copy(bed.flavor().name(), &bed, &bed.database.mysql.url);
@@ -213,8 +213,8 @@ fn the_state_of_mariadb_opens_and_goes_on() {
     with_binlog(Binlog::Mariadb, "RESET MASTER; SET GLOBAL gtid_binlog_state = '0-1-15'");
 }
 
-/// No server can take the sample's system identifier. So this makes a slot, writes the next events, and puts the server's numbers
-/// in place of the sample's. It returns the same replacement, for the checkpoint.
+/// No server can take the sample's system identifier. So this creates a slot, writes the next events, and replaces the
+/// sample's identifier and LSNs with the server's. It returns the same replacement as a function, for the checkpoint.
 fn move_to_postgres(stored: &Stored<'_>, bed: &TestBed) -> impl Fn(&str) -> String + use<> {
     bed.run(&format!("{OUTBOX}; {NEXT_EVENTS}"));
     bed.admin()
