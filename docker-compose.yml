@@ -6,8 +6,8 @@
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:19092 \
 #     --topic Order.OrderPlaced --from-beginning --max-messages 1
 #
-# SHOP_SERVER=mariadb lets the second pipeline read from MariaDB.
-# POSTGRES_PORT, MYSQL_PORT, MARIADB_PORT, KAFKA_PORT and TAILPOST_PORT move the ports on this machine; all of them are on the loopback address only.
+# SHOP_SERVER=mariadb makes the second pipeline read from MariaDB.
+# POSTGRES_PORT, MYSQL_PORT, MARIADB_PORT, KAFKA_PORT and TAILPOST_PORT change the host ports. All listen only on 127.0.0.1.
 name: tailpost
 
 services:
@@ -18,13 +18,13 @@ services:
       POSTGRES_PASSWORD: postgres-pw
     ports: ["127.0.0.1:${POSTGRES_PORT:-5432}:5432"]
     volumes:
-      # Run in this order, when the data folder is empty. The first one is what the tests' own servers have, too.
+      # These scripts run in this order if the data folder is empty. The tests' private servers also use the first script.
       - ./tools/servers/postgres-init.sql:/docker-entrypoint-initdb.d/10-roles.sql:ro
       - ./examples/orders-postgres/compose.sql:/docker-entrypoint-initdb.d/20-example.sql:ro
       - ./examples/orders-postgres:/example:ro
       - postgres:/var/lib/postgresql/data
     healthcheck:
-      # By TCP: while the scripts above run, the server answers on its Unix socket only.
+      # Check over TCP: while the scripts above run, the server answers only on its Unix socket.
       test: [CMD, pg_isready, -h, 127.0.0.1, -U, app, -d, outbox]
       interval: 2s
       timeout: 3s
@@ -32,7 +32,7 @@ services:
 
   mysql:
     image: mysql:9.7
-    # A row binlog with GTIDs and the columns' names; the same as tools/servers/mysql.sh.
+    # A row-based binlog with GTIDs and column names, as in tools/servers/mysql.sh.
     command: [--server-id=1, --log-bin=binlog, --binlog-row-image=FULL, --binlog-row-metadata=FULL, --gtid-mode=ON,
               --enforce-gtid-consistency=ON, --innodb-flush-log-at-trx-commit=2, --sync-binlog=0, --default-time-zone=+00:00,
               --character-set-server=utf8mb4, --max-allowed-packet=256M, --performance-schema=OFF, --mysqlx=OFF]
@@ -45,7 +45,7 @@ services:
       - ./examples/shop-mysql/compose.sql:/docker-entrypoint-initdb.d/30-shop-user.sql:ro
       - mysql:/var/lib/mysql
     healthcheck:
-      # By TCP: while the script above runs, the server answers on its Unix socket only.
+      # Check over TCP: while the scripts above run, the server answers only on its Unix socket.
       test: [CMD, mysql, -h127.0.0.1, -uapp, -papp-pw, -e, SELECT 1, outbox]
       interval: 2s
       timeout: 3s
@@ -78,11 +78,11 @@ services:
       KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:9093
       KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
       KAFKA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092,CONTROLLER://localhost:9093
-      # A client is sent on to the address that its own listener advertises: one for containers, one for this machine.
+      # A client connects to the address that its listener advertises: INSIDE is for containers, OUTSIDE for the host.
       KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka:19092,OUTSIDE://127.0.0.1:${KAFKA_PORT:-9092}
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT
       KAFKA_INTER_BROKER_LISTENER_NAME: INSIDE
-      # One broker: nothing to copy to.
+      # There is only one broker, so nothing can be replicated.
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: 1

@@ -1,6 +1,6 @@
--- What the application does. Run it as often as you like.
+-- The application's transactions. You can run this file more than once.
 
--- The row is deleted again in the same transaction: the binlog has it, and the table stays empty.
+-- The same transaction deletes the row again: the INSERT is in the binlog, and the table stays empty.
 START TRANSACTION;
 SET @id = UUID();
 INSERT INTO bus.event_outbox (outbox_id, aggregate_id, aggregate_type, event_type, event_payload, event_metadata,
@@ -10,7 +10,7 @@ VALUES (@id, '42', 'Account', 'MoneyDeposited', '{"amount": 12.5}', '{"user": "a
 DELETE FROM bus.event_outbox WHERE outbox_id = @id;
 COMMIT;
 
--- Without a topic of its own, the event goes to one of its type.
+-- This event has no target_topic, so it goes to the pipeline's default_topic.
 START TRANSACTION;
 SET @id = UUID();
 INSERT INTO bus.event_outbox (outbox_id, aggregate_id, aggregate_type, event_type, event_payload, sequence_number)

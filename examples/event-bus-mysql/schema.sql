@@ -1,4 +1,4 @@
--- An outbox of an event bus: the application says topic and partition key by itself, and numbers the events of each aggregate.
+-- The outbox of an event bus. The application chooses the topic and the partition key, and numbers the events of each aggregate.
 CREATE DATABASE IF NOT EXISTS bus;
 CREATE TABLE bus.event_outbox (
     outbox_id       CHAR(36) NOT NULL PRIMARY KEY,

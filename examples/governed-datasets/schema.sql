@@ -1,4 +1,4 @@
--- An outbox of a data platform: each event names its dataset, its version, and the key by which consumers know it again.
+-- The outbox of a data platform. Each event has a dataset, a version, and a key that lets consumers detect duplicates.
 CREATE TABLE public.dataset_outbox (
     outbox_id       uuid PRIMARY KEY DEFAULT gen_random_uuid(),
     pipeline_id     text NOT NULL,

@@ -1,13 +1,13 @@
--- What the application does: change its data and say so, in one transaction. Run it as often as you like.
+-- The application changes its data and writes an event in the same transaction. You can run this file more than once.
 
--- An order is placed. Both happen, or neither does.
+-- Place an order. The row and the event are committed together, or not at all.
 BEGIN;
 WITH placed AS (
     INSERT INTO public.orders (customer, total_cents) VALUES ('ada', 4200) RETURNING id, customer, total_cents
 )
 SELECT pg_logical_emit_message(
     true, -- transactional: delivered at COMMIT, dropped by ROLLBACK
-    'outbox', -- the prefix that the pipeline listens to
+    'outbox', -- the prefix that the pipeline file lists
     json_build_object(
         'id', gen_random_uuid(),
         'aggregate_type', 'Order',
@@ -18,7 +18,7 @@ SELECT pg_logical_emit_message(
 ) FROM placed;
 COMMIT;
 
--- The same order is paid: the same aggregate_id, so the same key, and after the first event.
+-- Pay the same order. The same aggregate_id gives the same key, so this event arrives after the first event.
 BEGIN;
 WITH paid AS (
     UPDATE public.orders SET status = 'paid', changed_at = now()
@@ -33,7 +33,7 @@ SELECT pg_logical_emit_message(true, 'outbox', json_build_object(
 )::text) FROM paid;
 COMMIT;
 
--- The application changes its mind: nothing of this reaches Kafka.
+-- This transaction is rolled back, so its event never reaches Kafka.
 BEGIN;
 SELECT pg_logical_emit_message(true, 'outbox', '{"aggregate_type": "Order", "event_type": "OrderLost", "payload": {}}');
 ROLLBACK;

@@ -1,4 +1,4 @@
--- The application's own table. The outbox needs none: its messages live in PostgreSQL's log only.
+-- The application's table. The outbox needs no table: its messages exist only in PostgreSQL's log.
 CREATE TABLE public.orders (
     id          bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     customer    text NOT NULL,

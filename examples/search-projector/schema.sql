@@ -1,4 +1,4 @@
--- An outbox of records that are to be in a search index: one event for each state of a record.
+-- An outbox that feeds a search index: one event for each state of a record.
 CREATE TABLE public.record_outbox (
     id          bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     record_id   text NOT NULL,

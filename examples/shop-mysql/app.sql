@@ -1,6 +1,6 @@
--- What the application does: change its data and say so, in one transaction. Run it as often as you like.
+-- The application changes its data and writes an event in the same transaction. You can run this file more than once.
 
--- An order is placed. Both happen, or neither does.
+-- Place an order. The row and the event are committed together, or not at all.
 BEGIN;
 INSERT INTO shop.orders (customer, total) VALUES ('ada', 42.00);
 SET @id = LAST_INSERT_ID();
@@ -9,7 +9,7 @@ INSERT INTO shop.orders_outbox (id, aggregate_type, aggregate_id, event_type, pa
     FROM shop.orders WHERE id = @id;
 COMMIT;
 
--- It is paid: a row changes, and each outbox gets an event.
+-- Pay the order: its row changes, and each outbox gets an event.
 BEGIN;
 UPDATE shop.orders SET status = 'paid' WHERE id = @id;
 INSERT INTO shop.payments_outbox (id, aggregate_type, aggregate_id, event_type, data)
@@ -19,7 +19,7 @@ INSERT INTO shop.orders_outbox (id, aggregate_type, aggregate_id, event_type, pa
     SELECT UNHEX(REPLACE(UUID(), '-', '')), 'Order', id, 'paid', JSON_OBJECT('order', id) FROM shop.orders WHERE id = @id;
 COMMIT;
 
--- The application changes its mind: nothing of this reaches Kafka.
+-- This transaction is rolled back, so its event never reaches Kafka.
 BEGIN;
 INSERT INTO shop.orders_outbox (id, aggregate_type, aggregate_id, event_type, payload)
     SELECT UNHEX(REPLACE(UUID(), '-', '')), 'Order', id, 'lost', JSON_OBJECT('order', id) FROM shop.orders WHERE id = @id;

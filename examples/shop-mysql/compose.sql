@@ -1,2 +1,2 @@
--- docker-compose.yml only: lets the application's user into its database.
+-- Only for docker-compose.yml: gives the application's user access to its database.
 GRANT ALL ON shop.* TO app@'%';

@@ -1,5 +1,5 @@
--- The application's table, and its two outboxes. What is inserted into a BLACKHOLE table is in the binlog only: nothing is
--- stored, nothing has to be deleted. MariaDB loads the engine first, once: INSTALL SONAME 'ha_blackhole'
+-- The application's table and its two outboxes. A row that is inserted into a BLACKHOLE table goes only to the binlog, so
+-- there is nothing to delete. On MariaDB, first load the engine once: INSTALL SONAME 'ha_blackhole'
 CREATE DATABASE shop;
 
 CREATE TABLE shop.orders (
@@ -10,7 +10,7 @@ CREATE TABLE shop.orders (
     placed_at TIMESTAMP(3) NOT NULL DEFAULT CURRENT_TIMESTAMP(3)
 );
 
--- The id is the application's own: AUTO_INCREMENT would give each row the same in a table that keeps nothing.
+-- The application generates the id. In a table that stores no rows, AUTO_INCREMENT would repeat the same ids.
 CREATE TABLE shop.orders_outbox (
     id             BINARY(16) NOT NULL,
     aggregate_type VARCHAR(64) NOT NULL,
@@ -19,7 +19,7 @@ CREATE TABLE shop.orders_outbox (
     payload        JSON NOT NULL
 ) ENGINE = BLACKHOLE;
 
--- Another team's, with a name of its own for the payload. It is text here, so that its bytes stay as they are written.
+-- Another team's outbox. Its payload column is named `data`, and has the type TEXT so that the bytes stay unchanged.
 CREATE TABLE shop.payments_outbox (
     id             BINARY(16) NOT NULL,
     aggregate_type VARCHAR(64) NOT NULL,
