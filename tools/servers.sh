@@ -1,35 +1,35 @@
 #!/usr/bin/env bash
-# Private servers for tests, the demo and development. They touch no server of the host, and need neither Docker nor root.
+# Private servers for tests, the demo and development. They do not touch the host's servers, and need neither Docker nor root.
 #
 #   tools/servers.sh up     NAME...    start and wait until ready; the first time also fetch and initialise
 #   tools/servers.sh down   [NAME...]  stop cleanly; without names, all of them
-#   tools/servers.sh kill   NAME...    stop by SIGKILL, as a crash does
+#   tools/servers.sh kill   NAME...    stop with SIGKILL, to simulate a crash
 #   tools/servers.sh wipe   [NAME...]  kill and delete the data; fetched programs stay
-#   tools/servers.sh status            what runs, with pid, ports and memory
-#   tools/servers.sh env    [NAME...]  `export TAILPOST_TEST_...` lines, for eval (default: of PostgreSQL, MySQL, MariaDB and Kafka one each that is
-#                                      up: the one named without a version, else the newest)
-#   tools/servers.sh sql    NAME [client arguments]   a shell as the administrator
-#   tools/servers.sh bin    NAME       the folder of the server's programs, fetched if need be
-#   tools/servers.sh with   NAME... -- COMMAND        for tests: COMMAND with these servers and their environment. Those that
-#                                      are up are used as they are; the others start from nothing and are stopped afterwards
+#   tools/servers.sh status            list the servers, with pid, ports and memory
+#   tools/servers.sh env    [NAME...]  print `export TAILPOST_TEST_...` lines for eval. Default: one running server each of
+#                                      PostgreSQL, MySQL, MariaDB and Kafka (the name without a version, else the newest)
+#   tools/servers.sh sql    NAME [client arguments]   open an SQL shell as the administrator
+#   tools/servers.sh bin    NAME       print the folder of the server's programs; fetch them if needed
+#   tools/servers.sh with   NAME... -- COMMAND        run COMMAND with these servers and their environment. Running servers
+#                                      are used as they are; the others start empty and are stopped afterwards
 #
 # NAME: pg (the newest on this host), pg14, pg15, pg16, pg17, pg18, pg19; mysql (9), mysql80; mariadb (10.11), mariadb106, mariadb11 (11.8),
-#       mariadb114; kafka; pgbouncer (1.24), pgbouncer118. What differs between versions: servers/postgres.sh, servers/mysql.sh.
-#       NAME@INSTANCE is one more of its kind with its own data: for a test that restarts, kills or ruins its server.
+#       mariadb114; kafka; pgbouncer (1.24), pgbouncer118. For version differences see servers/postgres.sh, servers/mysql.sh.
+#       NAME@INSTANCE is an additional server with its own data, for a test that restarts, kills or damages its server.
 #
-# Environment, for each start (of an instance: PG15_RUIN_OPTS, PG15_RUIN_PORT for pg15@ruin; its OPTS default to the kind's):
-#   PG15_OPTS="-c max_slot_wal_keep_size=4MB"   more options of the server      PG15_INITDB_OPTS="--wal-segsize=1"
-#   MYSQL_OPTS="--binlog-row-image=MINIMAL"     the same             MYSQL_INITDB_OPTS="--lower-case-table-names=1"
-#   PG17_B_STANDBY_OF=pg17@a   the first start copies that server, which must be up, and follows it; `SELECT pg_promote()` ends that
-#   PGBOUNCER_TARGET=5432      the port of the PostgreSQL behind it      PGBOUNCER_OPTS="pool_mode=transaction"   more settings
+# Environment, read at each start (pg15@ruin reads PG15_RUIN_OPTS and PG15_RUIN_PORT; its OPTS default to PG15_OPTS):
+#   PG15_OPTS="-c max_slot_wal_keep_size=4MB"   more server options      PG15_INITDB_OPTS="--wal-segsize=1"
+#   MYSQL_OPTS="--binlog-row-image=MINIMAL"     more server options      MYSQL_INITDB_OPTS="--lower-case-table-names=1"
+#   PG17_B_STANDBY_OF=pg17@a   the first start copies that running server, and replicates from it until `SELECT pg_promote()`
+#   PGBOUNCER_TARGET=5432      the port of PgBouncer's PostgreSQL server      PGBOUNCER_OPTS="pool_mode=transaction"   more settings
 #   KAFKA_OPTS="message.max.bytes=2000000"      more broker settings, key=value
 #   PG15_PORT  MYSQL_PORT  KAFKA_PORT  KAFKA_SSL_PORT  KAFKA_SASL_SSL_PORT  KAFKA_SASL_PORT   fixed ports instead of free ones
 #   KAFKA_VERSION  KAFKA_HEAP=256m  KAFKA_JIT=c1 (full for benchmarks)
-#   TAILPOST_SERVERS   their folder (${TMPDIR:-/tmp}/tailpost-servers-UID)
+#   TAILPOST_SERVERS   the servers' folder (${TMPDIR:-/tmp}/tailpost-servers-UID)
 #   TAILPOST_CACHE     fetched programs (${XDG_CACHE_HOME:-~/.cache}/tailpost)
-# Own servers instead (`with` then starts none of the kind): TAILPOST_TEST_PG_URL, TAILPOST_TEST_MYSQL_URL,
-# TAILPOST_TEST_MARIADB_URL, TAILPOST_TEST_KAFKA, each with the rest of what `env` prints for it,
-# or TAILPOST_SERVERS_BY=compose for those of docker-compose.yml.
+# To use your own servers, set TAILPOST_TEST_PG_URL, TAILPOST_TEST_MYSQL_URL, TAILPOST_TEST_MARIADB_URL or TAILPOST_TEST_KAFKA,
+# each with the other variables that `env` prints for that server. `with` then starts no server of that kind.
+# TAILPOST_SERVERS_BY=compose uses the servers of docker-compose.yml.
 # shellcheck disable=SC2119,SC2120 # port and take_port are given labels by the kinds' files
 set -euo pipefail
 export LC_ALL=C
@@ -41,10 +41,10 @@ die() { say "$*"; exit 1; }
 usage() { sed -n '2,/^# shellcheck/p' "$tools/servers.sh" | sed '$d; s/^# \{0,1\}//'; exit 2; }
 show_log() { tail -n 12 "$1" >&2; die "$name did not start: $1"; }
 
-# --- who and where -------------------------------------------------------------------------------------------------
+# --- user and folders ----------------------------------------------------------------------------------------------
 
-# Where we are root, servers run as another user: PostgreSQL refuses root. An existing folder's owner stays that user,
-# also when installing PostgreSQL has brought a user `postgres` in the meantime.
+# Under root, the servers run as another user, because PostgreSQL refuses root. If the folder exists, its owner remains that
+# user, even if a PostgreSQL installation has added the user `postgres` since.
 prepare() {
   [ "$(uname -s)" = Linux ] || die "private servers need Linux: point TAILPOST_TEST_PG_URL, TAILPOST_TEST_MYSQL_URL," \
     "TAILPOST_TEST_MARIADB_URL, TAILPOST_TEST_KAFKA and their like at servers of yours, or set TAILPOST_SERVERS_BY=compose"
@@ -62,13 +62,13 @@ prepare() {
   fi
   mkdir -p "$base/locks"
   run test -x "$base" || die "user $user cannot enter $base: set TAILPOST_SERVERS to a folder that it can reach"
-  # 107 is the longest path of a Unix socket
+  # The path of a Unix socket has at most 107 bytes.
   [ ${#base} -le 60 ] || die "the path $base is too long for Unix sockets: set TAILPOST_SERVERS to a shorter one"
   cache=${TAILPOST_CACHE:-${XDG_CACHE_HOME:-${HOME:-$base}/.cache}/tailpost}
   if ! enterable "$cache" || ! mkdir -p "$cache" 2>/dev/null; then cache=$base/programs; fi
 }
 
-# Becomes a program that the servers' user runs, free of the caller's PostgreSQL settings, in the folder $run_in.
+# Replaces this shell with a program that runs as the servers' user in $run_in, without the caller's PostgreSQL settings.
 become() {
   local as=()
   [ "$(id -u)" != 0 ] || as=(setpriv --reuid="$user" --regid="$(id -g "$user")" --clear-groups)
@@ -77,7 +77,7 @@ become() {
 }
 run() { (become "$@"); }
 
-# Java takes the home folder from the user's entry, which not every user has; $HOME is what was meant.
+# Java reads the home folder from the passwd entry, which not every user has. Pass $HOME instead.
 maven() {
   local log
   log=$(mktemp)
@@ -85,16 +85,16 @@ maven() {
   rm "$log"
 }
 
-enterable() { # its nearest parent that exists is what counts
+enterable() { # checks the nearest parent folder that exists
   local d=$1
   while [ ! -e "$d" ]; do d=$(dirname "$d"); done
   run test -x "$d"
 }
 
 # --- one server ----------------------------------------------------------------------------------------------------
-# servers/KIND.sh holds what differs between kinds, as functions KIND_...:
-#   name NAME (resolved)   start (returns when it is ready)   pid (as recorded, alive or not)   signal (for a clean stop)
-#   env (export lines)     sql ARGUMENTS...                   bin
+# servers/KIND.sh defines these functions, named KIND_..., for each kind of server:
+#   name NAME (the resolved name)   start (returns when ready)   pid (as recorded, alive or not)   signal (for a clean stop)
+#   env (export lines)              sql ARGUMENTS...             bin
 
 kind_of() {
   case $1 in
@@ -116,10 +116,10 @@ load() {
   own=${name//[@-]/_} own=${own^^} family=${name%%@*} family=${family^^}
 }
 
-# With fd 9, which no server may inherit: its lock would never end.
+# Uses fd 9. A server must not inherit it, or the lock would never be released.
 lock() { exec 9>"$base/locks/$name"; flock 9; }
 
-# Only if a process has the recorded number and works inside the server's own folder it is ours: numbers are used again.
+# Process ids are reused, so a process with the recorded id is ours only if its working directory is in the server's folder.
 pid() {
   local p
   p=$("${kind}_pid" 2>/dev/null) && [ -n "$p" ] && ours "$p" && echo "$p"
@@ -128,21 +128,21 @@ ours() { [[ $(readlink "/proc/$1/cwd") = "$dir"/* ]]; }
 
 option() { local v=${own}_$1 w=${family}_$1; echo "${!v-${!w-}}"; }
 
-# take_port [LABEL]: the port asked for, else that of the last start if it is free, else any free one.
+# take_port [LABEL]: uses the requested port, else the port of the last start if it is free, else any free port.
 take_port() {
   local label=${1:-} p variable file i
   variable=${own}_${label:+${label^^}_}PORT file=$dir/port${label:+-$label}
   p=${!variable:-}
   if [ -z "$p" ]; then
-    exec 8>"$base/locks/ports"; flock 8 # two servers that start at once must not pick the same one
+    exec 8>"$base/locks/ports"; flock 8 # two servers that start at once must not pick the same port
     p=$(cat "$file" 2>/dev/null || echo 0)
-    # The threads of a server that was killed can hold it for a moment after its process is gone.
+    # The threads of a killed server can hold the port for a moment after its process is gone.
     for ((i = 0; i < 100 && p != 0; i++)); do
       listens "$p" || break
       sleep 0.02
     done
     while [ "$p" = 0 ] || listens "$p"; do
-      p=$((20000 + RANDOM % 12000)) # below the range of outgoing connections
+      p=$((20000 + RANDOM % 12000)) # below the port range for outgoing connections
       ! grep -qsx "$p" "$base"/*/port* || p=0
     done
   fi
@@ -177,14 +177,14 @@ down() {
   crash "$p"
 }
 
-crash() { # stopped first, so that it starts no child between our look and the kill
+crash() { # SIGSTOP first, so that the server starts no child between the listing and the kill
   local p=$1 all
   kill -STOP "$p"
   read -ra all <<<"$p $(cat /proc/"$p"/task/*/children 2>/dev/null | tr '\n' ' ')"
   kill -KILL "${all[@]}" 2>/dev/null || true
   for p in "${all[@]}"; do gone 10 "$p" || die "$name is still up: pid $p"; done
 }
-gone() { # gone SECONDS PID; a zombie that nobody reaps has no folder any more
+gone() { # gone SECONDS PID; a zombie counts as gone, because it has no working directory
   local i
   for ((i = 0; i < $1 * 50; i++)); do
     ours "$2" || return 0
@@ -196,9 +196,9 @@ gone() { # gone SECONDS PID; a zombie that nobody reaps has no folder any more
 kill_hard() { local p; load "$1"; lock; ! p=$(pid) || crash "$p"; }
 wipe() { kill_hard "$1"; rm -rf "${base:?}/$name"; }
 
-# --- all of them ---------------------------------------------------------------------------------------------------
+# --- all servers ---------------------------------------------------------------------------------------------------
 
-each() { # each FUNCTION NAME...: at the same time, as most of it is waiting
+each() { # each FUNCTION NAME...: runs in parallel, because most of the time is spent waiting
   local f=$1 n j jobs=() failed=0
   shift
   for n; do ("$f" "$n") & jobs+=($!); done
@@ -243,7 +243,7 @@ env_lines() {
 with() {
   local n wanted=() lines
   while [ $# -gt 0 ] && [ "$1" != -- ]; do
-    case $1 in # a server that is given by its address is not ours to start
+    case $1 in # do not start a server whose address is given
       pg*) [ -n "${TAILPOST_TEST_PG_URL:-}" ] || wanted+=("$1") ;;
       mysql*) [ -n "${TAILPOST_TEST_MYSQL_URL:-}" ] || wanted+=("$1") ;;
       mariadb*) [ -n "${TAILPOST_TEST_MARIADB_URL:-}" ] || wanted+=("$1") ;;
@@ -271,8 +271,8 @@ with() {
   else
     prepare
     before=" $(running | tr '\n' ' ')"
-    trap stop_new EXIT # also those that the command started; on failure and on Ctrl-C too
-    # What an earlier run left behind, such as slots, would fill a server up in the end.
+    trap stop_new EXIT # also stops servers that the command started, and also runs on failure and on Ctrl-C
+    # Wipe the data of earlier runs: leftovers such as slots would eventually fill a server.
     for n in $(names); do [[ $before = *" $n "* ]] || (wipe "$n"); done
     each up "${wanted[@]}"
     lines=$(env_lines "${wanted[@]}")

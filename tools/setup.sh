@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Installs what this machine lacks to build and test tailpost; quick and silent when all is there.
+# Installs the missing tools to build and test tailpost. Quick and silent if nothing is missing.
 #
 #   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium (default: all of them); valgrind
-#   tools/setup.sh package NAME...  one more Debian package, for the scripts beside this one
-#   tools/setup.sh toolchain        prints the rustup toolchain to use, if it is not the pinned one by its own name
+#   tools/setup.sh package NAME...  installs more Debian packages, for the other scripts in tools/
+#   tools/setup.sh toolchain        prints the rustup toolchain to use, if the pinned version is installed under another name
 #
-# As root, or where sudo asks no password, it installs by apt-get; else it says what to install and fails.
+# As root, or if sudo needs no password, it installs with apt-get. Otherwise it prints what to install and fails.
 set -euo pipefail
 root=$(dirname "$(dirname "$(readlink -f "$0")")")
 have() { command -v "$1" >/dev/null 2>&1; }
@@ -81,8 +81,8 @@ install() {
   fi
   echo "setup: apt-get install ${packages[*]}" >&2
   local apt=("${as[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends
-    -o DPkg::Lock::Timeout=120 install "${packages[@]}") # waits for another apt-get that runs just now
-  # The package lists are refreshed only where the install fails without it: a new container has none, or old ones.
+    -o DPkg::Lock::Timeout=120 install "${packages[@]}") # waits for another running apt-get
+  # Refresh the package lists only if the install fails: in a new container they are missing or old.
   "${apt[@]}" >/dev/null 2>&1 || { "${as[@]}" apt-get -qq update && "${apt[@]}" >/dev/null; } ||
     { echo "setup: apt-get could not install ${packages[*]}" >&2; exit 1; }
 }

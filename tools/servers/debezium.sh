@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the folder with the jars of Kafka Connect and Debezium's connectors, fetched from Maven if need be. Not for every run of
-# the tests: about 100 MB.
+# Prints the folder with the jars of Kafka Connect and Debezium's connectors, and fetches them from Maven if needed.
+# They are about 100 MB, so the ordinary tests do not use them.
 #
 #   tools/servers/debezium.sh
 set -euo pipefail
@@ -17,7 +17,7 @@ if [ ! -d "$jars" ]; then
     echo "fetching Debezium $version" >&2
     rm -rf "$jars.new"
     mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$jars.new" >&2
-    mv "$jars.new" "$jars" # whole or not at all
+    mv "$jars.new" "$jars" # rename last, so that the folder is never incomplete
   fi
 fi
 echo "$jars"

@@ -21,7 +21,7 @@ if [ "$role" = donor ]; then
   echo "done $position"
 else
   mkfifo "$data/position"
-  echo "ready ${data//@/:}/position" # the server takes text before an @ for a log-in
+  echo "ready ${data//@/:}/position" # the server would read text before an @ as credentials
   timeout 120 cat "$data/position"
   rm "$data/position"
 fi

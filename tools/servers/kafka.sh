@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154,SC2119 # servers.sh sets the variables
-# Apache Kafka: one JVM as broker and controller (KRaft). Sourced by servers.sh; for each kind of server its contract is there.
+# Apache Kafka: one JVM as broker and controller (KRaft). Sourced by servers.sh, which describes the functions to define.
 #
-# Four listeners on 127.0.0.1, always: plain, TLS (a client certificate is optional), and SASL with TLS and without, by
-# SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. The user is kafka, the password kafka-pw.
+# There are always four listeners on 127.0.0.1: plain, TLS (a client certificate is optional), SASL with TLS, and SASL without
+# TLS. SASL accepts SCRAM-SHA-512, SCRAM-SHA-256 and PLAIN. The user is kafka, the password kafka-pw.
 
 kafka_name() { echo "$1"; }
 kafka_pid() { cat "$dir/pid"; }
@@ -21,13 +21,13 @@ kafka_bin() { # the broker's jars, from Maven
     rm -rf "$jars.new"
     maven -f "$tools/servers/kafka-pom.xml" dependency:copy-dependencies -Dkafka.version="$version" \
       -DoutputDirectory="$jars.new" || die "Kafka $version could not be fetched"
-    mv "$jars.new" "$jars" # whole or not at all
+    mv "$jars.new" "$jars" # rename last, so that the folder is never incomplete
   ) || exit 1; fi
   echo "$jars"
 }
 
-# What each start would do anew, done once for all of them: the folder is formatted, and the classes that a broker loads lie in an
-# archive that the JVM maps (class data sharing), which halves the processor time of a start.
+# Does once the work that every start would repeat: formats the data folder, and stores the broker's classes in an archive
+# that the JVM maps (class data sharing). This halves the processor time of a start.
 kafka_ready() {
   local jars=$1 ready
   ready=$jars-$(java -fullversion 2>&1 | cksum | cut -d ' ' -f 1)
@@ -45,28 +45,28 @@ kafka_ready() {
       --add-scram 'SCRAM-SHA-512=[name=kafka,password=kafka-pw]' --add-scram 'SCRAM-SHA-256=[name=kafka,password=kafka-pw]' \
       >"$dir/format.log" 2>&1 || show_log "$dir/format.log"
     cp -R "$dir/data" "$ready.new/data"
-    # Without it a start only takes longer.
+    # The archive is optional: without it, a start only takes longer.
     kafka_run -XX:ArchiveClassesAtExit="$dir/data/classes.jsa"
     kill -TERM $child
     wait $child || true
     mv "$dir/data/classes.jsa" "$ready.new/" || true
-    mv "$ready.new" "$ready" # whole or not at all
+    mv "$ready.new" "$ready" # rename last, so that the folder is never incomplete
     rm -rf "$dir"
   ) || exit 1; fi
   echo "$ready"
 }
 
-# kafka_run ARGUMENT...: starts a broker in $dir and waits until clients can come; $child is its process.
+# kafka_run ARGUMENT...: starts a broker in $dir and waits until it accepts clients. Sets $child to its pid.
 kafka_run() {
   local jit=() until
-  # The cheap compiler starts sooner, which is most of what a short test sees.
+  # The simple JIT compiler starts faster, and short tests mostly wait for the start.
   [ "${KAFKA_JIT:-c1}" = full ] || jit=(-XX:TieredStopAtLevel=1)
   run_in=$dir/data become setsid "${java[@]}" "$@" -Xms64m -Xmx"${KAFKA_HEAP:-256m}" -XX:+ExitOnOutOfMemoryError \
     "${jit[@]}" kafka.Kafka "$dir/server.properties" >"$dir/log" 2>&1 </dev/null 7>&- 9>&- &
-  child=$! # no shell in between: it is the broker's own
+  child=$! # the broker's own pid: there is no shell in between
   echo $child >"$dir/pid"
   until=$((SECONDS + 120))
-  # It says so when the controller lets clients in; the port alone is open long before.
+  # The broker logs this line when the controller admits clients. The port opens much earlier.
   until grep -qs 'Kafka Server started' "$dir/log" && listens "$(port)"; do
     if ((SECONDS > until)) || ! kill -0 $child 2>/dev/null; then show_log "$dir/log"; fi
     sleep 0.05
@@ -142,7 +142,7 @@ listener.name.$l.scram-sha-256.sasl.jaas.config=$m.scram.ScramLoginModule requir
 listener.name.$l.plain.sasl.jaas.config=$m.plain.PlainLoginModule required user_kafka="kafka-pw";
 SETTINGS
   done
-  option OPTS | tr -s ' ' '\n' # last, so that they win
+  option OPTS | tr -s ' ' '\n' # last, so that they override the settings above
 }
 
 kafka_env() {

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2119 # servers.sh sets the variables
-# PgBouncer on 127.0.0.1, in front of the PostgreSQL on the port TARGET. Sourced by servers.sh, which has the contract.
+# PgBouncer on 127.0.0.1, in front of the PostgreSQL on port TARGET. Sourced by servers.sh, which describes the functions to define.
 #
-# `pgbouncer` passes replication connections on, as all versions do from 1.23 on. `pgbouncer118` does not.
+# `pgbouncer` forwards replication connections, like every version since 1.23. `pgbouncer118` does not.
 
 pgbouncer_name() { echo "$1"; }
 

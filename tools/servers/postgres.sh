@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2119 # servers.sh sets the variables
-# PostgreSQL 14 and later. Sourced by servers.sh; for each kind of server its contract is there.
+# PostgreSQL 14 and later. Sourced by servers.sh, which describes the functions to define.
 #
-# On 127.0.0.1 and 127.0.0.2 and on a Unix socket in the server's folder, with TLS; roles and databases: postgres-init.sql.
+# A server listens on 127.0.0.1, 127.0.0.2 and a Unix socket in its folder, with TLS. postgres-init.sql creates roles and databases.
 
 postgres_name() { # pg -> pg17
   local newest
@@ -15,8 +15,8 @@ postgres_name() { # pg -> pg17
   echo "pg${newest%% *}${1#pg}"
 }
 
-# Lines "VERSION FOLDER": the host's own. Fetched ones count only where the host has none, so that `pg` does not change
-# its meaning because a test once fetched a newer version.
+# Prints "VERSION FOLDER" for each version installed on the host. Fetched versions count only if the host has none, so that
+# `pg` keeps its meaning after a test has fetched a newer version.
 postgres_here() {
   local found
   found=$(postgres_in /usr/lib/postgresql/*/bin "$(pg_config --bindir 2>/dev/null)")
@@ -46,8 +46,8 @@ postgres_find() {
     sed -n "s/^$1 //p" | head -1
 }
 
-# From the host's own Debian release where that has the version: installed for root, unpacked privately for others.
-# Else from the release that has it, always privately; and one that no release has from a Maven artifact of its binaries.
+# If the host's Debian release has the version, root installs it and other users unpack it privately. Otherwise it is
+# unpacked privately from another Debian release or, if no release has it, from a Maven artifact.
 postgres_fetch() {
   local version=$1 suite
   mkdir -p "$cache"
@@ -96,7 +96,7 @@ postgres_start() {
       echo "include 'tailpost.conf'" >>"$dir/data/postgresql.conf"
     fi
   fi
-  # Each line but the first is for one role whose way in is tested; the rest use SCRAM, with TLS or without.
+  # The lines that name a role test its authentication method. Other roles use SCRAM over TCP, with or without TLS.
   cat >"$dir/data/pg_hba.conf" <<'HBA'
 local   all              all                     trust
 hostssl all              cert_user  127.0.0.0/8  cert
@@ -106,7 +106,7 @@ host    all              md5_user   127.0.0.0/8  md5
 host    all              pw_user    127.0.0.0/8  password
 host    all,replication  all        127.0.0.0/8  scram-sha-256
 HBA
-  # fsync is off: a killed server loses nothing by that, only a machine without power does.
+  # fsync is off: that loses data only on a power failure, not when the server is killed.
   cat >"$dir/data/tailpost.conf" <<CONF
 port = $(port)
 listen_addresses = '127.0.0.1,127.0.0.2'
@@ -127,22 +127,22 @@ shared_buffers = 16MB
 jit = off
 log_line_prefix = '%m [%p] %u@%d '
 CONF
-  # A crash leaves the old number, and PostgreSQL refuses to start while any process has it, a zombie too.
-  # That nobody works in the data folder is the better proof; after a crash the last children may take a moment.
+  # A crash leaves the old pid file, and PostgreSQL refuses to start while any process has that pid, even a zombie.
+  # Instead, wait until no process works in the data folder. After a crash, the last children may take a moment to exit.
   while readlink /proc/[0-9]*/cwd | grep -qx "$dir/data"; do sleep 0.02; done
   rm -f "$dir/data/postmaster.pid" "$dir"/.s.PGSQL.*
   options=$(option OPTS)
-  # The name of a locale alone chooses the language of messages, so the host's neutral one stands in for German.
+  # Only the locale's name selects the language of messages, so the host's neutral locale can stand in for German.
   if [[ $options = *lc_messages=de_DE.UTF-8* ]]; then
     mkdir -p "$dir/locales"
     ln -sfn /usr/lib/locale/C.utf8 "$dir/locales/de_DE.UTF-8"
     export LOCPATH=$dir/locales LANGUAGE=de
   fi
-  # It gives back control when connections are accepted, or when the server has died.
+  # pg_ctl returns when the server accepts connections, or has died.
   run "$bin/pg_ctl" -s -w -t 120 -D "$dir/data" -l "$dir/log" -o "$options" start >"$dir/pg_ctl.log" 2>&1 9>&- || {
     cat "$dir/pg_ctl.log" >&2; show_log "$dir/log"
   }
-  # Every start of a standby but the first finds what was replicated, and the roles with it.
+  # A standby gets the roles from its primary.
   if [ -n "$(option STANDBY_OF)" ]; then
     touch "$dir/initialised"
   elif [ ! -e "$dir/initialised" ]; then
@@ -151,8 +151,8 @@ CONF
   fi
 }
 
-# A standby is a copy of its primary that goes on by streaming from it, through a slot of its own there. The database's name
-# in the connection string is for the synchronisation of slots.
+# Creates a standby: a copy of the primary that streams from it through its own slot. Slot synchronisation needs the database
+# name in the connection string.
 postgres_copy() {
   local primary slot=${own,,}
   primary=$base/$(postgres_name "$1")
@@ -167,7 +167,7 @@ postgres_signal() { echo INT; } # TERM would wait for the clients
 postgres_sql() {
   local bin
   bin=$(postgres_bin)
-  # The Maven artifact has no psql; any newer one will do.
+  # The Maven artifact has no psql; any newer psql works.
   [ -x "$bin/psql" ] || bin=$(dirname "$(command -v psql || echo "$(postgres_here | sort -rn | head -1 | cut -d' ' -f2)/psql")")
   PGHOST=$dir PGPORT=$(port) PGUSER=postgres PGDATABASE=${PGDATABASE:-outbox} env -u PGSERVICE -u PGOPTIONS \
     "$bin/psql" -X -v ON_ERROR_STOP=1 "$@"

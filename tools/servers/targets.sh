@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints where Apache Solr and RDF4J's server are, fetched from Maven if need be, as `export` lines for eval. Not for every run of
-# the tests: about 140 MB.
+# Prints the folders of Apache Solr and RDF4J's server as `export` lines for eval, and fetches them from Maven if needed.
+# They are about 140 MB, so the ordinary tests do not use them.
 #
 #   tools/servers/targets.sh
 set -euo pipefail
@@ -18,7 +18,7 @@ for target in solr rdf4j; do
       echo "fetching $target $version" >&2
       rm -rf "$jars.new"
       mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$jars.new" >&2
-      mv "$jars.new" "$jars" # whole or not at all
+      mv "$jars.new" "$jars" # rename last, so that the folder is never incomplete
     fi
   fi
   echo "export TAILPOST_TEST_${target^^}=$jars"

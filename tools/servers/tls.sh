@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2154,SC2119 # servers.sh sets the variables
-# The test servers' certificates, made once by openssl and used by every server:
+# The test certificates, created once with openssl and shared by all servers:
 #   ca.crt           signs server.crt (localhost, 127.0.0.1, ::1) and client.crt (CN=cert_user)
-#   other-ca.crt     a stranger: nothing that the servers show is signed by it; other-client.crt is
+#   other-ca.crt     an unrelated authority: signs other-client.crt, and no server certificate
 #   NAME.pem         key and certificate in one file, as Kafka wants them
-# The server's certificate leaves out 127.0.0.2 on purpose: there verify-ca passes and verify-full fails.
-# Leaves and authorities are kept apart, as rustls refuses a server certificate that is an authority.
+# The server's certificate omits 127.0.0.2 on purpose: on that address, verify-ca passes and verify-full fails.
+# Leaf and CA certificates are separate, because rustls refuses a server certificate that is also a CA.
 
 certificates() ( # certificates FOLDER
   t=$1

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # unpack.sh FOLDER SUITE BINS PACKAGE...
-# Unpacks Debian packages of any suite with all that they depend on, libc too, below FOLDER. Installs nothing and leaves
-# the host's package lists alone, so it needs no root and versions live side by side. The programs in FOLDER/BIN, for each
-# BIN of the list BINS, are wrapped to run with the libraries beside them, so they can be called by their path.
-# +PACKAGE comes without what it depends on. A PACKAGE with a / is a folder from elsewhere, copied into FOLDER.
+# Unpacks Debian packages of any suite into FOLDER, with all their dependencies, including libc. It installs nothing and does not
+# change the host's package lists, so it needs no root and several versions can coexist. For each BIN in the list BINS, the
+# programs in FOLDER/BIN get a wrapper that uses the unpacked libraries, so they can be called by their path.
+# +PACKAGE is unpacked without its dependencies. A PACKAGE that contains a / is a folder, and is copied into FOLDER.
 set -euo pipefail
 folder=$(readlink -f "$1") suite=$2
 read -ra bins <<<"$3"
@@ -22,16 +22,16 @@ rm -rf "$new" "$apt"
 mkdir -p "$apt"/{lists/partial,archives/partial,parts,log} "$new"/usr/{bin,sbin,lib,lib64}
 trap 'rm -rf "$apt" "$new"' EXIT
 
-# The mirror is the host's own. Its security archive is left out: it has no suites of other releases under the same name.
+# Use the host's mirror, but not its security archive, which does not have other releases under the same suite names.
 # shellcheck disable=SC2016 # the format is apt's
 uri=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' | grep -v -e security -e '^file:' | head -1 || true)
 [ -n "$uri" ] || { echo "unpack: this host names no Debian mirror" >&2; exit 1; }
 signed=''
 for keyring in /usr/share/keyrings/debian-archive-keyring.{gpg,pgp}; do [ ! -e "$keyring" ] || signed="[signed-by=$keyring] "; done
 echo "deb $signed$uri $suite main" >"$apt/sources.list"
-[ "$suite" != experimental ] || echo "deb $signed$uri sid main" >>"$apt/sources.list" # it only adds to sid
+[ "$suite" != experimental ] || echo "deb $signed$uri sid main" >>"$apt/sources.list" # experimental only adds packages to sid
 
-# Packages that only a real installation has a use for are said to be there already.
+# Mark packages as installed if only a real installation needs them.
 arch=$(dpkg --print-architecture)
 for p in perl postgresql-common ssl-cert libllvm14 libllvm19; do
   cat <<STATUS
@@ -47,7 +47,7 @@ STATUS
 done >"$apt/status"
 touch "$apt/extended_states" "$apt/preferences"
 
-# An apt of its own: it knows only the suite and the packages above.
+# A private apt configuration that knows only the suite and the packages above.
 cat >"$apt/apt.conf" <<CONF
 Dir::State "$apt";
 Dir::State::status "$apt/status";
@@ -71,7 +71,7 @@ get update
 get install --download-only "${packages[@]}"
 [ ${#alone[@]} = 0 ] || (cd "$apt/archives" && get download "${alone[@]}")
 
-# Links first, as in an installed system: then /lib/... and /usr/lib/... are one folder.
+# Create the links first, as in an installed system, so that /lib/... and /usr/lib/... are the same folder.
 for d in bin sbin lib lib64; do ln -s "usr/$d" "$new/$d"; done
 for deb in "$apt"/archives/*.deb; do
   dpkg-deb --fsys-tarfile "$deb" | tar -x --keep-directory-symlink --no-same-owner -C "$new" \
@@ -85,7 +85,7 @@ mapfile -t programs < <(find "${bins[@]/#/$new/}" -mindepth 1 -maxdepth 1 -type 
 for program in "${programs[@]}"; do
   [ "$(head -c 4 "$program" | tail -c 3)" = ELF ] || continue
   mv "$program" "$program.elf"
-  path=$folder/${program#"$new"/} # where it will be
+  path=$folder/${program#"$new"/} # the final path, after the rename
   cat >"$program" <<WRAPPER
 #!/bin/sh
 exec "$loader" --library-path "$(dirname "$loader")" --argv0 "$path" "$path.elf" "\$@"
