@@ -1,17 +1,17 @@
-//! Streams as servers send them, of a fixed content, and the pipelines that read them.
+//! Fixed streams in the servers' wire formats, and the pipelines that read them.
 
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tailpost::config::{self, Pipeline, ProcessEnvironment};
 
-/// Events of a transaction of PostgreSQL; the captured one of MySQL has 25.
+/// Number of events in a PostgreSQL transaction. The captured MySQL transaction has 25.
 const IN_TRANSACTION: u64 = 100;
 const RELATION: u32 = 16_384;
 const TEXT: u32 = 25;
 /// Columns of the outbox table.
 const COLUMNS: [&str; 5] = ["id", "aggregate_type", "aggregate_id", "event_type", "payload"];
-/// Of an event of the binlog.
+/// Size of a binlog event's header.
 const HEADER_BYTES: usize = 19;
 const CHECKSUM_BYTES: usize = 4;
 
@@ -61,7 +61,7 @@ impl Frames {
     }
 
     fn transaction(&mut self, xid: u32, changes: impl Iterator<Item = Vec<u8>>) {
-        // Larger than any change's, as the protocol has it.
+        // The protocol requires a commit LSN that is larger than the LSN of every change.
         let commit = self.lsn + 1_000_000;
         let mut begin = vec![b'B'];
         begin.put_u64(commit);
@@ -137,8 +137,7 @@ pub(crate) fn postgres_rows(events: u64) -> BytesMut {
     })
 }
 
-/// Events of a binlog: the captured transaction again and again, each time with a GTID of its own, until there are so many
-/// rows.
+/// Binlog events: the captured transaction, repeated with a new GTID each time until there are `rows` rows.
 pub(crate) fn mysql_rows(rows: u64) -> Vec<Bytes> {
     let captured = std::fs::read_to_string(file("transaction.mysql.txt")).expect("the captured transaction");
     let mut events = captured.lines().filter_map(|line| line.strip_prefix("E "));
@@ -162,7 +161,7 @@ pub(crate) fn mysql_rows(rows: u64) -> Vec<Bytes> {
     log
 }
 
-/// A GTID event with another number: behind its flags and the server's UUID.
+/// Replaces the number in a GTID event. The number follows the flags and the server's UUID.
 fn with_number(event: &Bytes, number: u64) -> Bytes {
     let mut event = event.to_vec();
     let at = HEADER_BYTES + 1 + 16;

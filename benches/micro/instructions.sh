@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Counts the instructions that the fixed replay takes (replay.rs) and compares them with those in instructions.txt: the same on
-# a busy machine as on a quiet one, but for some hundredths of a percent, and another compiler gives another count.
+# Counts the instructions of the fixed replay (replay.rs) and compares them with instructions.txt. The machine's load changes
+# the count only by a few hundredths of a percent. Another compiler gives another count.
 #
 #   benches/micro/instructions.sh          shows the change
 #   benches/micro/instructions.sh keep     writes the new counts to instructions.txt

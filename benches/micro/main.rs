@@ -1,4 +1,4 @@
-//! Single steps of an event's way. For the way as a whole, counted and not timed, see `replay.rs`.
+//! Times single steps of an event's path. `replay.rs` counts the instructions of the whole path.
 
 mod input;
 
@@ -21,7 +21,7 @@ use tailpost::relay::window::{InFlightWindow, WindowLimits};
 use tailpost::sinks::kafka;
 use tailpost::sources::{mysql, postgres};
 
-/// Events of one run of what is measured for each event.
+/// Number of events in one iteration of the per-event benchmarks.
 const EVENTS: u64 = 1000;
 
 /// The events of a stream of PostgreSQL.
@@ -63,7 +63,7 @@ fn decode(criterion: &mut Criterion) {
 /// `{"n": 100000, "sku": "…"}` in MySQL's binary JSON.
 fn jsonb_document() -> Vec<u8> {
     let text = [b'x'; 120];
-    // A small object of two members; its entries are places from behind the type byte.
+    // A small object with two members. Its offsets count from the byte after the type byte.
     let (n, sku) = (18_u16, 19_u16);
     let (number, string) = (22_u16, 26_u16);
     let size = string + 1 + text.len() as u16;
@@ -156,7 +156,7 @@ fn window(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// What the relay's own thread does for a record that it sends: no broker is there.
+/// The work of the relay's thread to send a record, without a broker.
 fn enqueue(criterion: &mut Criterion) {
     let mut chain = Chain::new(&input::pipeline("postgres.yaml"));
     let records: Vec<Record> = events(input::postgres_messages(EVENTS))

@@ -1,4 +1,4 @@
-# The same of a binlog.
+# The pipeline of the MySQL micro benchmarks: an outbox table, with a topic template.
 apiVersion: tailpost/v1
 kind: Pipeline
 metadata: {name: micro-mysql}

@@ -1,4 +1,4 @@
-# What the micro benches make of a stream of PostgreSQL: messages and an outbox table, by a template for topics.
+# The pipeline of the PostgreSQL micro benchmarks: messages and an outbox table, with a topic template.
 apiVersion: tailpost/v1
 kind: Pipeline
 metadata: {name: micro-postgres}

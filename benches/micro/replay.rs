@@ -1,5 +1,5 @@
-//! A fixed replay: bytes of a stream through decoder, processors and window, without sockets and threads, so that the
-//! instructions that it takes can be counted and compared. `benches/micro/instructions.sh` does so.
+//! Replays a fixed stream through decoder, processors and in-flight window. It uses no sockets or threads, so its
+//! instruction count is repeatable. `benches/micro/instructions.sh` counts and compares the instructions.
 //!
 //!     replay SCENARIO    postgres_messages, postgres_rows or mysql_rows
 
@@ -20,7 +20,7 @@ use tailpost::sources::{mysql, postgres};
 
 const EVENTS: u64 = 10_000;
 
-/// What the relay does with a batch, with a sink that acks it as a whole.
+/// The relay's work on a batch, with a sink that acknowledges the whole batch at once.
 struct Replay {
     chain: Chain,
     window: InFlightWindow,
@@ -64,7 +64,7 @@ impl Replay {
     }
 }
 
-/// What is counted: the tool that counts knows it by its name.
+/// The counted part. The counting tool finds this function by its name.
 #[inline(never)]
 fn counted(read: impl FnOnce(&mut Replay), replay: &mut Replay) {
     read(replay);
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
     let (pipeline, fault) = match scenario.as_str() {
         "postgres_messages" | "postgres_rows" => (input::pipeline("postgres.yaml"), "a stream of PostgreSQL"),
         "mysql_rows" => (input::pipeline("mysql.yaml"), "a binlog of MySQL"),
-        // As a bench among others, it has nothing to do.
+        // Without a scenario, as in a plain `cargo bench`, there is nothing to do.
         _ => return ExitCode::SUCCESS,
     };
     let mut replay = Replay::new(&pipeline);

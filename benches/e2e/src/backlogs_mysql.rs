@@ -1,4 +1,4 @@
-//! MySQL's and MariaDB's backlogs, against a bare producer of the same records.
+//! Drains MySQL and MariaDB backlogs, and compares with a bare producer of the same records.
 
 use crate::bench::Bench;
 use crate::compare::{Row, Way, alternate};
@@ -10,9 +10,9 @@ use crate::pipeline::{Delivery, Pipeline};
 use crate::producer;
 use crate::results::{Comparison, Results};
 
-/// Of the throughput of a bare producer.
+/// Target throughput, relative to a bare producer.
 const TARGET: f64 = 0.8;
-/// As PostgreSQL's payloads have it.
+/// The same padding as in PostgreSQL's payloads.
 const PAD: usize = crate::backlogs_postgres::PAD;
 const EVENTS: u64 = 500_000;
 
@@ -34,7 +34,7 @@ fn row(flavor: Flavor, batch: u64) -> String {
     }
 }
 
-/// The rows of a server.
+/// Measures the result rows for one server.
 pub fn of(bench: &Bench, results: &mut Results, server: &Mysql) -> Result<(), BenchError> {
     for batch in [100, 1] {
         let row = row(server.flavor, batch);

@@ -1,4 +1,4 @@
-//! PostgreSQL's backlogs, against `pg_recvlogical` on twin slots.
+//! Drains PostgreSQL backlogs, and compares with `pg_recvlogical` on copies of the same slot.
 
 use std::cell::RefCell;
 
@@ -14,14 +14,15 @@ use crate::results::{Comparison, Results};
 use crate::settings::Settings;
 use crate::start;
 
-/// Of the throughput of `pg_recvlogical`.
+/// Target throughputs, relative to `pg_recvlogical`.
 const TCP_TARGET: f64 = 1.2;
 const SOCKET_TARGET: f64 = 0.9;
 const EXACTLY_ONCE_TARGET: f64 = 0.95;
 pub const EVENTS: u64 = 500_000;
-/// Where a start must count for little: of what is exactly once it takes longer, for it shuts others out and reads back.
+/// A larger backlog, so that start-up time matters less. An exactly-once start takes longer, because it fences other
+/// instances and reads the position back.
 pub const MANY: u64 = 1_000_000;
-/// Makes messages of 270 B with payloads of 190 B.
+/// The padding that gives messages of 270 B with payloads of 190 B.
 pub const PAD: usize = 166;
 
 /// A pipeline that reads a slot's messages.
@@ -38,7 +39,8 @@ pub fn pipeline(name: &str, dsn: &str, slot: &str, topic: &str) -> Pipeline {
     }
 }
 
-/// Messages of one size, 100 a transaction, as many as the longest backlog has: each of the others is a slot that begins later.
+/// Backlogs of several sizes in one log: messages of equal size, 100 per transaction. The log is as long as the largest
+/// backlog, and each smaller backlog is a slot that begins later.
 pub struct Layers<'a> {
     backlog: RefCell<Backlog<'a>>,
     total: u64,
@@ -46,7 +48,7 @@ pub struct Layers<'a> {
 }
 
 impl<'a> Layers<'a> {
-    /// Backlogs of these sizes, and one of a single event.
+    /// Writes backlogs of these sizes, and a backlog of a single event.
     pub fn fill(bench: &Bench, server: &'a Postgres, mut sizes: Vec<u64>) -> Result<Self, BenchError> {
         sizes.push(1);
         sizes.sort_unstable_by(|one, other| other.cmp(one));
@@ -78,7 +80,7 @@ impl<'a> Layers<'a> {
     }
 }
 
-/// A slot in a database, and the events behind it.
+/// A slot in a database, and the events that wait in it.
 pub struct Waiting<'a, 'b> {
     pub backlog: &'a RefCell<Backlog<'b>>,
     pub slot: String,
@@ -86,7 +88,7 @@ pub struct Waiting<'a, 'b> {
 }
 
 impl Waiting<'_, '_> {
-    /// Drains a twin of the slot.
+    /// Drains a copy of the slot.
     pub fn drain(
         &self,
         bench: &Bench,
@@ -113,8 +115,8 @@ impl Waiting<'_, '_> {
         Ok(usage)
     }
 
-    /// tailpost and `pg_recvlogical`, both by the same way in. `shows_producer`: where Kafka may be what bounds it, what it takes
-    /// without a database is shown beside.
+    /// Compares tailpost with `pg_recvlogical` over the same kind of connection. `shows_producer` adds a bare producer
+    /// without a database, for cases in which Kafka may be the bottleneck.
     fn against_recvlogical(
         &self,
         bench: &Bench,
@@ -141,7 +143,7 @@ impl Waiting<'_, '_> {
         alternate(bench, row, ways)
     }
 
-    /// From the start of the process, as often as there are pairs; in seconds.
+    /// Seconds from process start to the first visible event, measured once for each pair.
     pub fn first_event(&self, bench: &Bench) -> Result<Vec<f64>, BenchError> {
         let dsn = self.backlog.borrow().dsn(postgres::Way::Tcp);
         let mut seconds = Vec::new();
@@ -170,7 +172,7 @@ impl Waiting<'_, '_> {
     }
 }
 
-/// The rows over messages of 270 B, 100 a transaction.
+/// Measures the result rows for messages of 270 B, 100 per transaction.
 pub fn of_batches<'a, 'b: 'a>(
     bench: &Bench,
     results: &mut Results,
@@ -198,7 +200,7 @@ pub fn of_batches<'a, 'b: 'a>(
     Ok(())
 }
 
-/// Another size of transaction or payload.
+/// A variant with another transaction size or payload size.
 struct Shape {
     row: &'static str,
     title: &'static str,
@@ -207,7 +209,7 @@ struct Shape {
     pad: usize,
 }
 
-/// The larger payloads of about as many bytes each.
+/// The variants with larger payloads all have about the same total size.
 const SHAPES: [Shape; 4] = [
     Shape {
         row: "postgres-single",
@@ -239,7 +241,7 @@ const SHAPES: [Shape; 4] = [
     },
 ];
 
-/// The rows with a backlog of their own.
+/// Measures the result rows that need their own backlog.
 pub fn of_shapes(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(), BenchError> {
     for shape in SHAPES.iter().filter(|shape| bench.settings.wants(shape.row)) {
         let expected = Expected::written(0..bench.settings.events(shape.events), shape.pad);
@@ -253,7 +255,7 @@ pub fn of_shapes(bench: &Bench, results: &mut Results, server: &Postgres) -> Res
             slot: "all".to_owned(),
             expected,
         };
-        // One a transaction waits for the database.
+        // With one event per transaction, the database is the bottleneck.
         let shows_producer = shape.batch > 1;
         let comparison =
             waiting.against_recvlogical(bench, shape.row, shape.title, postgres::Way::Tcp, shows_producer)?;

@@ -1,4 +1,4 @@
-//! What every row needs: the settings, the binary and the broker.
+//! The context of every measurement: the settings, the binary and the broker.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,7 +12,7 @@ use crate::process::Usage;
 use crate::servers::variable;
 use crate::settings::Settings;
 
-/// See the module's text.
+/// The context of every measurement.
 pub struct Bench {
     pub settings: Settings,
     pub tailpost: Tailpost,
@@ -38,18 +38,18 @@ impl Bench {
         })
     }
 
-    /// Letters and digits; another process on the same servers has others.
+    /// A name of letters and digits that is unique, also among other processes on the same servers.
     pub fn unique_name(&self) -> String {
         let number = self.names.fetch_add(1, Ordering::Relaxed);
         format!("b{}n{number}", std::process::id())
     }
 
-    /// Where a program's output goes, to be quoted if it fails.
+    /// The file for a program's output, which is quoted if the program fails.
     pub fn log(&self, name: &str) -> std::path::PathBuf {
         self.folder.path().join(format!("{name}.log"))
     }
 
-    /// One drain to topics of its own, then the look at what is in them, off the clock.
+    /// Drains once into new topics, then verifies their content. The verification is not timed.
     pub fn verified_drain(&self, pipelines: &[Pipeline], partitions: i32, all: &Expected) -> Result<Usage, BenchError> {
         let names = pipelines.iter().map(|pipeline| pipeline.topic.clone()).collect();
         let topics = self.broker.topics(names, partitions)?;

@@ -1,4 +1,4 @@
-//! Runs the sides of a comparison in turn, so that what disturbs one disturbs the other.
+//! Runs the sides of a comparison in turn, so that any disturbance affects all sides.
 
 use crate::bench::Bench;
 use crate::error::BenchError;
@@ -7,7 +7,7 @@ use crate::results::{Comparison, Side};
 
 type Run<'a> = Box<dyn FnMut(&str) -> Result<Usage, BenchError> + 'a>;
 
-/// One way of doing it: given a name that no other run has.
+/// One side of a comparison. Each run gets a unique name.
 pub struct Way<'a> {
     pub name: String,
     pub run: Run<'a>,
@@ -22,7 +22,7 @@ impl<'a> Way<'a> {
     }
 }
 
-/// What is compared, in words and numbers.
+/// The name, title and size of a comparison.
 #[derive(Debug, Clone, Copy)]
 pub struct Row<'a> {
     pub name: &'a str,
@@ -31,8 +31,8 @@ pub struct Row<'a> {
     pub payload_bytes: u64,
 }
 
-/// The first way once, which does not count: what all of them read is in memory then. After it as many rounds as there are
-/// pairs, every other one in reverse order.
+/// Runs the first side once without counting it, to load the shared input into memory. Then runs one round for each
+/// pair, every second round in reverse order.
 pub fn alternate(bench: &Bench, row: Row<'_>, mut ways: Vec<Way<'_>>) -> Result<Comparison, BenchError> {
     let mut sides: Vec<Side> = ways
         .iter()

@@ -1,8 +1,8 @@
-//! What can go wrong while measuring. Nothing is measured past an error: a figure of a run that failed is none.
+//! Errors of the benchmark. Any error ends the run, because figures from a failed run are meaningless.
 
 use std::path::PathBuf;
 
-/// See each variant's text.
+/// An error that ends the benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error("{name} is not set: run `make bench`, or eval the output of `tools/servers.sh env` first")]
@@ -46,7 +46,7 @@ pub enum BenchError {
     Json(#[from] serde_json::Error),
 }
 
-/// Says what was tried.
+/// Adds the attempted action to an error.
 pub trait Tried<T> {
     fn tried(self, what: impl Into<String>) -> Result<T, BenchError>;
 }

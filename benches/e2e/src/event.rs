@@ -1,13 +1,13 @@
-//! The events that every backlog is made of: numbered, so that the consumer's side can tell what is lost, doubled or out of order.
+//! The events of every backlog. They are numbered, so that the consumer can detect loss, duplicates and reordering.
 
 use std::ops::Range;
 
-/// Numbers have this many keys.
+/// Number of distinct keys.
 pub const KEYS: u64 = 1000;
 pub const AGGREGATE_TYPE: &str = "Order";
 pub const EVENT_TYPE: &str = "Placed";
 
-/// The key, and so the partition, of an event. Neighbours differ.
+/// The key of an event, which decides its partition. Consecutive events have different keys.
 pub fn key(number: u64) -> u64 {
     number.wrapping_mul(37) % KEYS
 }
@@ -15,13 +15,13 @@ pub fn key(number: u64) -> u64 {
 /// How a database prints JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spacing {
-    /// As it was written, without blanks.
+    /// As the application wrote it, without spaces.
     Written,
-    /// MySQL's own text of its JSON type: a blank after colon and comma.
+    /// As MySQL prints its JSON type, with a space after each colon and comma.
     Mysql,
 }
 
-/// A payload: its number, and so many bytes beside it.
+/// The format of a payload: the event's number, and `pad` bytes of padding.
 #[derive(Debug, Clone, Copy)]
 pub struct Payload {
     pub pad: usize,
@@ -29,14 +29,14 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// Of most of a backlog's events, in bytes.
+    /// The payload size of most events in the backlog, in bytes.
     pub fn size(self, numbers: &Range<u64>) -> u64 {
         let mut buffer = Vec::new();
         self.write(numbers.end.saturating_sub(1), &mut buffer);
         buffer.len() as u64
     }
 
-    /// Writes the event's payload over what the buffer had.
+    /// Replaces the buffer's content with the event's payload.
     pub fn write(self, number: u64, buffer: &mut Vec<u8>) {
         let blank = match self.spacing {
             Spacing::Written => "",
@@ -59,7 +59,7 @@ pub struct Expected {
 }
 
 impl Expected {
-    /// These events with keys, as PostgreSQL has them.
+    /// These events, with keys and with the spacing that PostgreSQL keeps.
     pub fn written(numbers: Range<u64>, pad: usize) -> Self {
         Self {
             numbers,

@@ -1,5 +1,6 @@
-//! The same work in growing sizes: backlogs, pipelines in one process, columns and headers. What one event costs should not
-//! grow with the first two, and grow with no more than their bytes with the others.
+//! The same work in growing sizes: backlogs, pipelines in one process, columns and headers. The cost per event should
+//! not grow with the backlog or the number of pipelines. With columns and headers, it should grow no faster than their
+//! bytes.
 
 use std::cell::RefCell;
 use std::thread;
@@ -15,24 +16,24 @@ use crate::process::Usage;
 use crate::results::{Growth, RSS_TARGET_MB, Results, Size};
 
 pub const BACKLOGS: [u64; 4] = [10_000, 100_000, 1_000_000, 5_000_000];
-/// In one process; together they publish [`PIPELINE_EVENTS`].
+/// Numbers of pipelines in one process. Together they publish [`PIPELINE_EVENTS`] events.
 const PIPELINES: [u64; 3] = [1, 10, 100];
 const PIPELINE_EVENTS: u64 = 500_000;
 const ROWS: u64 = 100_000;
 const COLUMNS: [u64; 4] = [1, 5, 20, 50];
 const HEADERS: [u64; 3] = [1, 5, 20];
 const IDLE: Duration = Duration::from_secs(5);
-/// For all pipelines to stream.
+/// Time allowed for all pipelines to start streaming.
 const PATIENCE: Duration = Duration::from_secs(60);
 const IDLE_TARGET_MB: f64 = 100.0;
 const FLAT: f64 = 1.1;
 
-/// How many events each pipeline of so many publishes.
+/// Number of events that each of the pipelines publishes.
 pub fn share(pipelines: u64) -> u64 {
     PIPELINE_EVENTS / pipelines
 }
 
-/// The backlogs that the rows of this module begin at, counted from the log's end.
+/// The backlog sizes that this module needs, counted from the end of the log.
 pub fn backlogs(bench: &Bench) -> Vec<u64> {
     let mut wanted = Vec::new();
     if bench.settings.wants("growth-backlog") {
@@ -44,7 +45,8 @@ pub fn backlogs(bench: &Bench) -> Vec<u64> {
     wanted
 }
 
-/// Larger backlogs in turn, so that a disturbance does not hit one size only. `waiting` gives the one of so many events.
+/// Drains the backlog sizes in turn, so that a disturbance does not hit only one size. `waiting` returns the backlog of
+/// a given size.
 pub fn of_backlogs<'a, 'b: 'a>(
     bench: &Bench,
     results: &mut Results,
@@ -54,7 +56,7 @@ pub fn of_backlogs<'a, 'b: 'a>(
     let mut sizes: Vec<(Size, Waiting<'_, '_>)> = sizes.map(|size| (Size::new(size, size), waiting(size))).collect();
     for round in 0..bench.settings.pairs {
         for (size, waiting) in &mut sizes {
-            // Two of the largest are as long as all others together.
+            // Two runs of the largest size take as long as all other runs together.
             if size.size > 1_000_000 && round >= 2 {
                 continue;
             }
@@ -65,7 +67,7 @@ pub fn of_backlogs<'a, 'b: 'a>(
         }
     }
     let mut sizes: Vec<Size> = sizes.into_iter().map(|(size, _)| size).collect();
-    // The run over one event: start, preflight, stop.
+    // Subtract the time of the run with one event: start, preflight and stop.
     let frame = sizes.remove(0).seconds();
     for size in &mut sizes {
         for run in &mut size.runs {
@@ -97,7 +99,7 @@ pub fn of_backlogs<'a, 'b: 'a>(
     Ok(())
 }
 
-/// How many times as much as any before it one of them is, at most.
+/// The largest ratio of a value to any earlier value.
 fn growth(each: &[f64]) -> f64 {
     let mut least = f64::MAX;
     each.iter().fold(0.0, |most: f64, value| {
@@ -106,7 +108,8 @@ fn growth(each: &[f64]) -> f64 {
     })
 }
 
-/// Many pipelines in one process, each with a slot and a topic: idle, then with a backlog that has the same size in all.
+/// Measures many pipelines in one process, each with its own slot and topic: first idle, then with a backlog of
+/// constant total size.
 pub fn of_pipelines<'a, 'b: 'a>(
     bench: &Bench,
     results: &mut Results,
@@ -122,7 +125,7 @@ pub fn of_pipelines<'a, 'b: 'a>(
         size.runs.push(usage);
         idle.push(size);
         let mut size = Size::new(count, count * waiting.expected.count());
-        // To make a hundred slots and to read a hundred topics takes longer than all that is measured.
+        // Creating a hundred slots and reading a hundred topics takes longer than the measurement itself.
         let rounds = if count < 100 { 3 } else { 2 };
         for _ in 0..bench.settings.pairs.min(rounds) {
             let usage = draining_together(bench, &waiting, count)?;
@@ -198,13 +201,13 @@ fn idling(bench: &Bench, backlog: &RefCell<Backlog<'_>>, count: u64) -> Result<U
     Ok(Usage {
         seconds: IDLE.as_secs_f64(),
         cpu_seconds: after.cpu_seconds - before.cpu_seconds,
-        // Of now: the start is over.
+        // Use the current memory, not the peak during start-up.
         peak_rss_bytes: resident,
         ..after
     })
 }
 
-/// An outbox table of growing width, and growing numbers of its columns as headers.
+/// Measures an outbox table with more and more columns, and with more and more of them sent as headers.
 pub fn of_rows(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(), BenchError> {
     if bench.settings.wants("growth-columns") {
         let mut sizes = Vec::new();

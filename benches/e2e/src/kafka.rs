@@ -1,4 +1,4 @@
-//! Kafka's side: topics, and the account of what is in them.
+//! Creates Kafka topics and verifies their content.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::error::{BenchError, Tried};
 use crate::event::{Expected, KEYS, key, number};
 
 const ANSWER: Duration = Duration::from_secs(30);
-/// Without a record for so long, a topic has no more.
+/// A topic is considered exhausted after this time without a record.
 const SILENCE: Duration = Duration::from_secs(30);
 pub const PARTITIONS: i32 = 6;
 
@@ -23,7 +23,7 @@ pub const PARTITIONS: i32 = 6;
 pub struct Broker {
     pub address: String,
     admin: AdminClient<DefaultClientContext>,
-    /// The client's futures need something to wait on.
+    /// Runs the admin client's futures.
     runtime: Runtime,
 }
 
@@ -43,7 +43,8 @@ impl Broker {
         })
     }
 
-    /// Makes topics, which are gone when this is dropped. The broker notes in each record when it took that.
+    /// Creates topics, which are deleted when the result is dropped. The broker stamps each record with its append
+    /// time.
     pub fn topics(&self, names: Vec<String>, partitions: i32) -> Result<Topics<'_>, BenchError> {
         let new: Vec<NewTopic<'_>> = names
             .iter()
@@ -72,12 +73,13 @@ impl Broker {
         Ok(topics)
     }
 
-    /// Waits until the partition's leader has it open: what comes earlier may be written twice, as at least once allows.
+    /// Waits until the leader has opened the partition. Records that are sent earlier may be written twice, which
+    /// at-least-once delivery allows.
     fn wait_open(&self, topic: &str, partition: i32) -> Result<(), BenchError> {
         let since = Instant::now();
         let client = self.admin.inner();
         loop {
-            // The client itself does not ask again for a topic that it was once told is not there.
+            // Once the client was told that a topic does not exist, it does not ask again by itself.
             let told = client.fetch_metadata(Some(topic), ANSWER);
             match told.and_then(|_| client.fetch_watermarks(topic, partition, ANSWER)) {
                 Ok(_) => return Ok(()),
@@ -119,11 +121,11 @@ impl Broker {
         Ok(i32::try_from(count).unwrap_or(i32::MAX))
     }
 
-    /// Reads a topic to its end: each of the events must be there once, whole, and those of a key in order. Gives the broker's
-    /// time of the last one, in milliseconds since 1970.
+    /// Reads a topic to its end. Each event must be there once and intact, and the events of a key must be in order.
+    /// Returns the broker's time of the last record, in milliseconds since 1970.
     ///
     /// # Errors
-    /// [`BenchError::Wrong`] with the first thing that is not so.
+    /// [`BenchError::Wrong`] with the first violation.
     pub fn verify(&self, topic: &str, expected: &Expected) -> Result<i64, BenchError> {
         let consumer = self.consumer(topic)?;
         let mut account = Account::new(topic, expected);
@@ -149,14 +151,15 @@ impl Broker {
             heard = Instant::now();
         }
         if let Err(error) = account.close() {
-            // Tells what was never written from what was not read. The ends of transactions take offsets too.
+            // The offsets show whether records were never written or only not read. Transaction markers use offsets
+            // too.
             eprintln!("{topic} has the offsets {}", self.offsets(&consumer, topic)?);
             return Err(error);
         }
         Ok(last)
     }
 
-    /// From which to which offset each partition of a topic goes.
+    /// The offset range of each partition of a topic.
     fn offsets(&self, consumer: &BaseConsumer, topic: &str) -> Result<String, BenchError> {
         let mut ranges = Vec::new();
         for partition in 0..self.partitions(consumer, topic)? {
@@ -179,21 +182,21 @@ impl Drop for Topics<'_> {
     fn drop(&mut self) {
         let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         let deleted = self.broker.admin.delete_topics(&names, &AdminOptions::new());
-        // They take room until the servers are wiped, no more.
+        // If deletion fails, the topics only use space until the servers are wiped.
         let _ = self.broker.runtime.block_on(deleted);
     }
 }
 
-/// What was seen of a topic.
+/// The records seen so far in a topic.
 struct Account<'a> {
     topic: &'a str,
     expected: &'a Expected,
     seen: u64,
-    /// Per key, what its next number must be at least: numbers are unique, so in order each can be there once only.
+    /// The lowest number that may come next for each key. Numbers are unique, so this also detects duplicates.
     next: Vec<u64>,
-    /// Which numbers were seen, from the first on.
+    /// Which numbers were seen, indexed from the first expected number.
     there: Vec<bool>,
-    /// The payload as it should be.
+    /// The expected payload.
     whole: Vec<u8>,
 }
 
@@ -286,7 +289,7 @@ mod tests {
     use super::*;
     use crate::event::{Payload, Spacing};
 
-    /// What an account says to these events' records.
+    /// Verifies the records of these events.
     fn account(numbers: &[u64]) -> Result<(), BenchError> {
         account_of(numbers.iter().map(|number| (*number, key(*number).to_string(), 3)))
     }
@@ -296,7 +299,7 @@ mod tests {
             pad,
             spacing: Spacing::Written,
         };
-        // 5 and 1005 have one key.
+        // 5 and 1005 have the same key.
         let expected = Expected {
             numbers: 5..1006,
             payload: payload(3),

@@ -1,8 +1,9 @@
-//! From commit to visible at a steady rate, against a ping: a bare producer's record through the same broker.
+//! Measures the latency from commit to consumer at a steady rate. The baseline is a ping: a bare producer's record
+//! through the same broker.
 //!
-//! Events are written when they are due, whether earlier ones have arrived or not. An event's time runs from the answer to its
-//! COMMIT, a ping's from before it is given to the client, until a consumer has the record. A thousand transactions a second at
-//! most: a higher rate has more events in each.
+//! Events are written on schedule, whether or not earlier events have arrived. An event's latency starts when its
+//! COMMIT returns, and a ping's just before it is given to the client. Both end when a consumer has the record. There
+//! are at most 1,000 transactions per second; higher rates put more events into each transaction.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -21,23 +22,23 @@ use crate::producer;
 use crate::results::{Latency, LatencySide, Quantiles, Results};
 use crate::warm::Settling;
 
-/// Between two transactions.
+/// Interval between two transactions.
 const TICK: Duration = Duration::from_millis(1);
 const ROUND: Duration = Duration::from_secs(3);
-/// Before those that count.
+/// Length of a warm-up round, which does not count.
 const WARM_UP: Duration = Duration::from_secs(1);
 const QUICK_ROUND: Duration = Duration::from_millis(500);
-/// For the last events of a round to arrive.
+/// Time allowed for the last events of a round to arrive.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Those at the head of a round, which do not count: caches and connections are cold.
+/// Number of samples at the start of a round that do not count, because caches and connections are cold.
 const COLD: usize = 100;
 const P50_TARGET_MS: f64 = 1.0;
 const P99_TARGET_MS: f64 = 5.0;
 
-/// Commits the events of these numbers in one transaction, and returns when that is done.
+/// Commits the events in this range of numbers in one transaction, and waits for the commit.
 pub type Commit<'a> = &'a mut dyn FnMut(u64, u64) -> Result<(), BenchError>;
 
-/// What is measured: a pipeline, and how its events are written.
+/// The pipeline to measure, and how its events are written.
 pub struct Subject<'a> {
     pub row: &'a str,
     pub database: &'a str,
@@ -46,7 +47,7 @@ pub struct Subject<'a> {
     pub commit: Commit<'a>,
 }
 
-/// Measures a pipeline at 1,000 events a second, where the targets are, and at 10,000.
+/// Measures a pipeline at 1,000 events per second, where the targets apply, and at 10,000.
 pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Result<(), BenchError> {
     let Subject {
         row,
@@ -64,7 +65,7 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
     let mut ping = |first: u64, past: u64| producer::produce(&pinger, &pings, first..past, payload);
     let running = bench.tailpost.start(&[pipeline])?;
     let (mut next, mut next_ping) = (0, 0);
-    // It runs as soon as the first event has arrived.
+    // Wait for the first event, which shows that the pipeline is running.
     round(&consumer, &mut next, 1, 1, commit)?;
     for per_second in [1_000, 10_000] {
         let batch = per_second / 1_000;
@@ -131,7 +132,7 @@ fn side(name: &str) -> LatencySide {
     }
 }
 
-/// One round of so many transactions, with the events after `next`.
+/// Runs one round of `ticks` transactions, with event numbers from `next` on.
 fn round(
     consumer: &BaseConsumer,
     next: &mut u64,
@@ -165,13 +166,13 @@ fn round(
         .skip(COLD.min(arrived.len() - 1))
         .map(|(at, arrived)| {
             let committed = committed[at / usize::try_from(batch).unwrap_or(1)];
-            // A record can be there before the answer to its COMMIT.
+            // A record can arrive before its COMMIT returns.
             arrived.saturating_duration_since(committed).as_secs_f64() * 1e3
         });
     Ok(quantiles(times.collect()))
 }
 
-/// When each transaction's COMMIT was answered.
+/// Writes the transactions on schedule, and returns the time at which each COMMIT returned.
 fn write(start: Instant, first: u64, ticks: u64, batch: u64, commit: Commit<'_>) -> Result<Vec<Instant>, BenchError> {
     let mut committed = Vec::new();
     for tick in 0..ticks {
@@ -184,7 +185,7 @@ fn write(start: Instant, first: u64, ticks: u64, batch: u64, commit: Commit<'_>)
     Ok(committed)
 }
 
-/// When each of the events was there.
+/// Returns the arrival time of each event.
 fn receive(consumer: &BaseConsumer, first: u64, count: u64, failed: &AtomicBool) -> Result<Vec<Instant>, BenchError> {
     let size = usize::try_from(count).unwrap_or(usize::MAX);
     let mut arrived: Vec<Option<Instant>> = vec![None; size];
@@ -196,7 +197,7 @@ fn receive(consumer: &BaseConsumer, first: u64, count: u64, failed: &AtomicBool)
                 heard = Instant::now();
                 let at = number(message.payload().unwrap_or_default()).and_then(|number| number.checked_sub(first));
                 let place = at.and_then(|at| arrived.get_mut(usize::try_from(at).ok()?));
-                // Another round's, or a second time: the account at the end says so.
+                // Ignore duplicates and events of other rounds. The final verification reports them.
                 if let Some(place @ None) = place {
                     *place = Some(heard);
                     missing -= 1;
@@ -217,7 +218,7 @@ fn receive(consumer: &BaseConsumer, first: u64, count: u64, failed: &AtomicBool)
 
 fn quantiles(mut times: Vec<f64>) -> Quantiles {
     times.sort_by(f64::total_cmp);
-    // The nearest rank.
+    // The nearest-rank method.
     let at = |quantile: f64| {
         let rank = (quantile * times.len() as f64).ceil() as usize;
         times.get(rank.saturating_sub(1)).copied().unwrap_or_default()

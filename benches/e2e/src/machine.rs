@@ -1,4 +1,4 @@
-//! What was measured, and on what.
+//! Describes the machine and the software versions of a run.
 
 use std::fs;
 use std::process::Command;
@@ -55,7 +55,7 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
         .collect())
 }
 
-/// How many there are for all processes together.
+/// Number of cores, which all processes share.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
@@ -67,7 +67,7 @@ fn line(path: &str, name: &str) -> String {
     found.map_or_else(String::new, |(_, value)| value.trim().to_owned())
 }
 
-/// What a program prints; nothing where it is not there.
+/// A program's output; empty if the program is missing.
 fn said(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
     output.map_or_else(

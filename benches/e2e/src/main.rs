@@ -1,11 +1,12 @@
-//! The end-to-end benchmark: the release binary drains backlogs of real servers to a real broker, each against its yardstick in
-//! the same run. `make bench` runs it; the binary's command line and its files are all that it shares with the product.
+//! The end-to-end benchmark. The release binary drains backlogs from real servers to a real broker, and each drain is
+//! compared with a baseline in the same run. `make bench` runs it. It uses the product only through its command line
+//! and its files.
 //!
-//! A drain is timed from the start of a process until the broker has its last record; what writes no records, until its exit at
-//! the log's end of that moment. What was published is read back off the clock and must be whole and in order, or there are no
-//! results.
+//! A drain is timed from process start until the broker has the last record. A program that writes no records is timed
+//! until it exits at the current end of the log. Afterwards the published records are read back, untimed. They must be
+//! complete and in order, or the run fails.
 
-#![allow(unreachable_pub)] // a program: nothing of it is reached from outside
+#![allow(unreachable_pub)] // this is a binary, so no item is reachable from outside
 
 mod backlogs_mysql;
 mod backlogs_postgres;
@@ -65,8 +66,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Each group of rows with the servers as those before it left them: what waited in a log is gone, as it would be read again.
-/// The page is written anew behind each, so that a run that is broken off leaves what it had.
+/// Runs the groups of result rows one after another on the same servers. Each group removes its backlog, or the next
+/// group would read it again. The page is rewritten after each group, so an interrupted run keeps its results.
 fn measure() -> Result<(), BenchError> {
     let bench = Bench::new(Settings::from_environment()?)?;
     let server = Postgres::from_environment()?;
@@ -100,7 +101,7 @@ fn measure() -> Result<(), BenchError> {
     so_far(&results)
 }
 
-/// Messages of 270 B in PostgreSQL's log, 100 a transaction.
+/// Measures messages of 270 B in PostgreSQL's log, 100 per transaction.
 fn messages(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(), BenchError> {
     let rows = ["postgres-tcp", "postgres-socket", "exactly-once", "start"];
     if !bench.settings.wants_any(&rows) {
@@ -122,7 +123,7 @@ fn messages(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(
     Ok(())
 }
 
-/// The same in growing numbers.
+/// Measures growing numbers of the same messages.
 fn growing_messages(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(), BenchError> {
     let sizes = growth::backlogs(bench);
     if sizes.is_empty() {

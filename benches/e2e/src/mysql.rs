@@ -1,4 +1,5 @@
-//! MySQL's and MariaDB's side: backlogs in the binlog, places at their beginnings, and the yardstick that is shown.
+//! MySQL and MariaDB: backlogs in the binlog, their start positions, and the binlog reader that is shown for
+//! comparison.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ pub enum Flavor {
 }
 
 impl Flavor {
-    /// As `tools/servers.sh` and the rows call it.
+    /// The name in `tools/servers.sh` and in the result rows.
     pub fn name(self) -> &'static str {
         match self {
             Self::Mysql => "mysql",
@@ -36,7 +37,7 @@ impl Flavor {
         }
     }
 
-    /// MariaDB's JSON is text.
+    /// MariaDB stores JSON as text, so it keeps the spacing.
     pub fn spacing(self) -> Spacing {
         match self {
             Self::Mysql => Spacing::Mysql,
@@ -83,7 +84,7 @@ impl Mysql {
         format!("{}?ssl-mode=disabled", self.connector.url(""))
     }
 
-    /// A new database with an outbox that keeps nothing, and a binlog file that begins with what is written now.
+    /// Creates a database with a BLACKHOLE outbox, and starts a new binlog file.
     pub fn backlog(&self, name: &str) -> Result<Backlog<'_>, BenchError> {
         let mut server = self.conn("")?;
         server
@@ -111,7 +112,7 @@ const OUTBOX: &str = "CREATE TABLE outbox (id VARCHAR(64), aggregate_type VARCHA
 const HUNDRED: &str = "CREATE TABLE hundred (n BIGINT PRIMARY KEY) ENGINE = InnoDB";
 const FILL_HUNDRED: &str = "INSERT INTO hundred WITH RECURSIVE s (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s WHERE n < 99) \
                             SELECT n FROM s";
-/// At most 100 a statement, each statement a transaction.
+/// Inserts at most 100 rows per statement. Each statement is a transaction.
 const FILL: &str = r#"
 CREATE PROCEDURE fill(first BIGINT, past BIGINT, batch BIGINT, pad INT)
 BEGIN
@@ -127,14 +128,14 @@ BEGIN
   END WHILE;
 END"#;
 
-/// Events that wait in a server's binlog; the database is gone when this is dropped.
+/// Events that wait in a server's binlog. Dropping this drops the database.
 pub struct Backlog<'a> {
     mysql: &'a Mysql,
     conn: Conn,
     name: String,
-    /// What the binlog had when the backlog was made.
+    /// The binlog's GTIDs when the backlog was created.
     pub gtids: String,
-    /// Begins with the backlog.
+    /// The binlog file that begins with the backlog.
     file: String,
 }
 
@@ -145,7 +146,7 @@ impl Backlog<'_> {
             .tried(format!("run {:.60}", statement.trim()))
     }
 
-    /// Appends these events, `batch` rows a statement.
+    /// Appends these events, `batch` rows per statement.
     pub fn fill(&mut self, numbers: Range<u64>, batch: u64, pad: usize) -> Result<(), BenchError> {
         self.execute(&format!(
             "CALL fill({}, {}, {batch}, {pad})",
@@ -153,7 +154,7 @@ impl Backlog<'_> {
         ))
     }
 
-    /// A statement that commits rows one by one or many at a time: see [`crate::latency`].
+    /// Returns a function that commits a range of events as rows: see [`crate::latency`].
     pub fn committer(&mut self, pad: usize) -> Result<impl FnMut(u64, u64) -> Result<(), BenchError>, BenchError> {
         let mut conn = self.mysql.conn(&self.name)?;
         let statement = format!(
@@ -168,7 +169,7 @@ impl Backlog<'_> {
         })
     }
 
-    /// What the binlog has up to now, as the connector's `start` has it.
+    /// The binlog's current GTIDs, in the format of the source's `start` key.
     pub fn gtids(&mut self) -> Result<String, BenchError> {
         let statement = match self.mysql.flavor {
             Flavor::Mysql => "SELECT REPLACE(@@GLOBAL.gtid_executed, '\n', '')",
@@ -178,7 +179,7 @@ impl Backlog<'_> {
         Ok(gtids.unwrap_or_default())
     }
 
-    /// The connector's `source`, from the backlog's beginning.
+    /// The pipeline's `source` section, which starts at the beginning of the backlog.
     pub fn source(&self) -> String {
         format!(
             "{{type: mysql, config: {{id: my, dsn: '{}', start: {{gtid: '{}'}}, outbox: {{tables: [{}.outbox]}}}}}}",
@@ -188,7 +189,7 @@ impl Backlog<'_> {
         )
     }
 
-    /// Copies the backlog's binlog file as it is, and throws the copy away.
+    /// Downloads the backlog's binlog file without decoding it, and deletes the copy.
     pub fn binlog(&self, bench: &Bench, name: &str) -> Result<Usage, BenchError> {
         let Mysql {
             flavor,

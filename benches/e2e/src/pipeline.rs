@@ -1,4 +1,4 @@
-//! Pipeline files, and the binary that runs them: its command line and its files are all that is known of it here.
+//! Writes pipeline files and runs the binary. The benchmark knows only the binary's command line and files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,19 +7,19 @@ use std::process::Command;
 use crate::error::{BenchError, Tried};
 use crate::process::{self, Running, Usage};
 
-/// What a pipeline file says, as far as it differs.
+/// The parts of a pipeline file that differ between measurements.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
     pub name: String,
     /// Its `source`, as YAML in one line.
     pub source: String,
     pub topic: String,
-    /// More keys of its processor, `, key: value` each.
+    /// More keys for its processor, each written as `, key: value`.
     pub processor: String,
     pub delivery: Delivery,
 }
 
-/// How surely it delivers.
+/// The delivery guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Delivery {
     AtLeastOnce,
@@ -48,7 +48,7 @@ impl Pipeline {
     }
 }
 
-/// The binary, and a folder for all that its runs need.
+/// The binary, and a folder for the files of its runs.
 pub struct Tailpost {
     pub binary: PathBuf,
     pub folder: PathBuf,
@@ -56,18 +56,19 @@ pub struct Tailpost {
 }
 
 impl Tailpost {
-    /// Runs pipelines in one process from nothing to the log's end: from the start of the process to its exit.
+    /// Runs the pipelines in one process, without a checkpoint, to the end of the log. Measures from process start to
+    /// exit.
     pub fn drain(&self, pipelines: &[Pipeline]) -> Result<Usage, BenchError> {
         let run = self.prepare(pipelines)?;
         process::run(&mut self.command(&run, &["--once"]), &run.join("log"))
     }
 
-    /// What the run of these pipelines said.
+    /// The log output of the run of these pipelines.
     pub fn log(&self, pipelines: &[Pipeline]) -> String {
         fs::read_to_string(self.run_folder(pipelines).join("log")).unwrap_or_default()
     }
 
-    /// Removes all that the run of these pipelines left.
+    /// Deletes the files of the run of these pipelines.
     pub fn clear(&self, pipelines: &[Pipeline]) -> Result<(), BenchError> {
         fs::remove_dir_all(self.run_folder(pipelines)).tried("remove a run's folder")
     }
@@ -77,7 +78,7 @@ impl Tailpost {
         self.folder.join(name)
     }
 
-    /// Runs pipelines in one process until that is stopped.
+    /// Starts the pipelines in one process, which runs until it is stopped.
     pub fn start(&self, pipelines: &[Pipeline]) -> Result<Running, BenchError> {
         let run = self.prepare(pipelines)?;
         Running::start(&mut self.command(&run, &[]), &run.join("log"))
@@ -91,12 +92,12 @@ impl Tailpost {
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Stripped of nothing.
+    /// The size of the unstripped binary.
     pub fn size(&self) -> Result<u64, BenchError> {
         Ok(fs::metadata(&self.binary).tried("look at the binary")?.len())
     }
 
-    /// A folder of a run with its files in `pipelines`.
+    /// Creates the folder of a run, with the pipeline files in `pipelines`.
     fn prepare(&self, pipelines: &[Pipeline]) -> Result<PathBuf, BenchError> {
         let run = self.run_folder(pipelines);
         let files = run.join("pipelines");
@@ -116,7 +117,7 @@ impl Tailpost {
             .arg("--state-dir")
             .arg(run.join("state"));
         command.args(["--http", "off"]).args(more);
-        // Nobody's settings but the files'.
+        // Clear the environment, so that only the files configure the run.
         command.env_clear().current_dir(run);
         command
     }

@@ -1,4 +1,4 @@
-//! A plot of throughput: tailpost's beside the yardsticks'.
+//! Plots tailpost's throughput next to the baselines.
 
 use std::fmt::Write;
 
@@ -12,12 +12,12 @@ const GAP: f64 = 12.0;
 const OURS: &str = "#1f6f8b";
 const THEIRS: &str = "#b9bec4";
 
-/// Horizontal bars, as parts of the fastest side of each row: rows differ too much to share a scale.
+/// Draws horizontal bars relative to the fastest side of each row, because the rows differ too much to share a scale.
 pub fn throughput(comparisons: &[Comparison]) -> String {
     let mut bars = String::new();
     let mut y = GAP;
     for comparison in comparisons {
-        // What is only shown for the scale would make the others unreadable.
+        // Plot only tailpost and the baseline. The other sides would make their bars unreadable.
         let sides = comparison.sides.iter().take(2);
         let most = sides
             .clone()

@@ -1,4 +1,4 @@
-//! PostgreSQL's side: backlogs in a database's log, slots at their beginnings, and the yardstick.
+//! PostgreSQL: backlogs in a database's log, slots at their start, and the baseline `pg_recvlogical`.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub struct Postgres {
     programs: PathBuf,
 }
 
-/// How a reader comes in. Both without TLS.
+/// How a reader connects. Neither way uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
     Tcp,
@@ -71,7 +71,7 @@ impl Postgres {
     }
 }
 
-/// Whole transactions only: `count` is a multiple of `batch`, or the last one is larger.
+/// Writes the events from `first` up to but not including `past`, `batch` per transaction.
 const FILL: &str = r#"
 CREATE PROCEDURE fill(first bigint, past bigint, batch bigint, pad int) LANGUAGE plpgsql AS $$
 DECLARE
@@ -87,16 +87,16 @@ BEGIN
   END LOOP;
 END $$"#;
 
-/// Events that wait in a database's log; gone when this is dropped.
+/// Events that wait in a database's log. Dropping this drops the database.
 pub struct Backlog<'a> {
     postgres: &'a Postgres,
     client: Client,
     name: String,
-    /// Of its table, if it has one.
+    /// Number of columns of the outbox table, if there is one.
     columns: usize,
 }
 
-/// Of a table's columns.
+/// The column names of a table with `count` columns.
 fn names(count: u64) -> impl Iterator<Item = String> {
     let own = ["payload", "id", "aggregate_type", "aggregate_id", "event_type"]
         .into_iter()
@@ -105,7 +105,7 @@ fn names(count: u64) -> impl Iterator<Item = String> {
     own.chain(more).take(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// PostgreSQL has no unsigned numbers; no backlog comes near the difference.
+/// PostgreSQL has no unsigned integers. No backlog comes near `i64::MAX`.
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -125,7 +125,7 @@ impl Backlog<'_> {
         ))
     }
 
-    /// A slot whose backlog begins here.
+    /// Creates a slot at the current end of the log.
     pub fn slot(&mut self, name: &str) -> Result<(), BenchError> {
         self.execute(&format!(
             "SELECT pg_create_logical_replication_slot('{}', 'pgoutput')",
@@ -137,7 +137,7 @@ impl Backlog<'_> {
         format!("{}_{name}", self.name)
     }
 
-    /// One more slot in the same state, for one reader.
+    /// Copies a slot for one reader.
     pub fn twin(&mut self, of: &str, name: &str) -> Result<String, BenchError> {
         let (of, twin) = (self.slot_name(of), self.slot_name(name));
         self.execute(&format!("SELECT pg_copy_logical_replication_slot('{of}', '{twin}')"))?;
@@ -148,7 +148,7 @@ impl Backlog<'_> {
         self.execute(&format!("SELECT pg_drop_replication_slot('{slot}')"))
     }
 
-    /// Those of these pipelines.
+    /// Drops the slots of these pipelines.
     pub fn drop_slots_of(&mut self, pipelines: &[Pipeline]) -> Result<(), BenchError> {
         for pipeline in pipelines {
             self.drop_own_slot(&pipeline.name)?;
@@ -156,12 +156,13 @@ impl Backlog<'_> {
         Ok(())
     }
 
-    /// One of [`Self::slot`] or [`Self::twin`], by the name given there.
+    /// Drops a slot by the name that was given to [`Self::slot`] or [`Self::twin`].
     pub fn drop_own_slot(&mut self, name: &str) -> Result<(), BenchError> {
         self.drop_slot(&self.slot_name(name))
     }
 
-    /// Makes and publishes a table `outbox` of so many columns: the payload, from the fifth on all of an outbox's own, then more.
+    /// Creates and publishes a table `outbox` with this number of columns: the payload, the other four outbox columns,
+    /// then filler columns.
     pub fn outbox_table(&mut self, columns: u64) -> Result<(), BenchError> {
         let columns: Vec<String> = names(columns).map(|name| format!("{name} text")).collect();
         self.execute(&format!("CREATE TABLE outbox ({})", columns.join(", ")))?;
@@ -192,7 +193,7 @@ impl Backlog<'_> {
         Ok(())
     }
 
-    /// A statement that commits messages one by one or many at a time: see [`crate::latency`].
+    /// Returns a function that commits a range of events as messages: see [`crate::latency`].
     pub fn committer(&mut self, pad: usize) -> Result<impl FnMut(u64, u64) -> Result<(), BenchError>, BenchError> {
         let mut client = self.postgres.client(&self.name)?;
         let statement = format!(
@@ -208,7 +209,7 @@ impl Backlog<'_> {
         })
     }
 
-    /// How many readers stream.
+    /// Number of active readers.
     pub fn readers(&mut self) -> Result<usize, BenchError> {
         let statement = "SELECT count(*) FROM pg_replication_slots WHERE active AND database = current_database()";
         let row = self.client.query_one(statement, &[]).tried("count readers")?;
@@ -235,7 +236,7 @@ impl Backlog<'_> {
         )
     }
 
-    /// Reads a slot's backlog to the log's end of now and throws it away.
+    /// Reads a slot's backlog to the current end of the log, and discards it.
     pub fn recvlogical(&mut self, slot: &str, way: Way, log: &Path) -> Result<Usage, BenchError> {
         let row = self
             .client
@@ -278,7 +279,7 @@ impl Backlog<'_> {
         let mut server = self.postgres.client("postgres")?;
         let statement = format!("DROP DATABASE {} WITH (FORCE)", self.name);
         server.batch_execute(&statement).tried("drop a database")?;
-        // So that what comes next does not meet the writing of this one.
+        // Flush now, so that these writes do not disturb the next measurement.
         server.batch_execute("CHECKPOINT").tried("checkpoint")
     }
 }

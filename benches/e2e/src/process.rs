@@ -1,4 +1,4 @@
-//! A child process and what it took: time, CPU, memory, threads. All of it the kernel's own account, from `/proc`.
+//! Runs a child process and measures its time, CPU, memory and threads. The figures are the kernel's own, from `/proc`.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -13,32 +13,32 @@ use serde::Serialize;
 
 use crate::error::{BenchError, Tried};
 
-/// The peak is a high-water mark, so that only growth within the last interval before the end can be missed.
+/// The sampling interval. Peak memory is a high-water mark, so only growth in the last interval can be missed.
 const SAMPLE: Duration = Duration::from_millis(20);
-/// Longer than anything that is measured takes: what hangs is killed.
+/// A process that runs longer than this is considered hung, and is killed.
 const LONGEST: Duration = Duration::from_secs(600);
 
-/// What a process took.
+/// The resources that a process used.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Usage {
-    /// From its start until its last record was in the topic; of one that publishes nothing, until its exit.
+    /// Time from the start until the last record was in the topic, or until the exit if the process publishes nothing.
     pub seconds: f64,
-    /// From its start to its exit.
+    /// Time from the start to the exit.
     pub exit_seconds: f64,
-    /// Of its start, since 1970: a broker's times can be set against it.
+    /// The start time in milliseconds since 1970, for comparison with the broker's timestamps.
     #[serde(skip)]
     pub started_ms: i64,
     /// User and system time of all its threads, in the kernel's ticks of 10 ms.
     pub cpu_seconds: f64,
-    /// The same of all processes of the machine, from its start to its exit.
+    /// CPU time of all processes of the machine while this process ran.
     pub machine_cpu_seconds: f64,
     pub peak_rss_bytes: u64,
-    /// The most at a time.
+    /// The highest number of threads at any time.
     pub threads: u64,
 }
 
 impl Usage {
-    /// With the broker's time of the last record.
+    /// Ends the measured time at the broker's timestamp of the last record.
     pub fn until(self, last_record_ms: i64) -> Self {
         Self {
             seconds: (last_record_ms - self.started_ms) as f64 / 1e3,
@@ -47,7 +47,7 @@ impl Usage {
     }
 }
 
-/// Runs it to its end, which must be a success. Its output goes to a file, which an error quotes.
+/// Runs the command, which must succeed. Its output goes to a file, which an error quotes.
 pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let started_ms = SystemTime::now()
@@ -76,7 +76,7 @@ pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
             }
             peak
         });
-        // Not reaped yet: until then the kernel keeps its account.
+        // Do not reap the child yet: the kernel keeps its statistics only until then.
         let waited = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
         let seconds = started.elapsed().as_secs_f64();
         let cpu_seconds = cpu_seconds(pid);
@@ -126,7 +126,7 @@ fn failed(program: String, status: std::process::ExitStatus, log: &Path) -> Benc
     }
 }
 
-/// A process that runs until it is stopped; killed when this is dropped before.
+/// A process that runs until it is stopped. Dropping this kills the process.
 pub struct Running {
     child: Child,
     pid: Pid,
@@ -145,10 +145,10 @@ impl Running {
         })
     }
 
-    /// CPU, peak memory and threads up to now; no time.
+    /// CPU, peak memory and threads so far. The time fields are not set.
     ///
     /// # Errors
-    /// It has ended.
+    /// The process has exited.
     pub fn usage(&mut self) -> Result<Usage, BenchError> {
         if let Some(status) = self.child.try_wait().tried("look at a child")? {
             return Err(failed(self.program.clone(), status, &self.log));
@@ -160,15 +160,15 @@ impl Running {
         })
     }
 
-    /// What it has resident now, in bytes.
+    /// The current resident memory, in bytes.
     pub fn resident(&self) -> u64 {
         let status = status_file(self.pid).unwrap_or_default();
         field(&status, "VmRSS:").unwrap_or_default() * 1024
     }
 
-    /// Asks it to end and waits for that.
+    /// Asks the process to stop, and waits for its exit.
     pub fn stop(mut self) -> Result<(), BenchError> {
-        // It may have ended by itself, which the status tells.
+        // The process may already have exited, which the status shows.
         let _ = kill_process(self.pid, Signal::TERM);
         let status = self.child.wait().tried("wait for a child")?;
         if status.success() {
@@ -199,7 +199,7 @@ fn field(status: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Peak memory, and the threads of now; nothing of a process that is ending.
+/// Peak memory and the current number of threads; `None` for a process that is exiting.
 fn memory(pid: Pid) -> Option<Usage> {
     let status = status_file(pid)?;
     Some(Usage {
@@ -218,10 +218,10 @@ fn cpu_seconds(pid: Pid) -> Option<f64> {
     Some(seconds(ticks))
 }
 
-/// What the machine's cores did since its start, all together. What a hypervisor took from them counts: nobody here had it.
+/// Busy time of all cores since boot. Time stolen by a hypervisor counts as busy, because no process here could use it.
 fn machine_cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
-    // user, nice, system, idle, iowait, irq, softirq, steal; time of guests is within the first two.
+    // user, nice, system, idle, iowait, irq, softirq, steal. Guest time is included in the first two.
     let fields = stat
         .lines()
         .next()

@@ -1,4 +1,4 @@
-//! What Kafka alone takes: the records of a backlog, made on the spot, by a bare producer with the same guarantees.
+//! Measures Kafka alone: a bare producer with the same guarantees generates and sends the records of a backlog.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,13 +16,13 @@ use crate::event::{AGGREGATE_TYPE, EVENT_TYPE, Expected, Payload, Spacing, key};
 use crate::process::{self, Usage};
 use crate::warm::Settling;
 
-/// As the tables have it.
+/// The name in the result tables.
 pub const NAME: &str = "a bare producer";
-/// The first argument of the process that produces.
+/// The first argument that makes this program run as the producer.
 pub const ARGUMENT: &str = "produce";
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Produces a backlog's records to a topic of their own, then looks at what is in it, off the clock.
+/// Produces a backlog's records to a new topic, then verifies its content. The verification is not timed.
 pub fn verified(bench: &Bench, name: &str, all: &Expected) -> Result<Usage, BenchError> {
     let _topic = bench.broker.topic(name)?;
     let usage = run(&bench.broker.address, name, all, &bench.log(name))?;
@@ -30,8 +30,8 @@ pub fn verified(bench: &Bench, name: &str, all: &Expected) -> Result<Usage, Benc
     Ok(usage.until(last))
 }
 
-/// Lets the broker's compiler come to its end: while it translates what is run often, it takes more than all that is measured,
-/// and the rows that come first would pay for it.
+/// Warms up the broker's JIT compiler. While it compiles, it uses more CPU than the measured work, which would distort
+/// the first result rows.
 pub fn warm_up(bench: &Bench, all: &Expected) -> Result<(), BenchError> {
     let mut settling = Settling::new();
     loop {
@@ -47,7 +47,7 @@ pub fn warm_up(bench: &Bench, all: &Expected) -> Result<(), BenchError> {
     }
 }
 
-/// Produces in a process of its own: from its start to its exit, when all are acked.
+/// Runs the producer in its own process, and measures until it exits with all records acknowledged.
 fn run(address: &str, topic: &str, all: &Expected, log: &Path) -> Result<Usage, BenchError> {
     let itself = std::env::current_exe().tried("find this program")?;
     let spacing = match all.payload.spacing {
@@ -60,10 +60,10 @@ fn run(address: &str, topic: &str, all: &Expected, log: &Path) -> Result<Usage, 
     process::run(&mut command, log)
 }
 
-/// That process.
+/// The entry point of the producer process.
 ///
 /// # Errors
-/// Also when the arguments are not those of [`run`].
+/// Producing fails, or the arguments are not those that [`run`] passes.
 pub fn main(arguments: &[String]) -> Result<(), BenchError> {
     let parsed = || match arguments {
         [address, topic, spacing, first, past, pad] => {
@@ -86,7 +86,7 @@ pub fn main(arguments: &[String]) -> Result<(), BenchError> {
             expected: "ADDRESS TOPIC SPACING FIRST PAST PAD",
         });
     };
-    // As fast as the client is by itself: its own linger, not none as for a ping.
+    // Keep the client's default linger for full throughput. Only pings turn it off.
     let producer = connect(address, &[])?;
     produce(&producer, topic, numbers, payload)?;
     producer.flush(PATIENCE).tried("wait for the acks")
@@ -106,7 +106,7 @@ pub fn connect(address: &str, more: &[(&str, &str)]) -> Result<ThreadedProducer<
     config.create().tried("make a producer")
 }
 
-/// Hands these events' records on, waiting where the client's queue is full.
+/// Sends the records of these events, and waits whenever the client's queue is full.
 pub fn produce(
     producer: &ThreadedProducer<DefaultProducerContext>,
     topic: &str,
@@ -131,7 +131,7 @@ pub fn produce(
             if error != KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull) {
                 return Err(error).tried(format!("produce to {topic}"));
             }
-            // The delivery of others makes room, and the client has no other way to tell.
+            // Deliveries free room in the queue, but the client does not signal that, so poll.
             std::thread::sleep(Duration::from_millis(1));
             record = back;
         }

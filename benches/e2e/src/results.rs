@@ -1,4 +1,4 @@
-//! What was measured, as it is kept in JSON, and what becomes of it against the targets.
+//! The results as they are stored in JSON, and their comparison with the targets.
 
 use serde::Serialize;
 
@@ -7,13 +7,13 @@ use crate::process::Usage;
 
 /// Microseconds of the process's CPU per event.
 const CPU_TARGET: f64 = 4.5;
-/// While any backlog is drained.
+/// The memory limit while any backlog is drained.
 pub const RSS_TARGET_MB: f64 = 48.0;
 
-/// All of a run.
+/// All results of a run.
 #[derive(Debug, Default, Serialize)]
 pub struct Results {
-    /// Whether all rows that were asked for are there.
+    /// Whether all requested rows were measured.
     pub complete: bool,
     pub machine: Vec<(String, String)>,
     pub comparisons: Vec<Comparison>,
@@ -24,15 +24,16 @@ pub struct Results {
     pub verdicts: Vec<Verdict>,
 }
 
-/// One thing done in several ways, alternating.
+/// The same work done by several programs in turn.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    /// As `ONLY` names it.
+    /// The name that `ONLY` selects.
     pub row: String,
     pub title: String,
     pub events: u64,
     pub payload_bytes: u64,
-    /// tailpost first, then the yardstick, then what is shown beside them. Each has as many runs as there are pairs.
+    /// tailpost first, then the baseline, then any sides that are only shown for reference. Each side has one run for
+    /// each pair.
     pub sides: Vec<Side>,
 }
 
@@ -42,7 +43,7 @@ pub struct Side {
     pub runs: Vec<Usage>,
 }
 
-/// From commit to visible, in milliseconds, of one round each.
+/// Latencies from commit to consumer for each round, in milliseconds.
 #[derive(Debug, Serialize)]
 pub struct Latency {
     pub row: String,
@@ -70,7 +71,7 @@ pub struct Quantiles {
 pub struct Growth {
     pub row: String,
     pub title: String,
-    /// What grows.
+    /// The quantity that grows.
     pub of: String,
     pub sizes: Vec<Size>,
 }
@@ -78,7 +79,7 @@ pub struct Growth {
 #[derive(Debug, Serialize)]
 pub struct Size {
     pub size: u64,
-    /// Published by each run; 0: none, it idles.
+    /// Number of events that each run publishes; 0 for an idle run.
     pub events: u64,
     pub runs: Vec<Usage>,
 }
@@ -97,11 +98,11 @@ pub struct Verdict {
     pub target: String,
     pub measured: String,
     pub met: bool,
-    /// What was measured beside it, and bounds it.
+    /// Related measurements that limit this result.
     pub beside: Option<String>,
 }
 
-/// Of an even number the mean of the middle two; of none, 0.
+/// The median: the mean of the middle two for an even count, and 0 for no values.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut sorted: Vec<f64> = values.into_iter().collect();
     sorted.sort_by(f64::total_cmp);
@@ -126,12 +127,12 @@ impl Side {
         median(self.runs.iter().map(|run| run.cpu_seconds))
     }
 
-    /// Of all processes of the machine.
+    /// Median CPU time of all processes of the machine.
     pub fn machine_cpu_seconds(&self) -> f64 {
         median(self.runs.iter().map(|run| run.machine_cpu_seconds))
     }
 
-    /// The highest of all runs: the bound holds for each.
+    /// The highest peak of all runs, because the limit applies to each run.
     pub fn peak_rss(&self) -> u64 {
         self.runs.iter().map(|run| run.peak_rss_bytes).max().unwrap_or_default()
     }
@@ -142,8 +143,9 @@ impl Side {
 }
 
 impl Comparison {
-    /// What others took while tailpost ran, and what that leaves: with nothing of its own it could not be faster than they
-    /// are on the cores that there are. And how fast those were that do a part of its work only.
+    /// Describes the limits of the throughput. The CPU that other processes used gives the best ratio that tailpost
+    /// could reach on these cores if it used no CPU itself. Also gives the speed of the sides that do only a part of
+    /// its work.
     fn beside_throughput(&self) -> String {
         let (Some(ours), Some(yardstick)) = (self.sides.first(), self.sides.get(1)) else {
             return String::new();
@@ -171,7 +173,7 @@ impl Comparison {
         )
     }
 
-    /// The CPU of those that do a part of tailpost's work only, on the same cores.
+    /// Describes the CPU use of the sides that do only a part of tailpost's work, on the same cores.
     fn beside_cpu(&self) -> String {
         let others = self.sides.get(1..).unwrap_or_default();
         let others: Vec<String> = others
@@ -187,7 +189,7 @@ impl Comparison {
         others.join(", ")
     }
 
-    /// How many times faster tailpost was than another side: of each pair, so that what drifts falls out.
+    /// How many times faster tailpost was than another side, for each pair. Comparing within pairs cancels drift.
     pub fn ratios(&self, other: usize) -> Vec<f64> {
         let (Some(ours), Some(theirs)) = (self.sides.first(), self.sides.get(other)) else {
             return Vec::new();
@@ -196,7 +198,7 @@ impl Comparison {
         pairs.map(|(ours, theirs)| theirs.seconds / ours.seconds).collect()
     }
 
-    /// Microseconds of tailpost's CPU.
+    /// tailpost's CPU time per event, in microseconds.
     pub fn cpu_per_event(&self) -> f64 {
         let cpu = self.sides.first().map(Side::cpu_seconds).unwrap_or_default();
         cpu * 1e6 / self.events as f64
@@ -204,13 +206,13 @@ impl Comparison {
 }
 
 impl Latency {
-    /// How much longer tailpost takes than the ping, in milliseconds: of each pair of rounds.
+    /// How much longer tailpost takes than the ping, in milliseconds: the median over the pairs of rounds.
     pub fn above(&self, quantile: fn(&Quantiles) -> f64) -> f64 {
         let pairs = self.sides[0].rounds.iter().zip(&self.sides[1].rounds);
         median(pairs.map(|(ours, ping)| quantile(ours) - quantile(ping)))
     }
 
-    /// A quantile in each round of each side, in words: how much it varies by itself.
+    /// Lists a quantile for each round of each side, to show how much it varies.
     pub fn rounds(&self, quantile: fn(&Quantiles) -> f64) -> String {
         let sides = self.sides.iter().map(|side| {
             let rounds: Vec<String> = side
@@ -225,7 +227,7 @@ impl Latency {
 }
 
 impl LatencySide {
-    /// Over the rounds, in milliseconds.
+    /// The median of a quantile over the rounds, in milliseconds.
     pub fn median(&self, quantile: fn(&Quantiles) -> f64) -> f64 {
         median(self.rounds.iter().map(quantile))
     }
@@ -258,7 +260,7 @@ impl Size {
 }
 
 impl Results {
-    /// At least `target` times as fast as the yardstick.
+    /// Adds the verdict on whether tailpost is at least `target` times as fast as the baseline.
     pub fn judge_ratio(&mut self, comparison: &Comparison, target: f64) {
         let ratios = comparison.ratios(1);
         let (least, most) = ratios.iter().fold((f64::MAX, 0.0_f64), |(least, most), ratio| {
@@ -279,7 +281,7 @@ impl Results {
         });
     }
 
-    /// tailpost's CPU per event.
+    /// Adds the verdict on tailpost's CPU time per event.
     pub fn judge_cpu(&mut self, comparison: &Comparison) {
         let what = format!("{}: CPU of the process per event", comparison.title);
         self.judge_most(
@@ -291,7 +293,7 @@ impl Results {
         );
     }
 
-    /// The highest peak of all drains.
+    /// Adds the verdict on the highest peak memory of all drains.
     pub fn judge_memory(&mut self) {
         let drains = self.comparisons.iter().filter_map(|comparison| {
             let ours = comparison.sides.first()?;
@@ -304,7 +306,8 @@ impl Results {
         }
     }
 
-    /// At most so much of something. `beside`: what was measured that bounds it.
+    /// Adds the verdict on whether `measured` is at most `target`. `beside` has related measurements that limit the
+    /// result.
     pub fn judge_most(&mut self, what: String, measured: f64, target: f64, unit: &str, beside: Option<String>) {
         self.verdicts.push(Verdict {
             what,

@@ -10,7 +10,7 @@ pub fn variable(name: &str) -> Result<String, BenchError> {
     std::env::var(name).map_err(|_| BenchError::Variable { name: name.to_owned() })
 }
 
-/// The folder of a server's programs. `name` as `tools/servers.sh` has it.
+/// The folder of a server's programs. `name` is the server's name in `tools/servers.sh`.
 pub fn programs(name: &str) -> Result<PathBuf, BenchError> {
     let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/servers.sh");
     let output = Command::new(tool).args(["bin", name]).output().tried(tool)?;
@@ -52,7 +52,7 @@ impl Address {
         parts().ok_or_else(|| BenchError::Address { url: url.to_owned() })
     }
 
-    /// As a URL of this database.
+    /// The URL of this database on the server.
     pub fn url(&self, database: &str) -> String {
         let Self {
             scheme,

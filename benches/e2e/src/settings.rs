@@ -1,17 +1,17 @@
-//! What a run measures, from the environment: see `make bench`.
+//! The settings of a run, read from the environment: see `make bench`.
 
 use std::path::PathBuf;
 
 use crate::error::{BenchError, Tried};
 
-/// See each field's text.
+/// The settings of a run.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// How often each side of a comparison runs, after one pair that does not count.
     pub pairs: usize,
-    /// Names of rows, or their beginnings; empty: all rows.
+    /// Names or name prefixes of the rows to measure. An empty list selects all rows.
     only: Vec<String>,
-    /// A twentieth of the events, to see that all of it works: its figures mean nothing.
+    /// Use a twentieth of the events, only to test the benchmark itself. The figures are then meaningless.
     pub quick: bool,
     /// The release binary.
     pub tailpost: PathBuf,
@@ -21,7 +21,7 @@ pub struct Settings {
 
 impl Settings {
     /// # Errors
-    /// What the environment says is no number, or names no binary.
+    /// A variable is not a valid number, or does not name a binary.
     pub fn from_environment() -> Result<Self, BenchError> {
         let text = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let quick = text("QUICK").is_some();
@@ -53,7 +53,7 @@ impl Settings {
                 .map(str::to_owned)
                 .collect(),
             quick,
-            // Its children run elsewhere.
+            // Use an absolute path, because child processes run in other folders.
             tailpost: std::fs::canonicalize(&tailpost).tried(format!("the binary {tailpost}"))?,
             results: results.into(),
         })
@@ -64,12 +64,12 @@ impl Settings {
         self.only.is_empty() || self.only.iter().any(|only| row.starts_with(only.as_str()))
     }
 
-    /// Whether any of them is.
+    /// Whether any of these rows is requested.
     pub fn wants_any(&self, rows: &[&str]) -> bool {
         rows.iter().any(|row| self.wants(row))
     }
 
-    /// Whether the whole of it is measured, as it is to be published.
+    /// Whether this is a full run, whose results may be published.
     pub fn is_whole(&self) -> bool {
         self.only.is_empty() && !self.quick && self.pairs >= 5
     }

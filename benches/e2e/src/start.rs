@@ -1,4 +1,4 @@
-//! From the start of the process until its first event is visible to a consumer that waits for it.
+//! Measures the time from process start until a waiting consumer sees the first event.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::pipeline::Pipeline;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Runs a pipeline that has something to publish, until it has; in seconds.
+/// Runs a pipeline with a backlog, and returns the seconds until its first event is visible.
 pub fn until_visible(bench: &Bench, pipeline: Pipeline) -> Result<f64, BenchError> {
     let topic = bench.broker.topic(&pipeline.topic)?;
     let consumer = bench.broker.consumer(&pipeline.topic)?;

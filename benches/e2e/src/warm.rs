@@ -1,13 +1,14 @@
-//! How long something is run before it counts.
+//! Decides when a warm-up is complete.
 
-/// What is measured must fall below this part of the best so far to count as still falling.
+/// A value counts as an improvement if it is below this fraction of the best value so far.
 const FALLS: f64 = 0.95;
-/// So many rounds in a row that did not fall say that it is settled: one alone can be a disturbance.
+/// The warm-up ends after this many rounds in a row without improvement. A single round could be a disturbance.
 const PATIENCE: usize = 2;
-/// It need not settle on a machine that others use too.
+/// Maximum number of rounds: on a shared machine, the value may never settle.
 const ROUNDS: usize = 12;
 
-/// Whether what is measured of each round, such as CPU or a latency, still falls: a server's compiler is at work for a while.
+/// Tracks whether a value such as CPU time or latency still falls from round to round, while a server's JIT compiler
+/// works.
 #[derive(Debug)]
 pub struct Settling {
     best: f64,
@@ -24,7 +25,7 @@ impl Settling {
         }
     }
 
-    /// Takes a round's value. False: it is settled, or has had its rounds.
+    /// Adds a round's value. Returns false if the value has settled, or the round limit is reached.
     pub fn goes_on(&mut self, value: f64) -> bool {
         self.rounds += 1;
         self.since_best += 1;
