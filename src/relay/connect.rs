@@ -148,15 +148,15 @@ mod tests {
     use crate::stores::checkpoints::CheckpointError;
     use crate::stores::checkpoints::file::FileStore;
 
-    /// A source whose connections end like this, one after the other.
+    /// A source whose connections end as the script says, one after another.
     struct Script(Mutex<VecDeque<Connection>>);
 
     enum Connection {
-        /// Before the lock was held.
+        /// Fails before it holds the lock.
         Fails(SourceError),
-        /// Once it was said where to begin.
+        /// Fails after it was told where to begin.
         FailsClaimed(SourceError),
-        /// While the session is being ended for another reason.
+        /// Fails while the session is stopping for another reason.
         FailsStopped(SourceError),
         Ends,
     }
@@ -190,7 +190,8 @@ mod tests {
         }
     }
 
-    /// Runs a connector over these connections, with a checkpoint that is shared; gives its end and what is left.
+    /// Runs a connector over these connections, with a shared checkpoint. Returns its result and the number of unused
+    /// connections.
     async fn end(script: Vec<Connection>) -> (Result<(), SourceError>, usize) {
         let status = PipelineStatus::named("orders", "k1", None, Default::default(), Default::default());
         let parts = Arc::new(Script(Mutex::new(script.into())));

@@ -165,7 +165,7 @@ mod tests {
         let first = reach.given(position(1));
         reach.given(position(2));
         reach.lost(0, first);
-        // Two have the second batch, and of them one has the first.
+        // Two sinks have the second batch, but only one of them has the first.
         reach.had(0, &position(2));
         reach.had(1, &position(2));
         assert_eq!(reach.advance(), None);
@@ -203,8 +203,9 @@ mod tests {
     }
 
     proptest! {
-        /// Against a plain model: each lane goes over the batches in their order, has or loses each, and is heard of now and
-        /// then. The position is never behind a batch that the policy is not met for, and when all is told just before the first.
+        /// Compares with a simple model: each sink takes the batches in order, delivers or loses each, and reports now
+        /// and then. The position never passes a batch that does not meet the policy. After all reports, it is just
+        /// before the first such batch.
         #[test]
         fn no_batch_is_passed_that_the_policy_is_not_met_for(
             quorum in prop::option::of(1_usize..=3),
@@ -213,7 +214,7 @@ mod tests {
         ) {
             let required = [true, false, true];
             let policy = quorum.map_or(CommitPolicy::Required, CommitPolicy::Quorum);
-            // A lane that is required loses nothing.
+            // A required sink loses nothing.
             let loses = |sink_index: usize, batch: usize| lost[batch][sink_index] && (quorum.is_some() || !required[sink_index]);
             let mut reach = Reach::new(policy, &required);
             for batch in 0..lost.len() {
@@ -232,7 +233,7 @@ mod tests {
             let last = (0..3).map(|sink_index| (sink_index, lost.len()));
             let heard = heard.into_iter().map(|(sink_index, pick)| (sink_index, pick.index(lost.len() + 1))).chain(last);
             for (sink_index, upto) in heard {
-                // Only the end of a batch that it has is heard of.
+                // A sink reports only the end of a batch that it has delivered.
                 let Some(upto) = (told[sink_index]..upto).rev().find(|batch| !loses(sink_index, *batch)) else { continue };
                 told[sink_index] = upto + 1;
                 reach.had(sink_index, &position(upto as u64 + 1));

@@ -1,4 +1,4 @@
-//! The relay against a sink whose every answer the test gives.
+//! Tests the relay with a sink whose answers the test controls.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
@@ -32,17 +32,17 @@ use crate::model::skip::{SkipCounts, SkipReason};
 use crate::sinks::{ExactlyOnce, Fencing, GivenBack, KafkaSinkError, NotTaken, send_as_record};
 use crate::stores::audit::Journal;
 
-/// What the sink took, and what it will say when it is asked whether it is ready.
+/// The records that the sink accepted, and its scripted answers.
 #[derive(Debug, Default)]
 struct Script {
     sent: Vec<(Seq, String)>,
-    /// How many were sent when the sink was told to hurry.
+    /// Number of sent records at each time that the sink was told to hurry.
     hurried: Vec<usize>,
-    /// Records that are given back first.
+    /// Records for which the sink is not ready at first.
     not_ready: Vec<String>,
-    /// Records that are given back until what was taken before is committed.
+    /// Records that the sink returns until the earlier records are committed.
     commit_first: Vec<String>,
-    /// Records that are given back for good.
+    /// Records that the sink rejects permanently.
     rejected: Vec<(String, RecordFault)>,
     commits: bool,
     committing: Vec<(Seq, Position)>,
@@ -116,7 +116,7 @@ impl Sink for ScriptedSink {
     }
 }
 
-/// The event's number as its key has it; of a dead letter or a stub with that word before it.
+/// The event's number from the record's key, with a prefix if the record is a dead letter or a stub.
 fn label(record: &Record) -> String {
     let number = std::str::from_utf8(record.key.as_ref().unwrap()).unwrap();
     let is_stub = record.headers.iter().any(|header| &*header.name == "tailpost-dlq-stub");
@@ -142,7 +142,7 @@ fn pipeline(errors: &str) -> Pipeline {
     pipeline_with(errors, "")
 }
 
-/// `more`: keys of its `spec`, each behind a comma.
+/// `more` has further keys of `spec`, each after a comma.
 fn pipeline_with(errors: &str, more: &str) -> Pipeline {
     let text = format!(
         "{{apiVersion: tailpost/v1, kind: Pipeline, metadata: {{name: p}}, spec: {{\
@@ -165,12 +165,12 @@ fn start(errors: &str, suspects: u64, script: Script) -> Bench {
     start_behind(errors, among(suspects), script)
 }
 
-/// A session that follows one which left this.
+/// Starts a session with the search state that the previous session left.
 fn start_behind(errors: &str, search_state: SearchState, script: Script) -> Bench {
     start_pipeline(&pipeline(errors), search_state, script)
 }
 
-/// An event that was refused of this when it travelled alone.
+/// An event that was refused with this fault when it was sent alone.
 fn culprit(number: u64, fault: RecordFault) -> Culprit {
     Culprit {
         at: event(number, true).position,
@@ -181,7 +181,7 @@ fn culprit(number: u64, fault: RecordFault) -> Culprit {
     }
 }
 
-/// One of the next events is refused.
+/// A search state in which one of the next `suspects` events is refused.
 fn among(suspects: u64) -> SearchState {
     SearchState {
         suspects,
@@ -189,7 +189,7 @@ fn among(suspects: u64) -> SearchState {
     }
 }
 
-/// With dead letters.
+/// Starts a relay that has a dead-letter topic.
 fn start_parking(
     errors: ErrorPolicies,
     oversized: OversizedDeadLetter,
@@ -263,7 +263,7 @@ fn start_with(
     }
 }
 
-/// Event number n of one transaction, with its number as the key; an odd one out has no payload.
+/// An event of one transaction, with its number as the key. An invalid event has no payload.
 fn event(number: u64, valid: bool) -> ChangeEvent {
     let payload = if valid { r#", "payload": 1"# } else { "" };
     let content = format!(r#"{{"aggregate_id": {number}{payload}}}"#);
@@ -304,7 +304,7 @@ fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBat
     }
 }
 
-/// What a relay leaves whose sink failed.
+/// Waits for the relay to end with a sink failure, and returns its search state.
 async fn search_state_of(relay: JoinHandle<Ended>) -> SearchState {
     let Ended { end, search_state, .. } = relay.await.unwrap();
     assert!(matches!(end, RelayEnd::SinkFailed(_)), "{end:?}");
@@ -326,7 +326,7 @@ impl Bench {
         }
     }
 
-    /// The change that the acked position stands behind; None: at the transaction's end.
+    /// The last change before the acknowledged position; `None` if the position is the transaction's end.
     async fn acked_change(&mut self) -> Option<u64> {
         self.acked.changed().await.unwrap();
         self.last_acked()
@@ -337,7 +337,7 @@ impl Bench {
     }
 }
 
-/// The change that a position stands behind; None: at the transaction's end.
+/// The last change before the position; `None` if the position is the transaction's end.
 fn change(position: &Position) -> Option<u64> {
     let Position::Postgres(position) = position else {
         panic!("{position} is of another database")
@@ -367,10 +367,10 @@ async fn everything_acked_reaches_the_batchs_end_and_the_account_is_even() {
     assert_eq!((totals.received, totals.published, totals.in_flight()), (3, 3, 0));
 }
 
-/// Whether the sink was told to hurry with so many sent, after whatever the relay does by itself.
+/// Lets the relay run until it waits. Returns whether the sink was told to hurry after exactly `sent` records.
 async fn hurried_with(bench: &Bench, sent: usize) -> bool {
     bench.sent(sent).await;
-    // The relay waits by then: a paused clock moves on only when nothing else can.
+    // The relay is waiting after this sleep, because a paused clock advances only when all tasks are idle.
     tokio::time::sleep(Duration::from_millis(1)).await;
     bench.sink.0.lock().unwrap().hurried.contains(&sent)
 }
@@ -386,10 +386,10 @@ async fn what_was_sent_may_wait_only_for_what_follows_at_once() {
     assert!(!hurried_with(&bench, 3).await);
     bench.give(batch(4..=4, None)).await;
     assert!(hurried_with(&bench, 4).await, "the last one");
-    // What follows comes after acks only.
+    // The window is full, so the next records can follow only after acknowledgements.
     bench.give(follows(5..=105)).await;
     assert!(hurried_with(&bench, 100).await, "100 may be in flight");
-    // One by one, each is waited for.
+    // During a search, records are sent one by one and the relay waits for each.
     let bench = start("", 2, Script::default());
     bench.give(follows(1..=3)).await;
     assert!(hurried_with(&bench, 1).await);

@@ -133,7 +133,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// How long a transaction lasts whose first event is as old as this.
+    /// How long a transaction stays open if its first event has this age.
     fn lasts(interval: Duration, limit: Duration, age: Duration) -> Duration {
         let mut transaction = OpenTransaction::new(interval, limit);
         let age_us = i64::try_from(age.as_micros()).unwrap();
@@ -147,7 +147,7 @@ mod tests {
         for (age_ms, expected_ms) in [
             (0, 100..=100),
             (300, 100..=100),
-            // The clock goes on meanwhile.
+            // The real clock advances during the test.
             (5000, 500..=999),
             (60_000, 1000..=1000),
         ] {

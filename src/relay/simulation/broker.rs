@@ -1,8 +1,9 @@
 //! The simulated brokers, and the producers that talk to them.
 //!
-//! A producer keeps order within a partition and has one batch of each on its way. A batch that fails ends the producer:
-//! nothing behind it goes on. What is on the way when a producer ends may still arrive. With transactions, records count
-//! when their commit arrives, and only from the producer that claimed last.
+//! A producer keeps the order within a partition, and has at most one batch in flight for each partition. A failed
+//! batch ends the producer, and no later batch is sent. A batch that is in flight when a producer ends may still
+//! arrive. With transactions, records count when their commit arrives, and only if their producer was the last to claim
+//! the transactional id.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use crate::relay::window::WindowLimits;
 use crate::sinks::RECORD_OVERHEAD;
 use crate::sinks::{KafkaSinkError, NotTaken, SinkError};
 
-/// The last one is the topic of dead letters.
+/// The last partition stands for the dead-letter topic.
 const PARTITIONS: u64 = 4;
 const BATCH: u64 = 4;
-/// Between two looks whether all is delivered that is to be committed.
+/// Interval between checks whether all records of a pending commit are delivered.
 const FLUSH: Millis = 3;
 
-/// A record on its way.
+/// A record in flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Item {
     seq: Seq,
@@ -35,16 +36,16 @@ pub(super) struct Item {
     topic: Topic,
 }
 
-/// How a batch fares.
+/// The outcome of sending a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BatchFate {
     Delivered,
-    /// It is in the topic, and its answer is lost.
+    /// The batch is in the topic, but the answer is lost.
     DeliveredAndFailed,
     Lost,
-    /// Its producer may not write any more.
+    /// The producer is fenced and may no longer write.
     Fenced,
-    /// One of its records is refused; whether the others are said to be innocent.
+    /// One record of the batch is refused. `told`: the report says that the other records are not at fault.
     Refused {
         told: bool,
     },
@@ -53,14 +54,14 @@ pub(super) enum BatchFate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CommitFate {
     Done,
-    /// Nobody is told whether it was done.
+    /// The producer does not learn whether the commit succeeded.
     Unknown {
         done: bool,
     },
     Aborted,
 }
 
-/// What happens between a producer and the brokers.
+/// An event between a producer and the brokers.
 #[derive(Debug)]
 pub(super) enum Delivery {
     Transmit {
@@ -78,7 +79,7 @@ pub(super) enum Delivery {
         partition: usize,
         items: Vec<(Item, Option<DeliveryErrorKind>)>,
     },
-    /// What waits behind a failure fails as well.
+    /// The records that are queued after a failed batch fail too.
     FailRest {
         producer: u64,
     },
@@ -101,7 +102,7 @@ pub(super) enum Delivery {
         producer: u64,
         result: Result<(), SinkError>,
     },
-    /// The brokers lose patience with a transaction.
+    /// The brokers abort a transaction that has timed out.
     Expire {
         producer: u64,
         transaction: u64,
@@ -109,7 +110,7 @@ pub(super) enum Delivery {
 }
 
 impl Delivery {
-    /// The producer that it happens in; None: it is on the way or at the brokers.
+    /// The producer in which this event happens; `None` if it happens on the network or at the brokers.
     pub(super) fn inside(&self) -> Option<u64> {
         match self {
             Self::Transmit { producer, .. }
@@ -133,38 +134,38 @@ struct Partition {
 #[derive(Debug)]
 struct Producer {
     process: ProcessId,
-    /// Connections to the source that were made before it.
+    /// Number of source connections that were opened before this producer was created.
     connections: u64,
     acks: Acks,
     ready: Arc<Notify>,
-    /// Of its claim; 0 before.
+    /// The epoch of the producer's claim; 0 before it claims.
     epoch: u64,
     next: u64,
-    /// The change sent last, and the first that may be sent.
+    /// The last change that was sent, and the first change that may be sent.
     last: Option<usize>,
     floor: Option<usize>,
     partitions: Vec<Partition>,
-    /// Sent and not reported yet, with its bytes.
+    /// Records that are sent but not yet reported, with their sizes in bytes.
     in_flight: BTreeMap<u64, u64>,
-    /// How many were sent since the last commit.
+    /// Number of records sent since the last commit.
     open: usize,
     waiting: bool,
     answer: Option<Result<(), SinkError>>,
     broken: bool,
-    /// Whether what is on the way arrives all the same.
+    /// Set when the producer is closed: whether its in-flight batches still arrive.
     closed: Option<bool>,
     transaction: u64,
-    /// Delivered in the open transaction.
+    /// Records delivered in the open transaction.
     uncommitted: Vec<Item>,
     commit: Option<(Seq, Position)>,
 }
 
-/// See the module's text.
+/// The simulated brokers and their producers.
 #[derive(Debug, Default)]
 pub(super) struct Broker {
     producers: BTreeMap<u64, Producer>,
     made: u64,
-    /// How often the transactional id was claimed, or taken away.
+    /// Number of times the transactional id was claimed or revoked.
     epoch: u64,
 }
 
@@ -177,7 +178,7 @@ impl Broker {
         self.producers[&producer].process
     }
 
-    /// What a waiting sink learns. None: it waits on.
+    /// The answer for a sink that waits to be ready; `None` if it must keep waiting.
     pub(super) fn ready(&mut self, producer: u64) -> Option<Result<(), SinkError>> {
         let producer = self.get(producer);
         if let Some(answer) = producer.answer.take() {
@@ -216,7 +217,7 @@ impl World {
             epoch: 0,
             next: 0,
             last: None,
-            // A store that is shared is read later.
+            // A shared store is read later.
             floor: (!self.scenario.mode.is_shared()).then_some(self.saved.done),
             partitions: (0..PARTITIONS).map(|_| Partition::default()).collect(),
             in_flight: BTreeMap::new(),
@@ -233,7 +234,7 @@ impl World {
         (self.broker.made, ready)
     }
 
-    /// Shuts older producers out, and takes back what they have open.
+    /// Claims the transactional id. This fences older producers and aborts their open transactions.
     pub(super) fn claim(&mut self, producer: u64) {
         let Producer {
             process, connections, ..
@@ -260,7 +261,7 @@ impl World {
         lost.into_iter().for_each(|producer| self.close(producer));
     }
 
-    /// The change that a record was made of, and the topic that it goes to.
+    /// Returns the number of the record's change, and the record's topic.
     fn target(&self, record: &Record) -> (usize, Topic) {
         let topic = match &*record.topic {
             "t" => Topic::Events,
@@ -390,7 +391,8 @@ impl World {
         Ok(())
     }
 
-    /// Rules of what a producer is given: no gap, no step back, nothing that a checkpoint had covered, and not too much.
+    /// Checks a record that a producer is given: no gap, no step back, no change before the checkpoint, and the
+    /// window's limits.
     fn check_sent(&mut self, number: u64, seq: Seq, change: usize, bytes: u64) {
         let process = self.broker.process(number);
         let floor = self.processes[process.0].floor;
@@ -432,7 +434,7 @@ impl World {
                 None => kind == Kind::Foreign,
                 Some(policy) => policy == ErrorPolicy::Skip,
             };
-            // A session can begin behind what was saved.
+            // A session can begin after the saved checkpoint.
             let done = last.is_none() && self.rules.is_durable(between);
             if !needless && !done {
                 self.violate(format!("change {between} ({kind:?}) is left out before {change}"));
@@ -469,7 +471,7 @@ impl World {
         self.deliver(after, Delivery::TryCommit { producer: number });
     }
 
-    /// Lets a delivery happen.
+    /// Applies a delivery event.
     pub(super) fn happen(&mut self, delivery: Delivery) {
         if let Some(producer) = delivery.inside() {
             let process = self.broker.process(producer);
@@ -583,7 +585,7 @@ impl World {
             BatchFate::Lost | BatchFate::Fenced | BatchFate::Refused { .. } => {
                 self.note(format_args!("{numbers:?}: {fate:?}"))
             }
-            // What is on the way of a process that is gone arrives by itself.
+            // An in-flight batch still arrives after its process has died.
             _ if self.is_dead(process) => self.note(format_args!("{numbers:?}: {fate:?}, from the dead")),
             _ if !self.step(process, format_args!("{numbers:?}: {fate:?}")) => return,
             _ => {}
@@ -642,7 +644,7 @@ impl World {
         }
     }
 
-    /// Tells the ledger how a record fared.
+    /// Reports a record's outcome to the in-flight window.
     fn report(&mut self, producer: u64, item: Item, error: Option<DeliveryErrorKind>) {
         let process = self.broker.process(producer);
         match error {
@@ -730,7 +732,7 @@ impl World {
         if result.is_ok() {
             state.open = 0;
             state.transaction += 1;
-            // The position itself is no record of the simulation's.
+            // The simulation has no record for the position itself.
             state.acks.acked(seq);
             state.acks.committed_through(seq);
         } else {

@@ -1,7 +1,7 @@
 //! Drives the processes and the world through virtual time, one after the other on one thread.
 //!
-//! Each process has a runtime of its own whose clock is paused: it moves only as far as the world's next event. So a
-//! process can be dropped as a whole at any step, as SIGKILL does it, and be left out for a while, as SIGSTOP does.
+//! Each process has its own runtime with a paused clock, which advances only to the world's next event. So the driver
+//! can drop a whole process at any step, like SIGKILL, or suspend it for a while, like SIGSTOP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,16 +26,16 @@ use crate::sinks::SinkError;
 use crate::sources::OperatorWord;
 use crate::stores::audit::Journal;
 
-/// Longest run without a look at the rules.
+/// Longest time between two checks of the rules.
 const LOOK: Millis = 250;
-/// How long everything may take to come to rest once faults end.
+/// Time allowed for all events to settle after the last fault.
 const PATIENCE: Millis = 300_000;
-/// How long after the last fault a process may still find out about one.
+/// Time after the last fault in which a process may still notice a fault.
 const AFTERMATH: Millis = 5_000;
-/// After so long the server takes a silent client for gone.
+/// Time after which the server treats a silent client as disconnected.
 const SERVER_PATIENCE: Millis = 10_000;
 
-/// How a run went.
+/// Statistics of a successful run.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) steps: u64,
@@ -45,7 +45,7 @@ pub(super) struct Report {
     pub(super) trace: Vec<String>,
 }
 
-/// A broken rule, and what led to it.
+/// A broken rule, and the trace that led to it.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) what: String,
@@ -55,7 +55,7 @@ pub(super) struct Failure {
 /// Runs a scenario to its end.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// Returns the first broken rule.
 pub(super) fn run(scenario: Scenario, traced: bool) -> Result<Report, Failure> {
     let scenario = Arc::new(scenario);
     let shared = Shared::new(World::new(Arc::clone(&scenario), traced));
@@ -92,7 +92,7 @@ struct Driver {
     scenario: Arc<Scenario>,
     hosts: Vec<Option<Process>>,
     now: Millis,
-    /// All is done, and every process was asked to end.
+    /// All events are settled, and every process was asked to stop.
     leaving: bool,
 }
 
@@ -104,9 +104,9 @@ struct Process {
     stop: CancellationToken,
     status: Arc<PipelineStatus>,
     frozen: bool,
-    /// It was asked to end.
+    /// The process was asked to stop.
     stopping: bool,
-    /// Before all was at rest.
+    /// The process was asked to stop before all events were settled.
     asked_early: bool,
 }
 
@@ -172,7 +172,8 @@ impl Process {
         }
     }
 
-    /// Runs until a moment, or until the world has something to do before. Gives the time that it is then.
+    /// Runs the process until `until`, or until an earlier event of the world. Returns the new time, and the result if
+    /// the process ended.
     fn run(&mut self, until: Millis) -> (Millis, Ended) {
         let (began, began_at) = (self.place.began, self.place.began_at);
         let deadline = began + Duration::from_millis(until.saturating_sub(began_at));
@@ -184,7 +185,7 @@ impl Process {
         let handle = &mut self.handle;
         let (ended, elapsed) = self.runtime.block_on(async move {
             let ended = tokio::select! {
-                biased; // the world before anything more is done
+                biased; // the world's events come before any more work of the process
                 () = wake.notified() => None,
                 ended = handle => Some(ended),
                 () = sleep_until(deadline) => None,
@@ -230,7 +231,7 @@ impl Driver {
         }
     }
 
-    /// Runs a host's process; gives the time that it has then.
+    /// Runs a host's process, and returns the time that it has reached.
     fn run_host(&mut self, host: usize, until: Millis) -> Result<Millis, String> {
         let Some(process) = self.hosts[host].as_mut().filter(|process| !process.frozen) else {
             return Ok(until);
@@ -238,7 +239,7 @@ impl Driver {
         let (now, ended) = process.run(until);
         let id = process.id;
         if self.shared.lock().is_dead(id) {
-            // All its tasks are dropped where they stand.
+            // Dropping the process drops all its tasks at their current await points.
             self.hosts[host] = None;
             self.restart(host);
         } else if let Some(ended) = ended
@@ -259,7 +260,7 @@ impl Driver {
         world.schedule(after, Event::Action(Action::Start { host }));
     }
 
-    /// Whether a process may end as it did.
+    /// Checks that the process was allowed to end in this way.
     fn judge(
         &mut self,
         host: usize,
@@ -291,15 +292,16 @@ impl Driver {
         let Process {
             stopping, asked_early, ..
         } = *process;
-        // One that is asked to end when all is at rest has nothing that could fail, unless another instance's work does it.
+        // A process that is stopped after all events are settled cannot fail, unless another instance causes the
+        // failure.
         let all_at_rest = self.leaving && !asked_early;
         match error {
-            // The pipeline's file asks to end over it.
+            // The pipeline file can ask a fenced instance to stop.
             PipelineError::Checkpoint(error) if error.is_fenced() => self.scenario.ends_when_fenced(),
             PipelineError::Sink(SinkError::Delivery(error)) if error.kind == DeliveryErrorKind::Fenced => {
                 self.scenario.ends_when_fenced()
             }
-            // What cannot be saved at the end is told by the exit code.
+            // A failed save during shutdown is reported through the exit code.
             PipelineError::Checkpoint(_) => stopping && !all_at_rest,
             PipelineError::Sink(SinkError::Kafka(_)) => true,
             PipelineError::Sink(_) => world.hopeless,
@@ -307,7 +309,7 @@ impl Driver {
         }
     }
 
-    /// A person looks at what halted a pipeline, and lets it be skipped.
+    /// Acts as the operator: checks that the halt has a cause in the log, then sets all error policies to skip.
     fn mend(&mut self, process: ProcessId, halt: &str) -> Result<(), String> {
         let mut world = self.shared.lock();
         let ProcessState { floor, policies, .. } = world.processes[process.0];
@@ -328,7 +330,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Lets happen what is due.
+    /// Applies the world's events that are due.
     fn happen(&mut self) -> Result<(), String> {
         loop {
             let event = {
@@ -363,7 +365,7 @@ impl Driver {
         }
     }
 
-    /// Drops the processes that died of what happened.
+    /// Drops the processes that those events killed.
     fn bury(&mut self) {
         for host in 0..self.hosts.len() {
             let dead = |process: &Process| self.shared.lock().is_dead(process.id);
@@ -421,7 +423,7 @@ impl Driver {
         }
     }
 
-    /// False: nothing runs there, or it is so already.
+    /// Pauses or resumes the host's pipeline. Returns false if no process runs there, or it is already in that state.
     fn hold(&mut self, host: usize, paused: bool) -> bool {
         let Some(process) = &self.hosts[host] else {
             return false;
@@ -457,7 +459,7 @@ impl Driver {
         self.bury();
     }
 
-    /// Looks at the rules that hold at any time, and whether all is done.
+    /// Checks the rules that must always hold, and whether the run is complete.
     fn look(&mut self) -> Result<(), String> {
         if let Some(violation) = self.shared.lock().violation() {
             return Err(violation.to_owned());
@@ -486,7 +488,7 @@ impl Driver {
         Ok(())
     }
 
-    /// All of the log is confirmed: it must be in the sink, and counted.
+    /// Called when the whole log is confirmed. Checks that every event is in the sink and is counted.
     fn rest(&mut self) -> Result<(), String> {
         {
             let mut world = self.shared.lock();

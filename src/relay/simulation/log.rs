@@ -1,4 +1,4 @@
-//! The simulated source's log: committed units in order, and the positions that a real source has for the places in it.
+//! The simulated source's log: committed units in order, with the positions that a real source would give them.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -21,21 +21,21 @@ const UUID: &str = "5a5a5a5a-5a5a-5a5a-5a5a-5a5a5a5a5a5a";
 const TABLE: &str = "s.outbox";
 const FIRST_LSN: u64 = 1000;
 
-/// What becomes of a change.
+/// The kind of a change, which decides its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Good,
-    /// None of the pipeline's: the source counts it as skipped.
+    /// The pipeline does not select it, so the source counts it as skipped.
     Foreign,
-    /// No record can be made of it.
+    /// The processors cannot build a record from it.
     Invalid,
-    /// The sink gives its record back for good.
+    /// The sink rejects its record permanently.
     TooLarge,
-    /// So is that of its dead letter, but a stub is taken.
+    /// The sink also rejects its dead letter, but accepts a stub.
     TooLargeToPark,
-    /// Known to the sink only once it was given back for a while.
+    /// The sink first returns the record for a while, and only then finds that its topic is unknown.
     UnknownTopic,
-    /// The broker refuses it, and with it the batch that it travels in.
+    /// The broker refuses its record, which fails the whole batch.
     Refused,
 }
 
@@ -52,7 +52,7 @@ enum UnitKind {
     Transaction,
     /// A non-transactional message of PostgreSQL.
     Message,
-    /// Log of others, which a keep-alive passes over.
+    /// Log without events for the pipeline, which a keep-alive skips.
     Idle,
 }
 
@@ -63,48 +63,48 @@ struct Unit {
     commit: u64,
     end: u64,
     changes: Range<usize>,
-    /// When it is committed.
+    /// The commit time.
     at: Millis,
 }
 
-/// Whose positions there are.
+/// The database whose kind of position the log uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flavor {
     Postgres,
     Mysql,
 }
 
-/// How much there is in a log.
+/// The size limits of a generated log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Size {
     pub(super) units: u64,
-    /// Changes of an ordinary transaction, at most.
+    /// Maximum number of changes in an ordinary transaction.
     pub(super) changes: u64,
-    /// Changes of a huge one; 0: there is none.
+    /// Number of changes in a huge transaction; 0 if there is none.
     pub(super) huge: u64,
-    /// Changes in a thousand that are not good.
+    /// Share of changes that are not `Kind::Good`, per thousand.
     pub(super) bad: u64,
     pub(super) keys: u64,
-    /// Between two units, at most.
+    /// Maximum time between two units.
     pub(super) gap: Millis,
 }
 
-/// See the module's text.
+/// The simulated source's log.
 #[derive(Debug)]
 pub(super) struct Log {
     flavor: Flavor,
     units: Vec<Unit>,
     changes: Vec<Change>,
-    /// Each change's number by its event's position.
+    /// The number of each change, by the position of its event.
     numbers: HashMap<String, usize>,
 }
 
-/// A place in the log: where a source reads.
+/// The point at which a source reads the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cursor {
-    /// Whole units that are done.
+    /// Number of units that were read completely.
     unit: usize,
-    /// Changes that are done.
+    /// Number of changes that were read.
     done: usize,
     last_event_end: u64,
     /// Whether the position moved since the last batch.
@@ -143,12 +143,12 @@ impl Log {
             };
             end = log.unit(rng, kind, count, end, at, size);
         }
-        // The log goes on behind the last event, as that of others does.
+        // The log continues after the last event, as it does when other applications write.
         log.unit(rng, UnitKind::Idle, 0, end, at, size);
         let mut cursor = log.cursor(None);
         while cursor.unit < log.units.len() {
             while cursor.done < log.units[cursor.unit].changes.end {
-                // A foreign row has no number of its own in a binlog, and no event.
+                // In a binlog, a row that is not selected has no number and no event.
                 if log.changes[cursor.done].kind != Kind::Foreign {
                     let event = log.event(&cursor, &log.units[cursor.unit]);
                     log.numbers.insert(event.position.to_string(), cursor.done);
@@ -160,14 +160,14 @@ impl Log {
         log
     }
 
-    /// The change whose event stands there.
+    /// The number of the change whose event has this position.
     pub(super) fn number_at(&self, position: &str) -> usize {
         self.numbers[position]
     }
 
     fn unit(&mut self, rng: &mut Rng, kind: UnitKind, count: u64, end: u64, at: Millis, size: Size) -> u64 {
         let first = self.changes.len();
-        // A transaction begins while others go on: its changes can lie before the commits that come before its own.
+        // Transactions overlap, so a transaction's changes can lie before the commits of earlier transactions.
         let mut lsn = match kind {
             UnitKind::Transaction => end - rng.within(0..=200),
             UnitKind::Message | UnitKind::Idle => end + 8,
@@ -221,27 +221,27 @@ impl Log {
         self.units.len()
     }
 
-    /// When the last unit is committed.
+    /// The commit time of the last unit.
     pub(super) fn last_at(&self) -> Millis {
         self.units.last().map_or(0, |unit| unit.at)
     }
 
-    /// When there will be something behind the cursor.
+    /// The commit time of the next unit after the cursor.
     pub(super) fn next_at(&self, cursor: &Cursor) -> Option<Millis> {
         self.units.get(cursor.unit).map(|unit| unit.at)
     }
 
-    /// How many changes a position has behind it.
+    /// Number of changes before the position.
     pub(super) fn done(&self, position: &Position) -> usize {
         self.cursor(Some(position)).done
     }
 
-    /// How many whole units a position has behind it: what may be confirmed.
+    /// Number of whole units before the position. Only these may be confirmed.
     pub(super) fn base(&self, position: &Position) -> usize {
         self.cursor(Some(position)).unit
     }
 
-    /// Where reading goes on: None, at the log's begin.
+    /// The cursor that resumes from this position, or from the start of the log if `from` is `None`.
     pub(super) fn cursor(&self, from: Option<&Position>) -> Cursor {
         let mut cursor = Cursor {
             unit: 0,
@@ -276,7 +276,7 @@ impl Log {
                         "{position} names a transaction that is not the next"
                     );
                     let mut rows = partial.rows.0.get(TABLE).copied().unwrap_or(0);
-                    // Foreign rows are not counted, so those behind the last of ours are read again.
+                    // Rows that are not selected are not counted, so those after the last selected row are read again.
                     while rows > 0 {
                         rows -= u64::from(self.changes[cursor.done].kind != Kind::Foreign);
                         cursor.done += 1;
@@ -287,7 +287,7 @@ impl Log {
         cursor
     }
 
-    /// How many changes so many whole units have.
+    /// Number of changes in the first `units` units.
     pub(super) fn done_units(&self, units: usize) -> usize {
         self.first_change(units)
     }
@@ -298,7 +298,7 @@ impl Log {
             .map_or(self.changes.len(), |unit| unit.changes.start)
     }
 
-    /// Reads what is committed by now, at most `limit` changes; None: nothing has come.
+    /// Reads at most `limit` changes that are committed by `now`; `None` if there is nothing new.
     pub(super) fn read(&self, cursor: &mut Cursor, now: Millis, limit: usize) -> Option<LogBatch> {
         let (mut events, mut skipped) = (Vec::new(), SkipCounts::default());
         let mut left = limit;
@@ -312,7 +312,7 @@ impl Log {
                 cursor.moved = true;
                 left -= 1;
             }
-            // A batch can end behind a transaction's last change, before its commit is seen.
+            // A batch can end after a transaction's last change, before its commit is read.
             if left == 0 {
                 break;
             }
@@ -373,7 +373,8 @@ impl Log {
         let content = format!(r#"{{"aggregate_id": "k{key}"{payload}}}"#);
         ChangeEvent {
             position,
-            // Long ago, or just now whatever the clock says: what is gathered for a commit depends on it.
+            // The event is either very old or always new. Its age decides how long the relay gathers records for a
+            // commit.
             commit_time_us: match key.is_multiple_of(2) {
                 true => i64::try_from(unit.at).unwrap() * 1000,
                 false => i64::MAX,
@@ -391,7 +392,7 @@ impl Log {
         let first = self.first_change(cursor.unit);
         let unit = self.units.get(cursor.unit).filter(|_| cursor.done > first);
         match self.flavor {
-            // A message by itself is done as a whole: there is no place inside it.
+            // A non-transactional message is atomic: no position lies inside it.
             Flavor::Postgres if unit.is_some_and(|unit| unit.kind == UnitKind::Message) => {
                 let end = Lsn(self.changes[cursor.done - 1].lsn);
                 Position::Postgres(PostgresPosition {

@@ -1,8 +1,9 @@
-//! The whole of a pipeline but its servers, in one thread under virtual time: relay, ledger, supervisor and saver against a
-//! simulated log, sink and checkpoint that fail in every way that they can.
+//! Runs a whole pipeline without servers, in one thread under virtual time. The real relay, in-flight window,
+//! supervisor and saver work with a simulated log, sink and checkpoint store, which fail in every possible way.
 //!
-//! A seed is a run, and the same seed is the same run. The rules of delivery are checked at each step of the world
-//! (`world`, `rules`), whatever the processes say of themselves. To see a run that failed, and to make more of them:
+//! Each seed defines one run, and the same seed always gives the same run. The delivery rules are checked at each step
+//! of the world (`world`, `rules`), independently of the processes' own reports. These commands repeat a failed run,
+//! and try more seeds:
 //!
 //! ```text
 //! TAILPOST_SIM_FROM=17 TAILPOST_SIM_SEEDS=1 cargo test --lib simulation::seeds_keep
@@ -26,11 +27,11 @@ use std::time::{Duration, Instant};
 use driver::{Failure, Report};
 use scenario::{Mode, Scenario};
 
-/// Seeds in `make test`; `make test-all` runs more.
+/// Number of seeds in `make test`; `make test-all` runs more.
 const SEEDS: u64 = 500;
-/// A run takes some hundredths of a second.
+/// Real-time limit for one run, which normally takes a few hundredths of a second.
 const LONGEST_RUN: Duration = Duration::from_secs(30);
-/// What is shown of a run that failed.
+/// Number of trace lines that are shown for a failed run.
 const LAST_LINES: usize = 150;
 
 fn run(scenario: Scenario, traced: bool) -> Result<Report, Failure> {
@@ -66,7 +67,7 @@ fn assert_holds(name: &str, make: impl Fn() -> Scenario) -> Report {
     }
 }
 
-/// What all runs together came to.
+/// Totals of all runs.
 #[derive(Debug, Default)]
 struct Tally {
     runs: AtomicU64,
@@ -76,7 +77,7 @@ struct Tally {
     over: AtomicBool,
 }
 
-/// Ends the process when no run comes to its end: virtual time stands still in a loop that never waits.
+/// Ends the process if no run finishes in time. In a loop that never waits, virtual time stands still.
 fn watch(tally: &Tally) {
     let (mut runs, mut since) = (0, Instant::now());
     while !tally.over.load(Ordering::Relaxed) {
@@ -92,7 +93,7 @@ fn watch(tally: &Tally) {
     }
 }
 
-/// Runs every so many-th seed; says each time how far all threads have come.
+/// Runs this thread's share of the seeds, and prints the totals of all threads every 10,000 runs.
 fn run_seeds(seeds: impl Iterator<Item = u64>, tally: &Tally) {
     for seed in seeds {
         let report = assert_holds(&format!("seed {seed}"), || Scenario::of(seed));

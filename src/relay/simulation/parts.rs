@@ -23,7 +23,7 @@ use crate::stores::checkpoints::{CheckpointError, CheckpointStore, FileStoreErro
 /// How long records may wait for a commit.
 const COMMITS_WITHIN: Duration = Duration::from_secs(30);
 
-/// What each part of a process knows: who it is, and what time it is in the world.
+/// The context of each part of a process: the process's id, the world and the world's time.
 #[derive(Clone)]
 pub(super) struct Place {
     pub(super) shared: Shared,
@@ -33,7 +33,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// The world, at the process's own time.
+    /// Locks the world, and sets its clock to this process's time.
     fn world(&self) -> std::sync::MutexGuard<'_, World> {
         let mut world = self.shared.lock();
         let elapsed = self.began.elapsed().as_millis();
@@ -46,7 +46,7 @@ impl Place {
         sleep(Duration::from_millis(millis)).await;
     }
 
-    /// Takes a step, or dies before it.
+    /// Takes a step. Never returns if the process dies before the step.
     async fn step(&self, what: &str) {
         let alive = self.world().step(self.process, format_args!("{what}"));
         if !alive {
@@ -55,7 +55,7 @@ impl Place {
     }
 }
 
-/// A process that is dead does nothing more.
+/// Never returns, because a dead process does nothing more.
 async fn dead() {
     std::future::pending().await
 }
@@ -165,7 +165,7 @@ impl CheckpointStore for SimulatedStore {
     }
 }
 
-/// A producer's owner.
+/// The sink, which owns one simulated producer.
 pub(super) struct SimulatedSink {
     place: Place,
     producer: u64,
@@ -235,7 +235,7 @@ impl Drop for SimulatedSink {
     }
 }
 
-/// One connection of the source; ends in the world when it is dropped.
+/// One connection of the source. Dropping it closes the connection in the world.
 struct Connection {
     place: Place,
     number: u64,
@@ -265,7 +265,7 @@ impl Connection {
         } else {
             connection.lock().await?;
             tokio::select! {
-                biased; // without the lock an answer is worth nothing
+                biased; // the answer is useless once the lock is lost
                 () = connection.gone.notified() => return Err(PostgresError::Closed.into()),
                 from = log.begin() => from?,
             }
@@ -274,7 +274,7 @@ impl Connection {
         let cursor = {
             let mut world = connection.place.world();
             match world.start_streaming(number, from.as_ref()) {
-                // Lost since it was asked where to begin.
+                // The lock was lost after the source asked where to begin.
                 Err(error @ PostgresError::Closed) if !claimed => {
                     return Err(SourceError::TakenOver(Box::new(error.into())));
                 }
@@ -294,12 +294,12 @@ impl Connection {
     }
 
     async fn stream(self, mut cursor: Cursor, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        // A connection before this one may have broken over it.
+        // The previous connection may have broken before it confirmed the saved position.
         self.confirm(log, &cursor)?;
         loop {
             let pause = self.pause(&cursor);
             tokio::select! {
-                biased; // the stop, then what is asked of the connection, then the log
+                biased; // stop first, then requests to the connection, then the log
                 () = log.stop.cancelled() => break,
                 () = self.gone.notified() => return Err(PostgresError::Closed.into()),
                 Ok(()) = log.confirmed.changed() => {
@@ -325,7 +325,7 @@ impl Connection {
             let since = Instant::now();
             while batch.is_some() {
                 tokio::select! {
-                    biased; // the stop, then room, which ends the wait
+                    biased; // stop first, then room in the channel, which ends the wait
                     () = log.stop.cancelled() => break,
                     () = log.batches.hand_over(&mut batch) => {}
                     () = self.gone.notified() => return Err(PostgresError::Closed.into()),
@@ -351,7 +351,7 @@ impl Connection {
     async fn leave(self, cursor: Cursor, log: &mut LogChannel) -> Result<(), SourceError> {
         loop {
             tokio::select! {
-                biased; // what was saved is confirmed, while there is a connection
+                biased; // confirm the saved position while the connection is still open
                 changed = log.confirmed.changed() => match changed {
                     Ok(()) => self.confirm(log, &cursor)?,
                     Err(_) => return Ok(()),
@@ -361,7 +361,7 @@ impl Connection {
         }
     }
 
-    /// Until the log is looked at again.
+    /// Time to wait before the next read of the log.
     fn pause(&self, cursor: &Cursor) -> Duration {
         let mut world = self.place.world();
         let now = world.now;
@@ -373,7 +373,7 @@ impl Connection {
         Duration::from_millis(pause)
     }
 
-    /// Tells the server what was saved, as far as whole units go that this connection was sent.
+    /// Confirms the saved position to the server, but only up to the whole units that this connection has read.
     fn confirm(&self, log: &mut LogChannel, cursor: &Cursor) -> Result<(), SourceError> {
         let confirmed = log.confirmed.borrow_and_update().clone();
         if let Some(position) = confirmed {

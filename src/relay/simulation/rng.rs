@@ -1,4 +1,4 @@
-//! The one source of chance in a simulation: the same seed gives the same run.
+//! The simulation's only source of randomness: the same seed gives the same run.
 
 use std::ops::RangeInclusive;
 
@@ -19,12 +19,12 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number of the range, each as likely as the others up to what a remainder of 64 bits leaves.
+    /// A uniform number in the range, apart from a small modulo bias.
     pub(super) fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
         range.start() + self.next() % (range.end() - range.start() + 1)
     }
 
-    /// True in that many of a thousand cases.
+    /// Returns true with a probability of `per_mille` in 1,000.
     pub(super) fn chance(&mut self, per_mille: u64) -> bool {
         self.next() % 1000 < per_mille
     }

@@ -1,4 +1,4 @@
-//! The account of what is in the sink, and the rules that hold of it at every step.
+//! Tracks which records are in the sink, and checks the rules that must hold at every step.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ pub(super) enum Topic {
     DeadLetters,
 }
 
-/// See the module's text.
+/// The records in the sink, and the rules for them.
 #[derive(Debug)]
 pub(super) struct Rules {
-    /// How often each change's record is durable in the topic of events, and in that of dead letters.
+    /// How many times each change's record is durable in the event topic, and in the dead-letter topic.
     published: Vec<u32>,
     parked: Vec<u32>,
-    /// Of each key the good changes in commit order, and how many of them are durable.
+    /// For each key: its good changes in commit order, and how many of them are durable.
     keys: BTreeMap<u64, (Vec<usize>, usize)>,
     /// All changes before this one are settled.
     frontier: usize,
 }
 
-/// The policy for what cannot go its way; None for what can.
+/// The error policy for a change of this kind; `None` if the change causes no error.
 pub(super) fn policy(kind: Kind, policies: &ErrorPolicies) -> Option<ErrorPolicy> {
     match kind {
         Kind::Good | Kind::Foreign => None,
@@ -49,10 +49,10 @@ impl Rules {
         }
     }
 
-    /// A record is durable, where readers see it.
+    /// Notes that a record is durable and visible to consumers.
     ///
     /// # Errors
-    /// The rule that is broken: one order for each key, and with `once` nothing doubled.
+    /// Returns the broken rule: one order per key or, with `once`, no duplicates.
     pub(super) fn durable(&mut self, log: &Log, number: usize, topic: Topic, once: bool) -> Result<(), String> {
         let counts = match topic {
             Topic::Events => &mut self.published,
@@ -100,7 +100,7 @@ impl Rules {
         }
     }
 
-    /// Records that are durable more than once.
+    /// Number of records that are durable more than once.
     pub(super) fn doubled(&self) -> usize {
         let counts = self.published.iter().chain(&self.parked);
         counts.filter(|count| **count > 1).count()

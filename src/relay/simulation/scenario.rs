@@ -1,4 +1,4 @@
-//! What a seed stands for: a pipeline, a log, and how often what goes wrong.
+//! The scenario that a seed generates: a pipeline, a log, and the probability of each fault.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -10,14 +10,14 @@ use super::world::{Action, Millis};
 use crate::config::{self, Delivery, ErrorPolicies, ErrorPolicy, OnFenced, OversizedDeadLetter, Pipeline, Restart};
 use crate::model::status::Totals;
 
-/// Where the position is, and who writes it.
+/// Where the checkpoint is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// In a file of one machine.
+    /// In a file on one machine.
     File,
-    /// Where any machine can go on from it.
+    /// In a store from which any machine can resume.
     Shared,
-    /// With the records, in one transaction.
+    /// In the same transaction as the records.
     ExactlyOnce,
 }
 
@@ -27,28 +27,28 @@ impl Mode {
     }
 }
 
-/// Faults in a thousand chances.
+/// The probability of each fault, per thousand.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Odds {
-    /// Something takes seconds.
+    /// An operation takes seconds.
     pub(super) slow: u64,
     pub(super) not_ready: u64,
     /// A batch fails.
     pub(super) fail: u64,
     /// A producer breaks.
     pub(super) broken: u64,
-    /// A commit fails, or nobody is told how it fared.
+    /// A commit fails, or its outcome is unknown.
     pub(super) commit: u64,
-    /// A transaction takes too long.
+    /// A transaction times out.
     pub(super) expire: u64,
     pub(super) connect: u64,
     pub(super) disconnect: u64,
     pub(super) save: u64,
-    /// The claim or the checkpoint's reading fails.
+    /// Claiming or reading the checkpoint fails.
     pub(super) load: u64,
 }
 
-/// See the module's text.
+/// The pipeline, the log and the faults of one run.
 #[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) seed: u64,
@@ -56,14 +56,14 @@ pub(super) struct Scenario {
     pub(super) pipeline: Pipeline,
     pub(super) log: Arc<Log>,
     pub(super) odds: Odds,
-    /// Steps before which the process that would take them dies.
+    /// Step numbers. The process that would take such a step dies just before it.
     pub(super) crashes: BTreeSet<u64>,
     pub(super) actions: Vec<(Millis, Action)>,
-    /// Machines that run the pipeline.
+    /// Number of machines that run the pipeline.
     pub(super) hosts: usize,
-    /// Changes in a batch, at most.
+    /// Maximum number of changes in a batch.
     pub(super) batch: u64,
-    /// When faults end.
+    /// The time after which no more faults occur.
     pub(super) calm_at: Millis,
 }
 
@@ -81,7 +81,7 @@ impl Scenario {
             gap: rng.pick(&[10, 200, 1500]),
         };
         let log = Log::new(&mut rng, flavor, size);
-        // Each kind of fault is there or not: where all are, few runs come far.
+        // A run enables only some kinds of fault: with all of them, few runs would get far.
         let mut odds = |most: u64| if rng.chance(400) { rng.within(1..=most) } else { 0 };
         let odds = Odds {
             slow: odds(60),
@@ -157,26 +157,26 @@ impl Scenario {
         }
     }
 
-    /// Whether an instance that is shut out again and again ends.
+    /// Whether an instance stops when it is fenced repeatedly.
     pub(super) fn ends_when_fenced(&self) -> bool {
         let kafka = self.pipeline.sink.kafka();
         kafka.is_some_and(|kafka| kafka.on_fenced == OnFenced::Stop)
     }
 
-    /// Whether a dead letter that is too large is parked without its bytes.
+    /// Whether a dead letter that is too large is stored as a stub, without its payload.
     pub(super) fn has_stubs(&self) -> bool {
         let dead_letter = self.pipeline.dead_letter.as_ref();
         dead_letter.is_some_and(|dead_letter| dead_letter.oversized == OversizedDeadLetter::Stub)
     }
 
-    /// Whether a process that has come to rest counted everything: what was received is settled. `began` is how many changes
-    /// were done before it.
+    /// Checks the counters of a process at the end of a run: every received event must be settled. `began` is the
+    /// number of changes before the process's first checkpoint.
     pub(super) fn check_account(&self, totals: &Totals, began: Option<usize>) -> Result<(), String> {
-        // What another instance took over stays in flight in the account of the one that had it.
+        // Events that another instance took over still count as in flight in the old instance.
         if self.hosts > 1 {
             return Ok(());
         }
-        // One that has only just started has not read the checkpoint.
+        // A process that has just started has not read the checkpoint yet.
         let Some(began) = began else { return Ok(()) };
         let come = (self.log.changes().len() - began) as u64;
         let (received, settled) = (totals.received, totals.settled());
@@ -184,8 +184,9 @@ impl Scenario {
         if received != settled {
             return Err(format!("an account that is open: {tally}"));
         }
-        // Alone, it has received everything that came, once. What is none of the pipeline's can be read again, where a session
-        // begins inside a batch; a checkpoint that was saved in vain brings back what was counted.
+        // A single instance receives each event exactly once, with two exceptions. Changes that are not selected can be
+        // read again if a session begins inside a batch. After a failed save to a shared store, events that were
+        // already counted come again.
         let foreign = self.log.changes().iter().any(|change| change.kind == Kind::Foreign);
         let exact = !foreign && self.mode != Mode::Shared;
         if exact && received != come {
@@ -194,7 +195,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Little and without a fault but one death, before that step.
+    /// A small scenario whose only fault is one crash, just before this step.
     pub(super) fn with_one_crash(mode: Mode, step: u64) -> Self {
         let mut rng = Rng::new(17);
         let size = Size {
@@ -236,7 +237,7 @@ fn policies(rng: &mut Rng) -> ErrorPolicies {
     }
 }
 
-/// What all scenarios share of their pipeline.
+/// The pipeline settings that all scenarios share.
 fn pipeline() -> &'static Pipeline {
     static PIPELINE: OnceLock<Pipeline> = OnceLock::new();
     const TEXT: &str = "\
@@ -250,7 +251,7 @@ fn pipeline() -> &'static Pipeline {
         let path = folder.path().join("p.yaml");
         std::fs::write(&path, TEXT).unwrap();
         let mut pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-        // Without jitter, which is no seed's.
+        // No jitter, because the seed does not control it.
         pipeline.restart = Restart {
             base_delay: Duration::from_millis(50),
             max_delay: Duration::from_secs(5),

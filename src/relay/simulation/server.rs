@@ -19,14 +19,14 @@ struct Connection {
     gone: Arc<Notify>,
 }
 
-/// See the module's text.
+/// The simulated database server.
 #[derive(Debug, Default)]
 pub(super) struct Server {
     connections: BTreeMap<u64, Connection>,
     opened: u64,
-    /// The connection that reads the log; no other one may.
+    /// The connection that holds the lock. Only this connection may read the log.
     holder: Option<u64>,
-    /// Whole units that were confirmed, and may be forgotten.
+    /// Number of whole units that were confirmed, and may be deleted.
     confirmed: usize,
 }
 
@@ -39,7 +39,7 @@ impl Server {
         self.opened
     }
 
-    /// Whether a connection of a process had the lock, among those behind the first so many.
+    /// Whether a connection of this process held the lock. The first `behind` connections are ignored.
     pub(super) fn had_lock(&self, process: ProcessId, behind: u64) -> bool {
         let mut later = self.connections.range(behind + 1..);
         later.any(|(_, connection)| connection.process == process && connection.locked)
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// Begins to stream from a position: only what was not confirmed is there.
+    /// Starts streaming from a position. The log before the confirmed position is gone.
     pub(super) fn start_streaming(&mut self, connection: u64, from: Option<&Position>) -> Result<(), PostgresError> {
         if self.server.holder != Some(connection) {
             return Err(PostgresError::Closed);
@@ -105,7 +105,7 @@ impl World {
         Ok(())
     }
 
-    /// Takes a confirmation, by which the log before it may be forgotten.
+    /// Confirms a position, so that the server may delete the log before it.
     pub(super) fn confirm(&mut self, connection: u64, position: &Position, read: usize) -> Result<(), PostgresError> {
         if self.server.holder != Some(connection) || !self.server.is_open(connection) {
             return Err(PostgresError::Closed);
@@ -122,7 +122,7 @@ impl World {
         if units > saved {
             self.violate(format!("{units} units are confirmed and {saved} are saved"));
         }
-        // Where the next unit begins is where the confirmed ones end.
+        // The confirmed units end where the next unit begins.
         let done = self.log.done_units(units);
         self.check_settled(done, "confirmed");
         self.server.confirmed = units;
@@ -154,7 +154,7 @@ impl World {
         }
     }
 
-    /// Ends what a process has open, whose end the server may notice late.
+    /// Breaks all open connections of a process. The server may notice this late.
     pub(super) fn server_loses(&mut self, process: ProcessId) {
         let open = self.server.connections.iter();
         let open: Vec<u64> = open

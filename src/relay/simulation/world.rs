@@ -1,7 +1,8 @@
-//! What outlives a process: virtual time, the source's server, the checkpoint, the brokers, and the account of it all.
+//! The state that outlives a process: virtual time, the source's server, the checkpoint, the brokers, and the rule
+//! checker.
 //!
-//! Everything that has an effect outside of a process is a numbered step here. A scenario names the numbers at which a
-//! process dies, so that it can die before each step that it ever takes.
+//! Every action with an effect outside a process is a numbered step. A scenario lists the steps before which a process
+//! dies, so a crash can be tested before every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,7 +26,7 @@ pub(super) type Millis = u64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ProcessId(pub(super) usize);
 
-/// The world as the parts of a process and the driver have it.
+/// A handle to the world, shared by the driver and the parts of each process.
 #[derive(Clone)]
 pub(super) struct Shared(Arc<Mutex<World>>);
 
@@ -39,7 +40,7 @@ impl Shared {
     }
 }
 
-/// What happens at its time, whatever the processes do.
+/// An event that happens at its scheduled time, whatever the processes do.
 #[derive(Debug)]
 pub(super) enum Event {
     Delivery(Delivery),
@@ -50,17 +51,17 @@ pub(super) enum Event {
     Action(Action),
 }
 
-/// What is done to processes from outside.
+/// An action on a process from outside.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Action {
     Start {
         host: usize,
     },
-    /// Asked to end.
+    /// Asks the process to stop.
     Stop {
         host: usize,
     },
-    /// Stopped as a whole for so long, and later woken.
+    /// Suspends the whole process for `millis`, then wakes it.
     Freeze {
         host: usize,
         millis: Millis,
@@ -68,7 +69,7 @@ pub(super) enum Action {
     Thaw {
         host: usize,
     },
-    /// An operator holds its pipeline back for so long.
+    /// An operator pauses the pipeline for `millis`.
     Pause {
         host: usize,
         millis: Millis,
@@ -76,22 +77,23 @@ pub(super) enum Action {
     Resume {
         host: usize,
     },
-    /// Its source's connection breaks.
+    /// Breaks the connection to the source.
     Cut {
         host: usize,
     },
 }
 
-/// What the world knows of a process.
+/// The world's view of a process.
 #[derive(Debug)]
 pub(super) struct ProcessState {
-    /// What it was started with.
+    /// The error policies that the process was started with.
     pub(super) policies: ErrorPolicies,
     pub(super) dead: bool,
     pub(super) frozen: bool,
-    /// What reaches it when it is woken.
+    /// Events that reach the frozen process when it wakes.
     pub(super) held: Vec<Event>,
-    /// Changes that were done when it read the checkpoint first, and last.
+    /// Number of changes before the checkpoint when the process first read it (`began`), and when it last read it
+    /// (`floor`).
     pub(super) began: Option<usize>,
     pub(super) floor: usize,
 }
@@ -101,23 +103,23 @@ pub(super) struct ProcessState {
 pub(super) struct SavedPosition {
     pub(super) position: Option<Position>,
     pub(super) done: usize,
-    /// How often a shared store was claimed: only the last that did may save.
+    /// Number of claims on a shared store. Only the last claimant may save.
     pub(super) epoch: u64,
 }
 
-/// See the module's text.
+/// All simulated state outside the processes.
 pub(super) struct World {
     pub(super) scenario: Arc<Scenario>,
     pub(super) log: Arc<Log>,
     pub(super) rng: Rng,
     pub(super) now: Millis,
-    /// No more faults from here on.
+    /// True once no more faults occur.
     pub(super) calm: bool,
     queue: BTreeMap<(Millis, u64), Event>,
     queued: u64,
-    /// Until when the process at hand may run.
+    /// The time until which the current process may run.
     pub(super) until: Millis,
-    /// Interrupts the process at hand.
+    /// Interrupts the current process.
     pub(super) wake: Arc<Notify>,
     steps: u64,
     crashes: BTreeSet<u64>,
@@ -127,7 +129,7 @@ pub(super) struct World {
     pub(super) broker: Broker,
     pub(super) rules: Rules,
     pub(super) policies: ErrorPolicies,
-    /// A fault that no process can go on behind was given, which a person will mend.
+    /// An unrecoverable fault was injected, which an operator will repair.
     pub(super) hopeless: bool,
     violation: Option<String>,
     trace: Option<Vec<String>>,
@@ -160,7 +162,7 @@ impl World {
         }
     }
 
-    /// Writes down what happens.
+    /// Adds a line to the trace.
     pub(super) fn note(&mut self, what: fmt::Arguments<'_>) {
         if let Some(trace) = &mut self.trace {
             trace.push(format!("{:>6} {what}", self.now));
@@ -171,7 +173,7 @@ impl World {
         self.trace.take().unwrap_or_default()
     }
 
-    /// A rule is broken; the first that is counts.
+    /// Notes a broken rule. Only the first violation is kept.
     pub(super) fn violate(&mut self, what: String) {
         self.note(format_args!("VIOLATION {what}"));
         self.violation.get_or_insert(what);
@@ -186,7 +188,7 @@ impl World {
         self.steps
     }
 
-    /// A process takes a step. False: it died before it, and has no effect any more.
+    /// Takes a step for a process. Returns false if the process died before the step, which then must have no effect.
     pub(super) fn step(&mut self, process: ProcessId, what: fmt::Arguments<'_>) -> bool {
         if self.processes[process.0].dead {
             return false;
@@ -232,13 +234,13 @@ impl World {
         (first.key().0 <= now).then(|| first.remove())
     }
 
-    /// Whether a fault happens, which none does any more once it is calm.
+    /// Decides whether a fault occurs. Always false once the world is calm.
     pub(super) fn fault(&mut self, odds: impl Fn(&Odds) -> u64) -> bool {
         let per_mille = odds(&self.scenario.odds);
         !self.calm && self.rng.chance(per_mille)
     }
 
-    /// How long something takes: mostly little.
+    /// A random duration for an operation, usually short.
     pub(super) fn delay(&mut self) -> Millis {
         if self.calm {
             return self.rng.within(0..=5);
@@ -249,7 +251,7 @@ impl World {
         self.rng.within(0..=15)
     }
 
-    /// The checkpoint's value, as a process reads it.
+    /// Reads the checkpoint for a process.
     pub(super) fn load(&mut self, process: ProcessId) -> Option<Position> {
         let done = self.saved.done;
         let state = &mut self.processes[process.0];
@@ -258,7 +260,7 @@ impl World {
         self.saved.position.clone()
     }
 
-    /// Makes a checkpoint durable, which lies behind nothing that is not.
+    /// Makes a checkpoint durable, and checks that every record before it is durable.
     pub(super) fn make_saved(&mut self, position: &Position) {
         let done = self.log.done(position);
         if done < self.saved.done {
@@ -270,7 +272,7 @@ impl World {
         self.saved.done = done;
     }
 
-    /// Rule: nothing is saved or confirmed before all that lies before it is durable in the sink.
+    /// Checks the rule that a position is saved or confirmed only after every record before it is durable in the sink.
     pub(super) fn check_settled(&mut self, done: usize, what: &str) {
         self.rules.advance(&self.log, &self.policies);
         if self.rules.frontier() < done {

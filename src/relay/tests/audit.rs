@@ -1,4 +1,4 @@
-//! What is written down of events, and what waits for it.
+//! The audit log's lines for events, and the saves and commits that wait for them.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use crate::model::status::State;
 use crate::processors::Outcome;
 use crate::stores::audit::{AuditVerifier, Journal};
 
-/// A relay whose events have lines in a ledger.
+/// A relay that writes an audit log.
 struct Audited {
     bench: Bench,
     folder: tempfile::TempDir,
@@ -36,7 +36,7 @@ impl Audited {
         self.folder.path().join(format!("l.jsonl{suffix}"))
     }
 
-    /// One whose commit of two events is under way.
+    /// Starts a relay whose commit of two events is in progress.
     async fn committing(prepare: impl FnOnce(&Path)) -> Self {
         let committing = Script {
             commits: true,
@@ -77,7 +77,7 @@ fn published<const N: usize>(numbers: [u64; N]) -> Vec<(String, String)> {
         .to_vec()
 }
 
-/// The writer is a thread, so that time is real here.
+/// Waits for a condition in real time, because the writer is a thread.
 async fn until(what: impl Fn() -> bool) {
     let waited = async {
         while !what() {
@@ -87,7 +87,7 @@ async fn until(what: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(60), waited).await.unwrap();
 }
 
-/// What is kept of an event beside its record.
+/// The facts about an event that its record carries for the audit log.
 fn about(pipeline: &Pipeline) -> Option<Box<crate::model::record::About>> {
     match Chain::new(pipeline).process(event(1, true)) {
         Ok(Outcome::Publish(record)) => record.about,
@@ -154,7 +154,7 @@ async fn what_was_settled_before_is_told() {
     audited.bench.acks.acked(Seq(1));
     audited.bench.acked_change().await;
     let status = crate::relay::status_of(&audited.pipeline);
-    // Another process, which begins before its end.
+    // Another process starts at a position before the end of the audit log.
     let Audited {
         bench,
         folder,
@@ -195,7 +195,7 @@ async fn a_commit_begins_when_its_lines_are_written_down_beside() {
     assert_eq!(audited.lines(), []);
     let (_, position) = script.lock().unwrap().committing[0].clone();
 
-    // It crashed, and nobody knows how the commit ended.
+    // The process crashes, and the outcome of the commit is unknown.
     let Audited {
         bench,
         folder,
@@ -221,7 +221,7 @@ async fn a_commit_begins_when_its_lines_are_written_down_beside() {
     assert_eq!(audited.lines(), published([1, 2]));
     assert!(!audited.path(".prepared.k").exists());
 
-    // What is in the ledger already is not added again, and what was not committed never.
+    // Lines that are already in the audit log are not added again. Uncommitted lines are never added.
     fs::write(audited.path(".prepared.k"), &prepared).unwrap();
     audited.journal.recover("k", Some(&position)).await;
     assert_eq!(audited.lines(), published([1, 2]));

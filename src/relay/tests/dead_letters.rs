@@ -1,4 +1,4 @@
-//! Dead letters take the place of their events, and can be refused too.
+//! Dead letters replace their events, and can be refused too.
 
 use super::*;
 
@@ -28,9 +28,9 @@ async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
     assert_eq!(totals.dead_lettered, parked.into());
 }
 
-/// One session after another until one ends otherwise than by its sink: the labels of what each sent, and that end. Three
-/// events, the second of them invalid if that is said; what has one of the labels in `refuses` is too large, by the
-/// report of a delivery, and what is in flight with it fails too.
+/// Runs sessions until one ends for a reason other than a sink failure. Returns the labels that each session sent, and
+/// that reason. There are three events; with `invalid`, the second is invalid. A record whose label is in `refuses` is
+/// reported as too large, and the other in-flight records fail with it.
 async fn sessions(
     errors: ErrorPolicies,
     oversized: OversizedDeadLetter,

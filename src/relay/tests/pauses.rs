@@ -24,7 +24,7 @@ async fn a_pause_settles_what_was_sent_of_a_batch_and_takes_nothing_more() {
         Some(2),
         "the place behind what was sent is saved"
     );
-    // Whatever the relay does by itself.
+    // Give the relay time to act on its own.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(bench.sent(2).await, ["1", "2"]);
     bench.sink.0.lock().unwrap().ready.push_back(Ok(()));

@@ -8,7 +8,7 @@ async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
     bench.give(batch(1..=4, None)).await;
     bench.sent(4).await;
     bench.acks.acked(Seq(0));
-    // The others of the batch are told only that another one was refused.
+    // The report for the batch's other records says only that another record was refused.
     bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
     bench
         .acks
@@ -23,7 +23,7 @@ async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
 
 #[tokio::test(start_paused = true)]
 async fn among_many_events_the_culprit_is_searched_in_groups() {
-    // The root of 81 at once.
+    // The relay sends 9 records at once, the square root of the 81 suspects.
     let bench = start("", 81, Script::default());
     bench.give(batch(1..=90, None)).await;
     assert_eq!(bench.sent(9).await.len(), 9);
@@ -62,7 +62,7 @@ async fn what_was_refused_is_waited_for_when_the_sink_breaks_first() {
     let bench = start("", 0, script);
     bench.give(batch(1..=3, None)).await;
     bench.sent(2).await;
-    // The sink has told that it is broken; the report of why comes behind.
+    // The sink has said that it is broken. The report with the cause comes later.
     for _ in 0..10 {
         tokio::task::yield_now().await;
     }

@@ -1,5 +1,5 @@
-//! The search for a refused record, session after session, in a sink that has the position for itself, and in one of several, where the
-//! others hold it back.
+//! The search for a refused record over several sessions. The sink is either the only one, or one of several sinks that
+//! hold the position back.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +7,20 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What a run is made of.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 struct Run {
-    /// Of how many events each batch is.
+    /// Number of events in each batch.
     batches: Vec<u64>,
     /// Events whose records the sink refuses.
     refused: BTreeSet<u64>,
-    /// Of how many records the requests are that it gets, one after the other and again from the start.
+    /// Number of records in each request to the sink. The list repeats.
     requests: Vec<usize>,
-    /// In each session, how many batches the position stays behind what this sink has.
+    /// For each session, the number of batches by which the position lags this sink.
     lags: Vec<usize>,
-    /// Lives that end by something else when so many records were answered.
+    /// Sessions that end for another reason, each after this number of answered records.
     cuts: Vec<usize>,
-    /// The position is this sink's alone: no batches behind.
+    /// This sink alone decides the position, so there is no lag.
     leads: bool,
 }
 
@@ -44,7 +44,7 @@ fn runs() -> impl Strategy<Value = Run> {
     })
 }
 
-/// Of an event, or of its letter.
+/// The event number in the label of an event or of its dead letter.
 fn number(label: &str) -> u64 {
     label.trim_start_matches("letter ").parse().unwrap()
 }
@@ -63,13 +63,13 @@ fn place(change: u64) -> Position {
     })
 }
 
-/// How one session went.
+/// The result of one session.
 struct Session {
     end: RelayEnd,
     search_state: SearchState,
-    /// Of what was acknowledged, the labels.
+    /// Labels of the acknowledged records.
     acked: Vec<String>,
-    /// The last event of those that this sink has, as it told.
+    /// The last event that this sink reported as delivered.
     had: u64,
 }
 
@@ -83,7 +83,7 @@ impl Run {
         sums.collect()
     }
 
-    /// A session that begins behind an event.
+    /// Runs a session that begins after event `from`.
     async fn live(&self, from: u64, search_state: SearchState, mut cut: Option<usize>) -> Session {
         let pipeline = parking(PARK, OversizedDeadLetter::Halt);
         let status = crate::relay::status_of(&pipeline);
@@ -156,7 +156,8 @@ impl Run {
         }
     }
 
-    /// Lives until nothing is left: the labels of what was acknowledged, and how many sessions that took.
+    /// Runs sessions until all events are settled. Returns the labels of the acknowledged records, and the number of
+    /// sessions.
     async fn run(&self) -> (BTreeSet<String>, usize) {
         let (mut from, mut had, mut search_state) = (0, 0, SearchState::default());
         let (mut acked, mut cuts) = (BTreeSet::new(), self.cuts.iter().copied());
@@ -207,14 +208,15 @@ proptest! {
             })
             .collect();
         prop_assert_eq!(acked, expected);
-        // In its batch, in its group, and alone.
+        // A refused record fails three sessions: in its batch, in its group, and alone.
         prop_assert!(sessions <= 1 + 3 * run.refused.len() + 2 * run.cuts.len(), "{} sessions", sessions);
     }
 }
 
 #[test]
 fn a_record_that_is_the_last_but_few_of_those_searched_is_found_as_fast() {
-    // 98 fails with 20, the last of which is the hundredth, and 70 that follow the first batch are searched.
+    // Event 98 fails in a request of 20 records that ends at event 100. The search covers the 70 events after the first
+    // batch.
     let run = Run {
         batches: vec![30, 90, 60],
         refused: [98].into(),

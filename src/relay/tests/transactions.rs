@@ -1,4 +1,4 @@
-//! A sink that commits: when the relay commits, at which position, and what becomes of it.
+//! A transactional sink: when the relay commits, at which position, and how it handles the outcome.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn committing() -> Script {
 }
 
 impl Bench {
-    /// Waits for the commit of this number, from 0; gives its seq and the change that its position stands behind.
+    /// Waits for commit `number`, counted from 0. Returns its seq and the last change before its position.
     async fn commit(&self, number: usize) -> (Seq, Option<u64>) {
         loop {
             let commit = self.sink.0.lock().unwrap().committing.get(number).cloned();
@@ -21,7 +21,7 @@ impl Bench {
         }
     }
 
-    /// The commit went through: everything up to its seq is durable, and more may be sent.
+    /// Completes the commit: all records up to `seq` are durable, and the sink is ready again.
     fn committed(&self, first: u64, seq: Seq) {
         (first..=seq.0).for_each(|seq| self.acks.acked(Seq(seq)));
         self.acks.committed_through(seq);
@@ -50,7 +50,7 @@ async fn with_nothing_more_to_wait_for_the_commit_begins_at_once() {
     assert_eq!((totals.received, totals.published, totals.in_flight()), (3, 3, 0));
 }
 
-/// Of a batch of which each event was committed then, in microseconds since 1970.
+/// Sets the commit time of every event in the batch, in microseconds since 1970.
 fn committed_at(commit_time_us: i64, mut batch: LogBatch) -> LogBatch {
     for event in &mut batch.events {
         event.commit_time_us = commit_time_us;
@@ -97,7 +97,7 @@ async fn what_is_acked_makes_room_for_more_of_its_transaction() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_window_is_committed_inside_a_batch_at_the_last_event_that_was_sent() {
-    // Without a commit there may be 250.
+    // At most 250 records may be uncommitted.
     let mut bench = start("", 0, committing());
     let begun = Instant::now();
     bench.give(committed_at(i64::MAX, batch(1..=300, None))).await;
@@ -159,7 +159,7 @@ async fn a_record_that_takes_long_waits_for_the_batches_before_it_to_be_committe
     let mut script = committing();
     script.commit_first.push("2".to_owned());
     let bench = start("", 0, script);
-    // Two at once: with nothing more to come the first would be committed anyway.
+    // Give both batches at once. If nothing followed, the first batch would be committed anyway.
     tokio::join!(bench.give(batch(1..=1, None)), bench.give(batch(2..=2, None)));
     assert_eq!(bench.commit(0).await, (Seq(1), None), "the first batch's end");
     bench.committed(0, Seq(1));
@@ -172,7 +172,7 @@ async fn one_that_is_shut_out_ends_the_session_as_that_whatever_is_in_flight() {
         transactional_id: "t".to_owned(),
         reason: "newer".to_owned(),
     };
-    // By the commit, and by a record's own report, which can be the first to tell.
+    // Either the commit or a record's own report can be the first to say that the sink is fenced.
     let mut script = committing();
     script.ready.push_back(Err(fenced().into()));
     let bench = start("", 0, script);
@@ -287,7 +287,7 @@ async fn a_halt_commits_the_place_before_the_culprit() {
 #[tokio::test(start_paused = true)]
 async fn a_pause_commits_what_was_taken_at_once_and_nothing_after_it() {
     let mut bench = start("", 0, committing());
-    // More than may be in flight, so that the pause comes inside the batch.
+    // More events than the in-flight window holds, so that the pause comes inside the batch.
     bench.give(batch(1..=150, None)).await;
     bench.sent(100).await;
     let begun = Instant::now();

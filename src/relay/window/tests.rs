@@ -149,7 +149,7 @@ fn what_is_acked_makes_room_and_is_settled_by_its_commit_alone() {
 async fn a_report_is_heard_at_once_unless_much_is_in_flight() {
     async fn is_heard(window: &InFlightWindow) -> bool {
         tokio::select! {
-            biased; // what is there already counts as heard at once
+            biased; // a change that is already pending counts as immediate
             () = window.changed() => true,
             () = std::future::ready(()) => false,
         }
@@ -182,8 +182,8 @@ fn one_oversized_event_is_let_in_alone() {
 }
 
 proptest! {
-    /// Against a plain model: whatever the order of sends, boundaries, acks and commits, the position is the last boundary
-    /// before the first gap, never one beyond it, and of a sink that commits never one that is not committed.
+    /// Compares with a simple model. For any order of sends, boundaries, acks and commits, the position is the last
+    /// boundary before the first gap. For a transactional sink, the position is always committed.
     #[test]
     fn the_watermark_never_passes_a_gap(
         commits in any::<bool>(),
