@@ -1,5 +1,5 @@
-//! What `benches/micro` measures of this source: the way from a binlog's events to batches, without a socket. Only with the
-//! feature `bench`, which no release has.
+//! Lets `benches/micro` measure the path from binlog events to batches, without a socket. Needs the feature `bench`,
+//! which is off in releases.
 
 use bytes::Bytes;
 
@@ -14,18 +14,18 @@ use super::error::MysqlError;
 use super::held::MAX_HELD_BYTES;
 use super::rows::{JsonbError, render_json};
 
-/// The text of a document in MySQL's binary JSON.
+/// Writes a document in MySQL's binary JSON format as text.
 ///
 /// # Errors
-/// It is none.
+/// The bytes are not a valid document.
 pub fn json_text(document: &[u8], out: &mut Vec<u8>) -> Result<(), JsonbError> {
     render_json(document, out)
 }
 
-/// Reads events of a server with GTIDs, of which none was seen before.
+/// Reads the events of a server with GTIDs, starting from an empty GTID set.
 ///
 /// # Errors
-/// They are none that a server sends.
+/// The events are not a valid binlog stream.
 pub fn read(
     events: impl IntoIterator<Item = Bytes>,
     config: &config::Mysql,

@@ -318,7 +318,7 @@ mod tests {
         let waiting = async {
             lock.hand_over(&mut second, &mut batches).await;
         };
-        // As after a stop of the process: room comes first, then anything else.
+        // As after the process was suspended: the channel has room before any new check of the lock arrives.
         let stopped = async {
             advance(Duration::from_secs(60)).await;
             relay.recv().await.expect("the first");
@@ -344,7 +344,7 @@ mod tests {
         let answer = async { watched.recheck_lock().await.map(|()| asked.elapsed()) };
         let monitor = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            // On its way when the process was stopped.
+            // This check was in progress when the process was suspended.
             sender.send_modify(|observed| observed.lock = LockState::Held(early));
             tokio::time::sleep(Duration::from_secs(1)).await;
             look(&sender);

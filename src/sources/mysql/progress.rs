@@ -98,7 +98,7 @@ impl BinlogProgress {
 mod tests {
     use super::*;
 
-    /// Looks once a second while the log's end and what was read are these, by the second.
+    /// Checks the progress once a second. The test gives the read position and the log's end for each second.
     struct Watch {
         begun: Instant,
         seconds: u64,
@@ -119,7 +119,7 @@ mod tests {
             self.begun + Duration::from_secs(self.seconds)
         }
 
-        /// The seconds after which it is a stall, within a minute.
+        /// Number of seconds until a stall is detected; `None` if there is no stall within a minute.
         fn stalls(&mut self, read: impl Fn(u64) -> u64, end: impl Fn(u64) -> u64) -> Option<u64> {
             let until = self.seconds + 60;
             while self.seconds < until {
@@ -153,9 +153,9 @@ mod tests {
 
     #[test]
     fn a_log_that_grows_while_nothing_comes_is_a_stall() {
-        // Seen first in the second look, as moved from the third on.
+        // The second check first sees the log's end, and the third check sees that it has moved.
         assert_eq!(Watch::new().stalls(|_| 100, |second| 100 + second), Some(12));
-        // It need not grow on.
+        // The log does not have to keep growing.
         assert_eq!(Watch::new().stalls(|_| 100, |second| 100 + second.min(5)), Some(12));
         // After an administrator resets the binlog, it begins with its first file again.
         assert_eq!(Watch::new().stalls(|_| 900, |second| 900 / second), Some(12));
@@ -175,7 +175,7 @@ mod tests {
             Watch::new().stalls(|second| second.min(20), |second| 100 + second),
             Some(31)
         );
-        // A part of a large event.
+        // Only a part of a large event arrives each second.
         let mut watch = Watch::new();
         for _ in 0..60 {
             watch.seconds += 1;
@@ -203,7 +203,7 @@ mod tests {
         let old = end_at(50, watch.now());
         watch.seconds += 1;
         assert_eq!(watch.progress.look(watch.now(), at(100, 0), Some(old)), None);
-        // The next listing says where the log ended all along.
+        // The next listing shows where the log really ended.
         assert_eq!(watch.stalls(|_| 100, |_| 100), None);
     }
 

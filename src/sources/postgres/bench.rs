@@ -1,5 +1,5 @@
-//! What `benches/micro` measures of this source: the way from a stream's bytes to batches, without a socket. Only with the
-//! feature `bench`, which no release has.
+//! Lets `benches/micro` measure the path from a stream's bytes to batches, without a socket. Needs the feature `bench`,
+//! which is off in releases.
 
 use bytes::{Buf, BytesMut};
 
@@ -17,7 +17,7 @@ use super::wire::ReplicationMessage;
 /// Reads a whole stream from LSN 0 on.
 ///
 /// # Errors
-/// It is none that a server sends.
+/// The bytes are not a valid replication stream.
 pub fn read(
     mut stream: BytesMut,
     config: &config::Postgres,

@@ -1,4 +1,4 @@
-//! Streams of real servers, compared with what another decoder made of them: `tests/golden/pgoutput/README.md`.
+//! Streams of real servers, compared with the output of another decoder: see `tests/golden/pgoutput/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -78,7 +78,7 @@ fn unhex(digits: &str) -> Bytes {
         .collect()
 }
 
-/// The streams as they are asked for: no streaming, no two_phase.
+/// The streams with the options that tailpost uses: no streaming, no two_phase.
 fn plain_streams() -> impl Iterator<Item = &'static Stream> {
     STREAMS
         .iter()
@@ -166,8 +166,8 @@ fn prepared_and_streamed_transactions_are_refused() {
                         "{file}: {comment}"
                     );
                 }
-                // Between the blocks of a streamed transaction messages have another layout; the block's start has
-                // ended the stream before.
+                // Messages of a streamed transaction have another layout. The start of its first block would already
+                // have ended the stream.
                 _ if command.contains("streaming") => continue,
                 _ => {
                     assert!(decode(payload).is_ok(), "{file}: {comment}");
@@ -180,7 +180,7 @@ fn prepared_and_streamed_transactions_are_refused() {
     assert_eq!(refused.len(), 9, "{refused:?}");
 }
 
-/// The rows of a change, the old one first; takes in descriptions on the way.
+/// Returns the rows of a change, the old row first. Table descriptions are added to `relations`.
 fn rows(relations: &mut Relations, payload: &Bytes) -> Vec<Result<Row, TupleError>> {
     let table = |relation| relations.table(relation).unwrap();
     match decode(payload).unwrap() {
@@ -218,7 +218,7 @@ fn tuples_become_rows_of_the_tables_described_before_them() {
     assert!(row_count > 100, "{row_count}");
 }
 
-/// The rows of one case on one server, all of them sound.
+/// The rows of one case on one server, which must all be valid.
 fn rows_of(file: &str) -> Vec<Row> {
     let stream = plain_streams().find(|stream| stream.file == file).unwrap();
     let mut relations = Relations::new("db".to_owned());
@@ -296,7 +296,7 @@ fn each_type_has_its_kind_and_bytea_its_bytes() {
 }
 
 proptest! {
-    /// Damaged as a whole: most bytes are still sound, so the damage is met deep inside.
+    /// Only a few bytes of a real message are changed, so the decoder meets the damage deep inside it.
     #[test]
     fn damaged_messages_are_messages_or_errors(
         which: prop::sample::Index,
@@ -418,7 +418,7 @@ fn render_tuple(tuple: &Tuple) -> String {
     format!("({})", cells.collect::<Vec<_>>().join(", "))
 }
 
-/// As Python prints a string.
+/// Formats a string as Python prints it.
 fn render_text(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') {
         '"'

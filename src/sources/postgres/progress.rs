@@ -83,7 +83,7 @@ mod tests {
     async fn a_log_that_moves_while_nothing_comes_is_a_stall() {
         let mut progress = WalProgress::new();
         assert_eq!(a_minute_later(&mut progress, 1_000, 1_000).await, None);
-        // From when we last had all of it.
+        // The stall counts from the last time that the whole log had been received.
         assert_eq!(a_minute_later(&mut progress, 9_000, 1_000).await, Some(MINUTE));
         progress.moved();
         assert_eq!(progress.stalled(), Some(Duration::ZERO));
@@ -103,7 +103,7 @@ mod tests {
         progress.observe(Lsn(9_000), Lsn(1_000));
         for _ in 0..3 {
             advance(MINUTE).await;
-            // It repeats where the stream was started, or what was sent before.
+            // This keep-alive only repeats the start position, or a position that was sent before.
             assert!(!progress.keep_alive(Lsn(900), Lsn(1_000)));
         }
         assert_eq!(progress.stalled(), Some(3 * MINUTE));

@@ -317,7 +317,7 @@ mod tests {
         let message = described(ReplicaIdentity::Default, &[("body", 0x4168, false)]);
         assert_eq!(relations.describe(&message).columns[0].kind, ColumnKind::Binary);
 
-        // An application may call a type of its own the same.
+        // An application may define its own type with the same name.
         relations.name_type(id, "app", "bytea");
         assert_eq!(relations.describe(&message).columns[0].kind, ColumnKind::Text);
     }

@@ -230,7 +230,8 @@ mod tests {
         }
     }
 
-    /// While the only thread for blocking work is busy, the answer can come only from the runtime's own thread.
+    /// The only thread for blocking work is busy, so an answer could only have been computed on the runtime's own
+    /// thread.
     #[test]
     fn many_iterations_do_not_block_the_runtime() {
         let runtime = tokio::runtime::Builder::new_current_thread()

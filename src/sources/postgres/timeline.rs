@@ -185,7 +185,7 @@ mod tests {
             let carried = carry_over(&saved(timeline, base, base), &server(3)).unwrap();
             assert_eq!(carried, saved(3, base, base));
         }
-        // The transaction that was in progress is there, whole.
+        // The new timeline has the whole transaction that was in progress.
         let position = inside(saved(1, 0x80, 0x80), 0xF0);
         let carried = carry_over(&position, &server(3)).unwrap();
         assert_eq!(carried.partial, position.partial);
@@ -204,7 +204,8 @@ mod tests {
         for fact in ["0/101", "timeline 1", "timeline 3", "0/100", "--accept-gap"] {
             assert!(text.contains(fact), "`{fact}`: {text}");
         }
-        // Part of a transaction was relayed that the new primary does not have; what is before it was not.
+        // Part of a transaction was relayed, but the new primary does not have it. The base itself is before the switch
+        // point.
         let error = carry_over(&inside(saved(1, 0x80, 0x80), 0x100), &server(3)).expect_err("an event was relayed");
         assert!(
             matches!(
@@ -236,7 +237,7 @@ mod tests {
         };
         let error = carry_over(&saved(1, 0x10, 0), &unreadable).expect_err("no history");
         assert!(error.to_string().contains("could not be read: gone"), "{error}");
-        // It is not needed on the same timeline.
+        // The history is not needed on the same timeline.
         assert!(carry_over(&saved(3, 0x10, 0), &unreadable).is_ok());
     }
 
@@ -252,7 +253,7 @@ mod tests {
             let _ = TimelineHistory::parse(&text, timeline);
         }
 
-        /// Whatever is carried over lies in the log that both timelines share.
+        /// Every position that is carried over lies in the log that both timelines share.
         #[test]
         fn nothing_is_carried_over_a_switch_point(base in 0_u64..0x200, events in 0_u64..0x200, commit in prop::option::of(0_u64..0x200)) {
             let mut position = saved(1, base, events);

@@ -1,4 +1,4 @@
-//! Resuming, against a model of the server: wherever a stream is cut, what comes after the cut comes exactly once.
+//! Tests resuming with a model of the server: wherever a stream is cut, the rest arrives exactly once.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use crate::model::event::{Change, Operation, Selection};
 use crate::model::row::{NameCase, Value};
 use crate::model::skip::SkipReason;
 
-/// `held` is how much of a transaction waits for its end.
+/// `held` limits how much of a transaction is buffered until its end.
 fn options(held: usize) -> AssemblerOptions {
     AssemblerOptions {
         max_message_bytes: 1 << 20,
@@ -31,7 +31,7 @@ fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> BinlogAssembler
     BinlogAssembler::new(selector(), from.clone(), options)
 }
 
-/// One event as the stream applies it.
+/// Applies one event in the same way as the stream does.
 fn apply(assembler: &mut BinlogAssembler, event: Bytes) -> Result<(), MysqlError> {
     assembler.apply(event)?;
     while assembler.advance()? {}
@@ -54,7 +54,7 @@ fn drain(assembler: &mut BinlogAssembler) -> Vec<LogBatch> {
     std::iter::from_fn(|| assembler.take_batch(false)).collect()
 }
 
-/// What is at hand as one batch, whatever its size.
+/// Merges all available batches into one, whatever its size.
 fn one_batch(assembler: &mut BinlogAssembler) -> LogBatch {
     let mut batches = drain(assembler).into_iter();
     let mut whole = batches.next().unwrap();
@@ -66,7 +66,7 @@ fn one_batch(assembler: &mut BinlogAssembler) -> LogBatch {
     whole
 }
 
-/// Reads up to `events` events of the stream; what came out, in batches of up to `batch` events read.
+/// Reads up to `events` binlog events, and returns the batches. A batch is taken after every `batch` binlog events.
 fn read(log: &Log, from: &MysqlPosition, held: usize, events: usize, batch: usize) -> Vec<LogBatch> {
     let mut assembler = assembler(from, options(held));
     let mut batches = Vec::new();
@@ -87,7 +87,7 @@ fn mysql(position: &Position) -> &MysqlPosition {
     }
 }
 
-/// What a checkpoint keeps of a position.
+/// The position after a round trip through the checkpoint format.
 fn saved(position: &Position) -> MysqlPosition {
     let text = serde_json::to_string(position).unwrap();
     let read: Position = serde_json::from_str(&text).unwrap();
@@ -125,12 +125,12 @@ fn item() -> impl Strategy<Value = Item> {
     ]
 }
 
-/// Each naming, with transactions handed on as they come and at their ends.
+/// Every naming in two modes: rows are passed on at once, or buffered until their transaction ends.
 fn ways() -> impl Iterator<Item = (Naming, usize)> {
     NAMINGS.into_iter().flat_map(|naming| [(naming, 0), (naming, ALL)])
 }
 
-/// What was handed on cannot be taken back.
+/// Leaves out rolled-back items unless transactions are buffered, because rows that were passed on cannot be recalled.
 fn readable(items: &[Item], held: usize) -> Vec<Item> {
     let readable = items
         .iter()
@@ -168,7 +168,7 @@ proptest! {
     ) {
         for (naming, held) in ways() {
             let log = Log::new(naming, &readable(&items, held));
-            // The transaction in progress can have been begun by an earlier reading.
+            // An earlier read may have stopped inside a transaction.
             let first = read(&log, &log.beginning(), held, cut, 1);
             let done = numbers(&first).len();
             let from = first.last().map_or_else(|| log.beginning(), |batch| saved(&batch.end));
@@ -347,7 +347,7 @@ fn updates_of_an_outbox_are_told_of_without_their_rows_wherever_reading_begins()
             [insert, update, update, update, insert, update],
             "{naming:?}"
         );
-        // Behind the last there is no more.
+        // No event follows the last one.
         for (at, event) in all.events.iter().enumerate().take(all.events.len() - 1) {
             let rest = read(&saved(&all.end.after(&event.position)));
             assert_eq!(ids(&rest.events), ids(&all.events[at + 1..]), "{naming:?}");
@@ -406,7 +406,7 @@ fn an_insert_as_a_statement_halts_unless_it_was_accepted() {
 
 #[test]
 fn a_transaction_that_a_crash_cut_short_is_as_if_it_had_never_been() {
-    // Without its XID, and another one with the same name and place in the next file.
+    // A transaction lacks its XID. The next file has another transaction with the same GTID and offset.
     let torn = Log::new(Naming::Mariadb, &[one_transaction(vec![inserts(LogTable::Outbox, 2)])]);
     let from = torn.beginning();
     let mut sent = torn.send(&from);
@@ -422,7 +422,7 @@ fn a_transaction_that_a_crash_cut_short_is_as_if_it_had_never_been() {
             .skip(2)
             .take_while(|event| event[4] != EventKind::HEARTBEAT.0),
     );
-    // The file that a server begins after a crash is described by an event that is in it.
+    // The file that a server starts after a crash has its own FORMAT_DESCRIPTION event, with a real offset.
     let described = sent
         .iter()
         .rposition(|event| event[4] == EventKind::FORMAT_DESCRIPTION.0)
@@ -445,7 +445,7 @@ fn a_transaction_that_a_crash_cut_short_is_as_if_it_had_never_been() {
     }
 }
 
-/// The same FORMAT_DESCRIPTION with a place.
+/// The same FORMAT_DESCRIPTION event, with an offset in the file.
 fn in_file(event: &Bytes) -> Bytes {
     let mut event = event.to_vec();
     event[13..17].copy_from_slice(&200_u32.to_le_bytes());
@@ -469,7 +469,7 @@ fn rows_that_a_transaction_took_back_are_counted_and_not_published() {
             batches[0].skipped.iter().collect::<Vec<_>>(),
             [(SkipReason::RolledBack, 3)]
         );
-        // Too late for what is published already.
+        // It is too late for rows that are already published.
         let mut assembler = assembler(&log.beginning(), options(0));
         let mut sent = log.send(&log.beginning()).into_iter();
         let error = sent
@@ -578,7 +578,7 @@ fn small_events_are_judged_row_by_row_whatever_the_limit() {
         .iter()
         .filter(|event| matches!(event.change, Change::Oversized(_)))
         .count();
-    // The rows are their own numbers: those of two digits are over the limit.
+    // Each row contains its own number. The two-digit numbers exceed the limit.
     assert_eq!((events.len(), oversized), (60, 51));
 }
 
@@ -607,7 +607,7 @@ fn positions_beyond_4_gib_are_told_by_their_low_bits() {
     assert_eq!(whole_position(100, 200), 200);
     assert_eq!(whole_position(0xFFFF_FF00, 0x10), 0x1_0000_0010);
     assert_eq!(whole_position(0x1_FFFF_FF00, 0x10), 0x2_0000_0010);
-    // A little back is no wrap: made-up events can tell an older place.
+    // A small step back is not a wrap-around: artificial events can carry an older offset.
     assert_eq!(whole_position(0x1_0000_0100, 0x80), 0x1_0000_0080);
 }
 

@@ -1,4 +1,5 @@
-//! Streams of real servers, compared with what mysqlbinlog says of the same files: `tests/golden/binlog/README.md`.
+//! Streams of real servers, compared with the output of mysqlbinlog for the same files: see
+//! `tests/golden/binlog/README.md`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,18 +19,18 @@ const MAX_EVENT_BYTES: usize = 1 << 20;
 /// One captured stream.
 pub(super) struct Stream {
     pub(super) file: String,
-    /// By the names of their kinds.
+    /// The events, each with the name of its kind.
     pub(super) events: Vec<(String, Bytes)>,
-    /// What mysqlbinlog says of the first file's events, one after the other.
+    /// The output of mysqlbinlog for each event of the first file, in order.
     oracle: Vec<Told>,
 }
 
-/// What mysqlbinlog says of one event.
+/// The output of mysqlbinlog for one event.
 struct Told {
     server_id: u32,
     end_position: u32,
     checksum: Option<u32>,
-    /// Behind these, and the lines until the next event.
+    /// The text after the fields above, up to the next event.
     text: String,
 }
 
@@ -89,15 +90,15 @@ fn unhex(digits: &str) -> Bytes {
         .collect()
 }
 
-/// An event and whence it came.
+/// A decoded event and its raw bytes.
 struct Decoded {
     header: EventHeader,
     event: BinlogEvent,
-    /// Outside of a payload.
+    /// `None` for an event inside a transaction payload.
     raw: Option<Bytes>,
 }
 
-/// Every event of a stream, those inside of payloads behind the payload.
+/// Decodes every event of a stream. The events inside a payload follow the payload event.
 fn decode_all(stream: &Stream) -> Vec<Decoded> {
     let mut decoder = EventDecoder::new(MAX_EVENT_BYTES);
     let mut all = Vec::new();
@@ -154,7 +155,7 @@ fn every_event_decodes_as_its_kind() {
 fn events_say_what_mysqlbinlog_says() {
     let mut compared = BTreeMap::<_, usize>::new();
     for stream in &*STREAMS {
-        // To a replica that knows no GTIDs MariaDB sends other events than are in the file.
+        // If a replica does not support GTIDs, MariaDB sends it events that differ from those in the file.
         if stream.file.starts_with("maria-capability-0") {
             continue;
         }
@@ -164,7 +165,7 @@ fn events_say_what_mysqlbinlog_says() {
             let annotated = events
                 .peek()
                 .is_some_and(|next| next.header.kind == EventKind::ANNOTATE_ROWS);
-            // Sent only to who asks for it.
+            // The server sends this event only on request.
             if told.text.starts_with("Annotate_rows:") && !annotated {
                 continue;
             }
@@ -177,7 +178,7 @@ fn events_say_what_mysqlbinlog_says() {
             *compared.entry(next.header.kind.name().unwrap()).or_default() += 1;
         }
         let files = stream.events.iter().filter(|(name, _)| name == "FORMAT_DESCRIPTION");
-        // mysqlbinlog gave up at this one's columns of old types.
+        // mysqlbinlog stopped at this file's columns of old temporal types.
         let cut = stream.file == "maria-old-temporal.mariadb.txt";
         assert!(events.next().is_none() || files.count() > 1 || cut, "{}", stream.file);
     }
@@ -242,7 +243,7 @@ fn compare(decoded: &Decoded, told: &Told, file: &str) {
             assert_eq!(gtid.xid.as_ref().map(ToString::to_string).as_deref(), xa, "{context}");
         }
         BinlogEvent::MariadbGtidList(list) => {
-            // Sorted, and cut behind the first line.
+            // mysqlbinlog sorts the list, and only its first line is available here.
             let (_, told) = text.split_once('[').unwrap();
             let (first, rest) = told.split_once([',', ']']).unwrap();
             assert!(list.contains(&first.parse().unwrap()), "{context}");
@@ -319,7 +320,7 @@ fn bodies_begin_alike_whatever_the_version_and_compression() {
                     let bitmaps = usize::from(count.div_ceil(8)) * (1 + usize::from(two));
                     assert_eq!(body[0], count, "{}: {head:?}", stream.file);
                     assert!(body.len() > 1 + bitmaps, "{}: {head:?}", stream.file);
-                    // Every column of a full image is there; the bits beyond them are set or not.
+                    // A full image has every column. The unused bits of the bitmap can have any value.
                     if !stream.file.starts_with("image-") {
                         let bit = |column: u8| body[1 + usize::from(column / 8)] >> (column % 8) & 1;
                         assert!((0..count).all(|column| bit(column) == 1), "{}: {head:?}", stream.file);

@@ -115,7 +115,7 @@ mod tests {
     use crate::sources::mysql::binlog::sample::{decode, mariadb};
     use crate::sources::mysql::binlog::{BinlogEvent, EventKind};
 
-    /// Of sequence 7 in domain 5; samples are server 3's.
+    /// Decodes a GTID event with sequence 7 in domain 5. Sample events have the server id 3.
     fn gtid(flags: u8, behind: &[u8]) -> Result<MariadbGtidEvent, BinlogError> {
         let data = [&7_u64.to_le_bytes(), 5_u32.to_le_bytes().as_slice(), &[flags], behind].concat();
         match decode(&mut mariadb(), EventKind::MARIADB_GTID, data)? {

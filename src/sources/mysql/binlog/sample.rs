@@ -1,4 +1,4 @@
-//! Events made by hand, for what no captured stream shows.
+//! Hand-built events, for cases that no captured stream contains.
 
 use std::io::Write;
 
@@ -7,7 +7,7 @@ use flate2::write::ZlibEncoder;
 
 use super::*;
 
-/// An event as it is put together: every field can be wrong.
+/// The parts of an event. A test can set any field to a wrong value.
 pub(super) struct Sample {
     pub(super) kind: EventKind,
     pub(super) flags: u16,
@@ -25,7 +25,7 @@ impl Sample {
         }
     }
 
-    /// In no file.
+    /// An artificial event, which is in no binlog file.
     pub(super) fn made_up(kind: EventKind, data: impl Into<Vec<u8>>) -> Self {
         Self {
             flags: 0x20,
@@ -59,7 +59,7 @@ impl Sample {
     }
 }
 
-/// Lengths of post-headers as both servers have them.
+/// The post-header lengths that MySQL and MariaDB share.
 pub(super) fn post_header_lens() -> Vec<u8> {
     let mut lens = vec![0; 42];
     let known = [
@@ -98,12 +98,12 @@ pub(super) fn format_data(version: &str, post_header_lens: &[u8], algorithm: u8)
     .concat()
 }
 
-/// MySQL's, whose file has no checksums.
+/// A decoder for a MySQL file without checksums.
 pub(super) fn mysql() -> EventDecoder {
     decoder(&format_data("8.4.0", &post_header_lens(), 0))
 }
 
-/// MariaDB's, whose file has no checksums.
+/// A decoder for a MariaDB file without checksums.
 pub(super) fn mariadb() -> EventDecoder {
     let mut lens = post_header_lens();
     lens.resize(171, 0);
@@ -133,7 +133,7 @@ pub(super) fn decoder(format_data: &[u8]) -> EventDecoder {
     decoder
 }
 
-/// Decodes data of a kind in a file without checksums.
+/// Decodes the data as an event of this kind, in a file without checksums.
 pub(super) fn decode(
     decoder: &mut EventDecoder,
     kind: EventKind,

@@ -1,4 +1,4 @@
-//! DDL applied and undone without a server. `tests/mysql_alter` holds the same code against real ones.
+//! Applies and undoes DDL without a server. `tests/mysql_alter` tests the same code with real servers.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ fn names(table: &KeptTable) -> String {
         .join(" ")
 }
 
-/// The names that are traced back for a row from before the statements.
+/// The column names that are reconstructed for a row that was written before the statements.
 fn traced(statements: &str) -> Option<String> {
     let mut sketches: BTreeMap<_, _> = after(statements)
         .into_iter()
@@ -150,7 +150,7 @@ proptest! {
         let mut accepted = String::new();
         for clauses in statements {
             let next = format!("{accepted}ALTER TABLE t {};", clauses.join(", "));
-            // A server refuses two clauses on one column, and two columns of one name.
+            // A server refuses two clauses on one column, and two columns with the same name.
             let targets: Vec<_> = clauses.iter().filter(|clause| !clause.starts_with("ADD")).map(|clause| clause.chars().find(char::is_ascii_lowercase)).collect();
             let is_distinct = |table: &KeptTable| table.columns.iter().all(|a| table.columns.iter().filter(|b| a.name == b.name).count() == 1);
             if (1..targets.len()).all(|at| !targets[..at].contains(&targets[at])) && after(&next).get("s.t").is_some_and(is_distinct) {

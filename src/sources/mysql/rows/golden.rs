@@ -34,7 +34,7 @@ pub(super) enum Captured {
     Rows { head: RowsHead, body: Bytes },
 }
 
-/// A row with what it was read by.
+/// A row, with the table map and the plan that decoded it.
 struct ReadRow {
     map: TableMap,
     plan: TablePlan,
@@ -52,7 +52,7 @@ pub(super) static GOLDEN: LazyLock<Vec<Golden>> = LazyLock::new(|| {
     paths.iter().map(|path| Golden::read(path)).collect()
 });
 
-/// Places to cut an event at: of a long one each of its first and last bytes.
+/// The lengths to truncate an event to. For a long event, only those near its start and its end.
 pub(super) fn cuts(body: &[u8]) -> impl Iterator<Item = usize> {
     let length = body.len();
     (0..length).filter(move |end| *end < 100 || length - end < 100)
@@ -148,11 +148,11 @@ impl Golden {
         planned
     }
 
-    /// Every row, read one after the other as well as from each place on.
+    /// Reads every row, both in sequence and by resuming at each row.
     fn rows(&self) -> Vec<ReadRow> {
         let mut read = Vec::new();
         for (map, plan, kind, body) in self.planned() {
-            // Its rows are differences, which cannot be read.
+            // Its rows are JSON diffs, which cannot be decoded.
             if self.name == "partial-json.mysql" {
                 continue;
             }
@@ -251,7 +251,7 @@ fn described_table(columns: Vec<(String, String, Option<String>, bool)>) -> Desc
     }
 }
 
-/// For the cases that were captured without the database's description.
+/// Hand-written descriptions for the cases that were captured without the database's description.
 fn described_by_hand(case: &str) -> BTreeMap<String, DescribedTable> {
     let (name, server) = case.split_once('.').unwrap();
     let (json, json_charset) = match server {
@@ -304,7 +304,7 @@ fn described_by_hand(case: &str) -> BTreeMap<String, DescribedTable> {
         .collect()
 }
 
-/// A value as the captured text has it: bytes in hexadecimal, of BIT without leading zeros; long text as its hash.
+/// Formats a value like the captured text: bytes in hexadecimal (BIT without leading zeros), and long text as its hash.
 fn as_printed(value: &Value, kind: ColumnType, printed: &Json) -> Json {
     let shown = match value {
         Value::Null => return Json::Null,
@@ -351,7 +351,7 @@ fn rows_are_what_the_server_prints() {
                 let cells = plan.table().columns.iter().zip(&map.columns).zip(&row.values);
                 let mut compared = 0;
                 for ((column, mapped), value) in cells {
-                    // A column that only the log shows has no text.
+                    // The server prints nothing for a column that exists only in the log.
                     let Some(printed) = printed.get(&column.name) else {
                         continue;
                     };
@@ -365,7 +365,8 @@ fn rows_are_what_the_server_prints() {
     }
 }
 
-/// Native JSON must stay JSON: what is called a number is one, but for YEAR 0 and what a reader falls back on.
+/// The native envelope must be valid JSON, so a numeric column must contain a number. The exceptions are YEAR 0 and
+/// fallback values.
 #[test]
 fn kinds_are_what_the_texts_are() {
     for golden in GOLDEN.iter() {
@@ -475,7 +476,7 @@ fn updates_of_parts_of_json_are_refused_and_counted() {
     }
 }
 
-/// One event has rows of each kind: whole, of the unchanged document, of a difference.
+/// One event has three kinds of rows: with a whole document, with an unchanged document, and with a diff.
 #[test]
 fn of_an_event_with_differences_the_other_rows_are_read() {
     let updates = golden("partial-json.mysql").planned();
@@ -493,7 +494,7 @@ fn of_an_event_with_differences_the_other_rows_are_read() {
         &[old, difference].concat(),
         &[old, b"\x01\0", new_id, document].concat(),
         &[old, b"\x01\x01\x02\x02\0\0\0"].concat(),
-        // Of an old row without a document nothing can stay.
+        // If the old row has no document, the document cannot be unchanged.
         b"\x02\x01\0\0\0\x01\x01\0\x02\0\0\0\0\0\0\0",
     ]
     .concat();
@@ -544,7 +545,7 @@ fn primary_key_is_known_from_the_log_or_the_database() {
             assert_eq!(plan.table().keyed, !names.is_empty());
             keys.insert(map.table.clone(), names.join(","));
         }
-        // A unique key stands in for a primary one that is not there.
+        // A unique key replaces a missing primary key.
         let expected = [("k1", "b,d"), ("k2", "a,c"), ("k3", "b")];
         let expected = expected.map(|(table, key)| (table.to_owned(), key.to_owned()));
         assert_eq!(keys, BTreeMap::from(expected), "{}", golden.name);

@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    /// The server's own texts.
+    /// The expected texts come from the server.
     #[test]
     fn inet6_is_printed_as_mariadb_does() {
         let cases = [

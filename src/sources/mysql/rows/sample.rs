@@ -82,7 +82,7 @@ pub(super) fn bare_map(columns: &[SampleColumn]) -> Vec<u8> {
     .concat()
 }
 
-/// Everything that MySQL logs with FULL. The columns are named `c0`, `c1` and so on.
+/// A map with all the metadata that MySQL logs with FULL. The columns are named `c0`, `c1` and so on.
 pub(super) fn full_map(columns: &[SampleColumn]) -> Vec<u8> {
     let names: Vec<_> = (0..columns.len())
         .flat_map(|index| lenenc_bytes(format!("c{index}").as_bytes()))
@@ -136,7 +136,7 @@ pub(super) fn plan_of(column: SampleColumn) -> TablePlan {
     plan(&[column])
 }
 
-/// A rows event's body of one image whose columns are all there.
+/// The body of a rows event with one image, in which all columns are present.
 pub(super) fn rows(column_count: usize, rows: &[&[u8]]) -> Bytes {
     let present = vec![0xFF; column_count.div_ceil(8)];
     [lenenc(column_count), present, rows.concat()].concat().into()

@@ -60,7 +60,8 @@ fn begin(server: &MysqlFacts, start: &MysqlStart) -> Result<MysqlPosition, Strin
     planned.map(|plan| plan.position).map_err(|error| error.to_string())
 }
 
-/// The position is refused with these words, and gone on from there once that is accepted.
+/// Checks that the position is refused with these words. Returns the position to resume from if the operator accepts
+/// the gap.
 fn refused(saved: &MysqlPosition, server: &MysqlFacts, words: &[&str]) -> MysqlPosition {
     let error = go(Some(saved), server, OperatorWord::Nothing).unwrap_err().to_string();
     for word in words {
@@ -163,7 +164,7 @@ fn a_given_place_must_be_one_of_the_binlog() {
         let error = begin(&server, &start(file, pos)).unwrap_err();
         assert!(error.contains("from binlog.000007:4 to binlog.000008:900"), "{error}");
     }
-    // MariaDB says where its GTIDs stood there.
+    // MariaDB reports its GTID position at that offset.
     let position = begin(&mariadb("", "0-1-9"), &start("binlog.000007", 400)).unwrap();
     assert_eq!(position.base, MysqlBase::Mariadb("0-1-5".parse().unwrap()));
 }
@@ -237,7 +238,7 @@ fn mariadb_domains_are_compared_one_by_one() {
 
 #[test]
 fn what_a_promoted_replica_of_mariadb_wrote_is_no_part_of_the_gap() {
-    // It had 0-1-7 last, was promoted, and has written since.
+    // The server replicated up to 0-1-7, was promoted, and has written since.
     let mut server = mariadb("0-1-3", "0-2-12");
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
         state.push("0-1-7".parse().unwrap());
@@ -249,7 +250,7 @@ fn what_a_promoted_replica_of_mariadb_wrote_is_no_part_of_the_gap() {
 
 #[test]
 fn a_replica_of_mariadb_may_lack_in_its_log_what_it_began_with() {
-    // Promoted, it has written 0-2-6; the log has nothing before.
+    // The server was promoted and has written 0-2-6. Its log has nothing older.
     let mut server = mariadb("", "0-2-6");
     if let LogGtids::Mariadb { replicated, .. } = &mut server.gtids {
         *replicated = "0-1-5,1-1-2".parse().unwrap();
@@ -372,7 +373,7 @@ fn a_checkpoint_of_another_kind_of_log_halts() {
     let then = refused(&by_set, &off, &["MySQL's GTIDs", "is MySQL without gtid_mode = ON"]);
     assert_eq!(then.base, MysqlBase::File(ByFile));
     refused(&by_set, &mariadb("", "0-1-1"), &["is MariaDB"]);
-    // A place in a file stays good when GTIDs are turned on.
+    // A file and offset stay valid when GTIDs are turned on.
     let by_file = saved(&gtids, MysqlBase::File(ByFile), place("binlog.000008", 900));
     assert_eq!(
         go(Some(&by_file), &gtids, OperatorWord::Nothing).unwrap().position,

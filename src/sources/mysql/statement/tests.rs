@@ -224,7 +224,7 @@ fn changes_that_hide_their_table_name_none() {
 
 #[test]
 fn a_literal_that_ends_in_either_of_two_places_hides_the_table() {
-    // With NO_BACKSLASH_ESCAPES the file's name ends at the first quote behind the backslash, and otherwise it does not.
+    // The quote after the backslash ends the file name only with NO_BACKSLASH_ESCAPES.
     assert_all(
         &["LOAD DATA INFILE 'c:\\' INTO TABLE outbox FIELDS TERMINATED BY ' INTO TABLE other '"],
         &change(Verb::Load, None),

@@ -11,7 +11,7 @@ fn tables() -> Tables {
     tables
 }
 
-/// Describes the table under this id, and gives the database's answer.
+/// Registers the table map under this id, supplies the database's answer, and returns the plan.
 fn answered(tables: &mut Tables, id: u64, answer: TableAnswer) -> Result<Arc<TablePlan>, Missing> {
     tables.describe(id, &Bytes::from_static(BODY)).unwrap();
     assert!(matches!(tables.plan(id), Err(Missing::Description)));
@@ -53,7 +53,7 @@ fn a_type_of_the_same_width_is_told_of_once_where_another_was_known() {
         kind(answered(&mut tables, 4, column("id", "binary(16)"))),
         ColumnKind::Binary
     );
-    // Rows that were described before stay what they were.
+    // Table maps that were described earlier keep their types.
     assert_eq!(kind(tables.plan(1)), ColumnKind::Uuid);
 }
 
@@ -65,7 +65,7 @@ fn a_table_that_is_gone_is_what_it_was_or_bytes() {
     };
     tables.guess(1, guessed.table);
     assert_eq!(kind(tables.plan(1)), ColumnKind::Binary);
-    // What was guessed is not known.
+    // A guess is not remembered as the table's real description.
     assert_eq!(kind(answered(&mut tables, 2, column("id", "uuid"))), ColumnKind::Uuid);
     assert_eq!(kind(answered(&mut tables, 3, TableAnswer::Gone)), ColumnKind::Uuid);
 }

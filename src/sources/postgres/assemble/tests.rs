@@ -1,4 +1,4 @@
-//! Resuming, against a model of the server: wherever a stream is cut, what comes after the cut comes exactly once.
+//! Tests resuming with a model of the server: wherever a stream is cut, the rest arrives exactly once.
 
 use bytes::{BufMut, BytesMut};
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ const SENT_US: i64 = 77;
 const RELATION: u32 = 4711;
 const OUTBOX_RELATION: u32 = 4712;
 
-/// What the server has in its log, as far as it sends it.
+/// A unit of the server's log that the server sends.
 #[derive(Debug, Clone)]
 enum Unit {
     Transaction {
@@ -127,8 +127,9 @@ fn change(kind: Kind, lsn: Lsn) -> Bytes {
     }
 }
 
-/// Feeds what the server sends after START_REPLICATION at the assembler's base: transactions whose commit record starts
-/// before it are passed over, messages that end at or before it too. `stop_after` cuts it behind so many payloads.
+/// Feeds the assembler what the server sends after START_REPLICATION at the assembler's base. The server skips
+/// transactions whose commit record starts before the base, and messages that end at or before it. The stream is cut
+/// after `stop_after` payloads.
 fn feed(
     assembler: &mut PgoutputAssembler,
     units: &[Unit],
@@ -197,8 +198,8 @@ fn ids(events: &[ChangeEvent]) -> Vec<String> {
     events.iter().map(|event| event.position.to_string()).collect()
 }
 
-/// Units in the log's order. A transaction's changes lie anywhere before its commit, across the units before it; changes
-/// of one transaction share LSNs now and then, as a COPY's do.
+/// Generates units in log order. A transaction's changes can lie anywhere before its commit, also among earlier units.
+/// Changes of one transaction sometimes share an LSN, as those of a COPY do.
 fn logs() -> impl Strategy<Value = Vec<Unit>> {
     let kinds = prop::sample::select(vec![
         Kind::Message,
@@ -224,7 +225,7 @@ fn logs() -> impl Strategy<Value = Vec<Unit>> {
                         lsn += step * 3;
                         placed.push((Lsn(lsn), kind));
                     }
-                    // Ties are a message and then a row, or rows: keep the messages of one LSN in front.
+                    // A message and rows can share an LSN. The message then comes first.
                     placed.sort_by_key(|(lsn, kind)| (*lsn, !matches!(kind, Kind::Message | Kind::ForeignMessage)));
                     let commit = lsn.max(log) + foreign as u64;
                     log = commit + 8;
@@ -249,7 +250,7 @@ fn logs() -> impl Strategy<Value = Vec<Unit>> {
 }
 
 proptest! {
-    /// Whatever position was taken, behind an event or at a batch's end, the rest comes exactly once from there.
+    /// Resuming from any position, after an event or at the end of a batch, gives the rest exactly once.
     #[test]
     fn resuming_anywhere_gives_exactly_the_rest(units in logs()) {
         let mut all = Vec::new();
@@ -269,8 +270,8 @@ proptest! {
         }
     }
 
-    /// A connection that is lost again and again, at any payload, and with a batch handed over after any payload: in the
-    /// end everything came once, in order.
+    /// The connection is lost repeatedly at any payload, and a batch can be handed over after any payload. In the end,
+    /// every event has arrived once and in order.
     #[test]
     fn connections_lost_at_any_payload_lose_and_double_nothing(
         units in logs(),
@@ -301,7 +302,7 @@ proptest! {
         prop_assert_eq!(ids(&received), ids(&all));
     }
 
-    /// Bases never go back, and an id is given once.
+    /// The base never moves back, and every id is unique.
     #[test]
     fn bases_grow_and_ids_are_distinct(units in logs()) {
         let mut all = Vec::new();
@@ -453,7 +454,7 @@ fn changes_outside_a_transaction_are_errors() {
     assert!(error.to_string().contains("transactional message"), "{error}");
 }
 
-/// Of a transaction that commits at 50.
+/// The BEGIN message of a transaction that commits at 50.
 fn begin() -> Bytes {
     payload(|out| {
         out.put_u8(b'B');
@@ -463,7 +464,7 @@ fn begin() -> Bytes {
     })
 }
 
-/// What was read before it is handed out, with the place where the next life begins.
+/// The events before the bad change are handed over, with the position at which the next session begins.
 #[test]
 fn a_change_that_cannot_be_read_is_not_passed_by() {
     let row_of = |relation: u32, cells: u16| {

@@ -1,4 +1,4 @@
-//! Where to go on, from every contradiction between checkpoint, slot and server.
+//! Where to resume, for every conflict between checkpoint, slot and server.
 
 use super::*;
 
@@ -38,7 +38,7 @@ fn server() -> ClusterFacts {
     }
 }
 
-/// It left timeline 1 at this place.
+/// A server that left timeline 1 at this LSN.
 fn promoted(switch_point: u64) -> ClusterFacts {
     ClusterFacts {
         timeline: 2,
@@ -284,7 +284,7 @@ fn events_past_the_switch_point_halt_and_an_accepted_gap_goes_on_from_there() {
         decide(OperatorWord::Nothing),
         Err(PostgresError::PastSwitchPoint { .. })
     ));
-    // Behind the slot's place, 100: what both timelines have was done.
+    // Resume after the slot's position, 100: the log that both timelines share was already relayed.
     assert_eq!(base_of(decide(OperatorWord::AcceptGap)), (120, true));
 }
 

@@ -1,5 +1,5 @@
-//! What a server, or something that claims to be one, can do to the socket. The other end of a connection plays it, so that
-//! each byte is ours to choose; streams of real servers are elsewhere.
+//! Tests how the stream handles anything that a server, or an impostor, can do on the socket. The test acts as the
+//! server, so it controls every byte. Streams of real servers are tested elsewhere.
 
 use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -33,7 +33,7 @@ struct Peer {
     stream: JoinHandle<Result<WalStreamEnd, PostgresError>>,
 }
 
-/// By TCP, which waits by the tests' clock.
+/// A connected pair of TCP sockets, whose timeouts follow the test's clock.
 fn connected() -> (TcpStream, TcpStream) {
     let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -142,7 +142,7 @@ fn keep_alive(end: u64, reply: bool) -> Vec<u8> {
     frame(b'd', &body)
 }
 
-/// The next status update: what is written, and what is confirmed.
+/// Reads the next status update, and returns its written and confirmed positions.
 async fn status_update(server: &mut TcpStream) -> (u64, u64) {
     let mut frame = [0; 5 + 34];
     server.read_exact(&mut frame).await.unwrap();
@@ -152,7 +152,7 @@ async fn status_update(server: &mut TcpStream) -> (u64, u64) {
 }
 
 impl Peer {
-    /// The batch that the stream begins with is taken, so that the next is what the test sent.
+    /// Takes the stream's opening batch, so that the next batch has the test's own events.
     async fn opened(mut self) -> Self {
         assert!(self.batches.recv().await.unwrap().events.is_empty());
         self
@@ -271,7 +271,7 @@ async fn a_stop_leaves_when_the_last_position_is_saved_and_confirms_it() {
     peer.confirmed.as_ref().unwrap().send_replace(Some(end));
     peer.confirmed.take();
     let mut sent = Vec::new();
-    // The farewell waits for the server to close its side.
+    // During shutdown, the stream waits for the server to close its side.
     let mut last_confirmed = 0;
     loop {
         let mut tag = [0];
@@ -320,7 +320,7 @@ async fn a_claimed_length_is_no_reason_to_allocate_or_to_wait() {
         let error = start(4).error_after(&bytes).await;
         assert!(matches!(error, PostgresError::Frame { .. }), "{error}");
     }
-    // 2 GiB of a frame that is no message and no row.
+    // A frame of 2 GiB that is neither a message nor a row.
     let mut bytes = vec![b'd'];
     bytes.put_u32(0x7FFF_FFFF);
     bytes.put_slice(&vec![b'w'; HEAD_BYTES + 10]);
@@ -375,7 +375,7 @@ async fn a_silent_server_is_given_up_unless_it_shows_itself_alive() {
     let mut updates = Vec::new();
     socket.read_to_end(&mut updates).await.unwrap();
     assert!(matches!(stream.await.unwrap(), Err(PostgresError::Silent { .. })));
-    // It was asked for a sign of life before.
+    // The stream asked the server for a reply before it gave up.
     assert!(updates.chunks(5 + 34).any(|frame| frame.last() == Some(&1)));
 }
 
@@ -409,7 +409,7 @@ fn seen(log_end: u64, walsender: Walsender) -> PostgresObservation {
 }
 
 impl Peer {
-    /// Lets so many seconds pass in which the server's log moves, and answers each status with `reply`.
+    /// Lets `seconds` pass while the server's log grows, and answers each status update with `reply`.
     async fn seconds(&mut self, seconds: u64, walsender: &Walsender, mut reply: impl FnMut(u64) -> Option<Vec<u8>>) {
         for second in 0..seconds {
             self.observed
@@ -459,7 +459,7 @@ async fn keep_alives_with_the_same_place_do_not_make_a_stall_go_away() {
 #[tokio::test(start_paused = true)]
 async fn a_server_that_reads_on_or_is_at_work_is_not_given_up() {
     let mut peer = start(64).opened().await;
-    // It reads log that holds nothing for us, from before what we have.
+    // The server reads older log that has no events for us.
     peer.seconds(300, &Walsender::Waits, |second| Some(keep_alive(second / 10, false)))
         .await;
     peer.seconds(300, &Walsender::AtWork, |_| None).await;
@@ -483,7 +483,7 @@ async fn a_large_frame_on_its_way_is_progress() {
     let mut peer = start(4).opened().await;
     let whole = message(50, "outbox", &[b'x'; 90_000]);
     let mut parts = whole.chunks(500);
-    // Three times what ends a connection to which nothing comes.
+    // This takes three times the timeout of a silent connection.
     peer.seconds(parts.len() as u64, &Walsender::Waits, |_| {
         parts.next().map(<[u8]>::to_vec)
     })

@@ -10,7 +10,7 @@ use crate::sources::mysql::binlog::sample::{
 };
 use crate::sources::mysql::binlog::{PayloadEvent, PayloadReader, RowsKind, sample};
 
-/// A captured event, and the format that it is read by.
+/// A captured event, and the format description that applies to it.
 struct Captured {
     before: Option<FormatDescription>,
     event: Bytes,
@@ -49,7 +49,7 @@ static CAPTURED: LazyLock<Vec<Captured>> = LazyLock::new(|| {
     captured
 });
 
-/// The event with other data, as whole as it was.
+/// The event with its data replaced. Its size and checksum stay valid.
 fn with_data(event: &Bytes, checksum: bool, data: &[u8]) -> Bytes {
     let more = if checksum { 4 } else { 0 };
     let mut bytes = [&event[..EventHeader::LEN], data].concat();
@@ -71,7 +71,7 @@ fn a_changed_byte_is_found_by_the_checksum() {
         if matches!(decoded, BinlogEvent::FormatDescription(format) if without(&format)) {
             continue;
         }
-        // Behind a file without checksums nothing says of an event that it is not of another kind.
+        // After a file without checksums, a changed event type cannot be detected.
         let kind_at = captured.before.as_ref().is_some_and(without).then_some(4);
         for at in (0..event.len()).filter(|at| Some(*at) != kind_at) {
             let mut changed = event.to_vec();
@@ -254,7 +254,7 @@ fn an_unknown_kind_is_said_to_be_ignorable_or_not() {
             (EventKind(99), BinlogEvent::Unknown { ignorable })
         );
     }
-    // Part of rows that are too large for one event: MariaDB 12.3 and later.
+    // MariaDB 12.3 and later use this kind for a fragment of rows that are too large for one event.
     let event = decode(&mut mariadb(), EventKind::PARTIAL_ROW_DATA, [0; 30]).unwrap();
     assert_eq!(event, BinlogEvent::Unknown { ignorable: false });
 }

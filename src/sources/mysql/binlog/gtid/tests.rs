@@ -11,17 +11,17 @@ fn gtid(kind: EventKind, data: impl Into<Vec<u8>>) -> Result<GtidEvent, BinlogEr
     }
 }
 
-/// Flags, source, number, logical clocks, and what is behind them.
+/// The data of an untagged event: flags, source, number, logical clocks, then the bytes of `behind`.
 fn untagged(flags: u8, number: u64, behind: &[u8]) -> Vec<u8> {
     [&[flags], &SOURCE[..], &number.to_le_bytes(), &[2], &[9; 16], behind].concat()
 }
 
-/// As every integer of a tagged event is written when it is less than 2^28.
+/// Encodes an integer below 2^28 in the format of tagged events.
 fn int(value: u32) -> Vec<u8> {
     (value << 4 | 0b0111).to_le_bytes().to_vec()
 }
 
-/// A message with its size: which last field must be known, and the fields.
+/// A tagged message: its size, the last field that a reader must know, and the fields.
 fn tagged(needed: u32, fields: &[(u32, Vec<u8>)]) -> Vec<u8> {
     let fields: Vec<u8> = fields
         .iter()
@@ -36,7 +36,7 @@ fn source() -> (u32, Vec<u8>) {
     (1, SOURCE.iter().flat_map(|byte| int(u32::from(*byte))).collect())
 }
 
-/// Not negative.
+/// The field with the transaction number, for a value that is not negative.
 fn number(number: u32) -> (u32, Vec<u8>) {
     (2, int(number << 1))
 }

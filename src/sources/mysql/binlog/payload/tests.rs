@@ -9,7 +9,7 @@ use crate::sources::mysql::binlog::sample::{MAX_EVENT_BYTES, Sample, decode, mys
 
 const LEVEL: i32 = 3; // the server's default
 
-// Kinds of zstd's blocks.
+// zstd block types.
 const RAW: usize = 0;
 const REPEATED: usize = 1;
 
@@ -29,7 +29,7 @@ fn payload(compression: Compression, uncompressed_size: Option<u64>, bytes: impl
     }
 }
 
-/// Everything that a payload holds.
+/// Reads all events of a payload.
 fn read(payload: Payload, max_event_bytes: usize) -> Result<Vec<PayloadEvent>, BinlogError> {
     let mut reader = PayloadReader::new(payload, max_event_bytes)?;
     let mut all = Vec::new();
@@ -44,7 +44,7 @@ fn whole(events: &[Bytes]) -> Vec<PayloadEvent> {
     events.iter().cloned().map(PayloadEvent::Event).collect()
 }
 
-/// One byte a field's type, length and value, as far as they are small.
+/// Encodes the payload's header fields, with one byte each for type, length and value. The values must be small.
 fn fields(payload_size: u8, compression: &[u8], more: &[u8], bytes: &[u8]) -> Vec<u8> {
     let compression = [&[2, u8::try_from(compression.len()).unwrap()], compression].concat();
     [compression.as_slice(), more, &[1, 1, payload_size, 0], bytes].concat()
@@ -123,7 +123,7 @@ fn events_come_out_as_they_went_in() {
         let packed = payload(Compression::Zstd, size, compress(&bytes));
         assert_eq!(read(packed, MAX_EVENT_BYTES).unwrap(), whole(&events));
     }
-    // Frames end where they like.
+    // zstd frames can end anywhere, also inside an event.
     let frames: Vec<u8> = bytes.chunks(777).flat_map(compress).collect();
     let packed = payload(Compression::Zstd, size, frames);
     assert_eq!(read(packed, MAX_EVENT_BYTES).unwrap(), whole(&events));
@@ -167,7 +167,7 @@ fn an_end_is_only_reported_of_a_whole_payload() {
         for size in [Some(size), None] {
             let cut = payload(Compression::Zstd, size, packed.slice(..len));
             let all = read(cut, MAX_EVENT_BYTES);
-            // Nothing at all is a payload of nothing, unless the size says otherwise.
+            // Empty input is a valid empty payload, unless the declared size says otherwise.
             assert!(all.is_err() || (len == 0 && size.is_none()), "{len}: {all:?}");
         }
     }
@@ -219,7 +219,7 @@ fn an_event_that_is_too_long_is_skipped_and_shown() {
     ] {
         assert_eq!(read(payload, long.len() - 1).unwrap(), expected);
     }
-    // One that is shorter than a head is shown whole.
+    // An oversized event that is shorter than the kept head is returned whole.
     let PayloadEvent::Oversized(short) = &read(payload(Compression::None, None, query(10)), 20).unwrap()[0] else {
         panic!("not too long")
     };
@@ -255,8 +255,8 @@ fn a_payload_that_expands_beyond_all_measure_is_read_in_bounded_steps() {
     let mut event = query(0).to_vec();
     event[9..13].copy_from_slice(&LEN.to_le_bytes());
     let mut rest = LEN as usize - event.len();
-    // A frame of its own making is smaller still than the library's: blocks that say how often a byte comes.
-    let mut packed = b"\x28\xB5\x2F\xFD\x00\x38".to_vec(); // a window of 128 KiB, the size not said
+    // Build the frame by hand from run-length blocks, which is even smaller than the library's output.
+    let mut packed = b"\x28\xB5\x2F\xFD\x00\x38".to_vec(); // a window of 128 KiB, no content size
     let mut block = |kind: usize, len: usize, bytes: &[u8]| {
         let header = kind << 1 | len << 3;
         packed.extend(&header.to_le_bytes()[..3]);
@@ -276,7 +276,7 @@ fn a_payload_that_expands_beyond_all_measure_is_read_in_bounded_steps() {
     let all = read(payload(Compression::Zstd, Some(size), packed.clone()), MAX_EVENT_BYTES).unwrap();
     assert!(matches!(&all[..], [PayloadEvent::Oversized(_), PayloadEvent::Event(behind)] if *behind == query(5)));
 
-    // One that says less than it expands to is left at once.
+    // If a payload declares less than its real size, the reader stops at once.
     let mut reader = PayloadReader::new(payload(Compression::Zstd, Some(1_000), packed), MAX_EVENT_BYTES).unwrap();
     reader.next().unwrap();
     let error = reader.next().unwrap_err();

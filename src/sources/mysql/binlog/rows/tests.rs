@@ -5,7 +5,7 @@ use crate::sources::mysql::binlog::sample::{
 use crate::sources::mysql::binlog::{BinlogEvent, sample};
 
 const ID: &[u8] = b"\x21\x43\x65\x00\x00\x00";
-/// The last of a statement.
+/// The flags of the last rows event of a statement.
 const FLAGS: &[u8] = b"\x01\x00";
 
 fn rows(event: BinlogEvent) -> RowsEvent {
@@ -101,7 +101,7 @@ fn a_post_header_of_another_length_is_an_error() {
             "{error}"
         );
     }
-    // MariaDB's kinds in a stream of MySQL.
+    // A MariaDB event kind in a MySQL stream.
     let error = decode(&mut mysql(), EventKind::WRITE_ROWS_COMPRESSED_V1, [0; 40]).unwrap_err();
     assert!(matches!(error, BinlogError::Missing { .. }), "{error}");
 }

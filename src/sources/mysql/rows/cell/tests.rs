@@ -87,7 +87,7 @@ fn text_that_is_not_in_its_charset_is_an_error() {
     );
     let found = texts(varchar().in_collation(8), &[b"\x02a\xE9", b"\x01a"]);
     assert_eq!(found, [Ok(text("aé")), Ok(text("a"))]);
-    // A high surrogate alone.
+    // An unpaired high surrogate.
     let found = texts(varchar().in_collation(54), &[b"\x02\xD8\0", b"\x02\x26\x03"]);
     assert_eq!(
         found,

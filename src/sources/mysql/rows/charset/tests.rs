@@ -171,7 +171,7 @@ fn what_is_no_character_is_an_error_with_its_place() {
 }
 
 fn any_text() -> impl Strategy<Value = Vec<u8>> {
-    // Bytes that begin and go on with characters of several bytes, more often than all bytes would.
+    // Prefer the lead and continuation bytes of multi-byte characters.
     let byte = prop_oneof![any::<u8>(), 0x81..=0xFE_u8, 0x30..=0x7E_u8, Just(0x8F), Just(0xD8)];
     prop::collection::vec(byte, 0..24)
 }

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// As the server compresses a value.
+/// Compresses a value as the server does.
 fn compress(value: &[u8], with_header: bool) -> Vec<u8> {
     let length = (value.len() as u32).to_be_bytes();
     let header = 0x84 | if with_header { 0 } else { 0x8 };
@@ -49,7 +49,7 @@ fn damaged_values_say_what_is_wrong() {
         inflate(b"\x84\0\0", 9).unwrap_err(),
         "the field `uncompressed length` of a binlog event is truncated: found 2 bytes, expected 4"
     );
-    // Before anything is allocated.
+    // The length is refused before any memory is allocated.
     assert_eq!(
         inflate(b"\x84\xFF\xFF\xFF\xFFx", u32::MAX).unwrap_err(),
         "the uncompressed length of a column value is 4294967295 bytes, expected at most 1032"

@@ -8,7 +8,7 @@ fn printed(bytes: &[u8], precision: u8, scale: u8) -> Result<String, DecimalErro
     Ok(String::from_utf8(out).unwrap())
 }
 
-/// Encodes the digits of either side of the point.
+/// Encodes the digits before and after the decimal point.
 fn encode(negative: bool, whole: &str, fraction: &str) -> Vec<u8> {
     let (partial, groups) = whole.split_at(whole.len() % GROUP_DIGITS);
     let whole = once(partial).chain(chunks(groups));
@@ -32,7 +32,7 @@ fn chunks(digits: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn numbers_are_printed_as_the_server_prints_them() {
-    // The bytes are those of rows and JSON documents of MySQL 9.7.4.
+    // The bytes come from rows and JSON documents of MySQL 9.7.4.
     let cases: [(&[u8], u8, u8, &str); 7] = [
         (b"\x81\x32", 3, 2, "1.50"),
         (b"\x80\0\0\x01\x01\xF4", 10, 3, "1.500"),

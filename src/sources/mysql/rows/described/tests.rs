@@ -190,7 +190,7 @@ fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
     }
 }
 
-/// Each is what `SET` takes for so many strings: `get_set_pack_length` in the servers' sources.
+/// Each pair is a number of `SET` members and the size in bytes, as in the servers' `get_set_pack_length`.
 #[test]
 fn sets_take_one_to_four_or_eight_bytes() {
     for (count, bytes) in [(1, 1), (8, 1), (9, 2), (17, 3), (25, 4), (32, 4), (33, 8), (64, 8)] {

@@ -33,7 +33,7 @@ fn rendered(doc: &[u8]) -> Result<String, JsonbError> {
     }
 }
 
-/// A small array: `entries` is the head's, `values` what lies behind.
+/// An array in the small format: the header's `entries`, followed by `values`.
 fn array(entries: &[[u8; 3]], values: &[u8]) -> Vec<u8> {
     let size = u16::try_from(4 + 3 * entries.len() + values.len()).unwrap();
     let count = u16::try_from(entries.len()).unwrap();
@@ -62,7 +62,7 @@ fn word(value: usize, large: bool) -> Vec<u8> {
     }
 }
 
-/// Encodes in one of the two formats, as the server does, and gives type and bytes.
+/// Encodes the value in the small or the large format, as the server does. Returns its type and bytes.
 fn encode(value: &Value, large: bool) -> (u8, Vec<u8>) {
     match value {
         Value::Null => (LITERAL, vec![0]),
@@ -175,7 +175,7 @@ fn a_hundred_levels_are_the_most() {
 
 #[test]
 fn values_that_share_bytes_are_refused() {
-    // Each level holds the next one twice, so that its text would double.
+    // Each level refers to the next level twice, so the text would double at each level.
     let mut inner = array(&[], &[]);
     for _ in 0..40 {
         inner = array(&[[SMALL_ARRAY, 10, 0], [SMALL_ARRAY, 10, 0]], &inner);
@@ -185,7 +185,7 @@ fn values_that_share_bytes_are_refused() {
         Err(JsonbError::Shared { .. })
     ));
 
-    // A thousand values are one long string.
+    // A thousand values point to the same long string.
     let long = [encode_length(1000), vec![b'x'; 1000]].concat();
     let place = u16::to_le_bytes(4 + 3 * 1000);
     let doc = document(SMALL_ARRAY, &array(&[[STRING, place[0], place[1]]; 1000], &long));
@@ -193,7 +193,7 @@ fn values_that_share_bytes_are_refused() {
     assert!(matches!(render(&doc, &mut out), Err(JsonbError::Shared { .. })));
     assert!(out.capacity() < 20_000);
 
-    // A thousand keys are one.
+    // A thousand keys point to the same bytes.
     let [place, size, len] = [4 + 7 * 1000, 4 + 8 * 1000, 1000_u16].map(u16::to_le_bytes);
     let keys = [place, len].concat().repeat(1000);
     let values = [LITERAL, 0, 0].repeat(1000);

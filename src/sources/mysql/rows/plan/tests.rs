@@ -82,7 +82,7 @@ fn description_of_an_altered_table_does_not_fit() {
     );
 }
 
-/// Whatever layout a column was altered to, its rows are not read as that.
+/// If a column was altered to another type, its old rows are never decoded as that type.
 #[test]
 fn description_with_any_other_type_does_not_fit() {
     let types = [
@@ -140,7 +140,7 @@ fn types_that_only_the_database_knows_are_taken_from_it() {
             .map(|column| column.kind)
             .collect::<Vec<_>>()
     };
-    // By name, whatever else has changed.
+    // Columns are matched by name, whatever else has changed.
     let found = kinds(&described(&[
         ("new", "int", None),
         ("c1", "inet6", None),
@@ -149,7 +149,7 @@ fn types_that_only_the_database_knows_are_taken_from_it() {
     assert_eq!(found, [ColumnKind::Uuid, ColumnKind::Text, ColumnKind::Text]);
     let found = kinds(&described(&[("c0", "binary(16)", None), ("c1", "uuid", None)]));
     assert_eq!(found, [ColumnKind::Binary, ColumnKind::Uuid, ColumnKind::Text]);
-    // The key is that of the log, where names are.
+    // If the log has column names, the key also comes from the log.
     let mut rekeyed = described(&[("c0", "uuid", None), ("c1", "uuid", None)]);
     rekeyed.columns[0].key = true;
     assert!(!TablePlan::new(&maria, Some(&rekeyed)).unwrap().table().keyed);

@@ -86,7 +86,7 @@ fn default_charset_counts_character_columns_only() {
         map.columns.iter().map(|column| column.collation).collect::<Vec<_>>()
     };
     assert_eq!(collations(MapFlavor::MySql), [None, Some(45), None, Some(8), Some(255)]);
-    // There GEOMETRY is the second of them.
+    // MariaDB counts GEOMETRY as a character column, here the second one.
     assert_eq!(
         collations(MapFlavor::MariaDb),
         [None, Some(45), Some(8), Some(255), Some(45)]

@@ -10,7 +10,7 @@ fn text(write: impl FnOnce(&mut Vec<u8>) -> Result<(), TemporalError>) -> Result
     }
 }
 
-/// Days from 1970 on, counted one by one: year, month, day.
+/// Converts days since 1970 to year, month and day by simple counting.
 fn calendar(days: u64) -> (u64, u64, u64) {
     let (mut year, mut rest) = (1970, days);
     loop {
@@ -39,7 +39,7 @@ fn dates_are_printed_as_stored() {
     }
 }
 
-/// As the servers store them; -0.000001 and -1 second lie next to the middle.
+/// The bytes are as the servers store them. Zero is the middle of the range, and negative times lie just below it.
 #[test]
 fn times_count_from_the_middle() {
     let cases: [(&[u8], u8, &str); 9] = [
@@ -69,7 +69,7 @@ fn zero_timestamp_is_no_moment() {
         (b"\0\0\0\0\0\0\0", 6, "0000-00-00 00:00:00.000000"),
         (b"\0\0\0\0\x0A", 1, "1970-01-01 00:00:00.1"),
         (b"\x7F\xFF\xFF\xFF", 0, "2038-01-19 03:14:07"),
-        // MariaDB 11.5 goes on to 2106.
+        // MariaDB 11.5 extends the range to 2106.
         (b"\xFF\xFF\xFF\xFF\x0F\x42\x3F", 6, "2106-02-07 06:28:15.999999"),
     ];
     for (raw, digits, expected) in cases {

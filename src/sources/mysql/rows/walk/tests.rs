@@ -29,7 +29,7 @@ fn read(plan: &TablePlan, kind: RowsKind, body: &[u8]) -> Vec<Result<RowPair, Ro
 #[test]
 fn nulls_are_counted_among_the_columns_that_are_there() {
     let plan = table();
-    // The second and third column; of the two the first is NULL.
+    // Only the second and third columns are present, and the second is NULL.
     let found = read(&plan, RowsKind::Write, b"\x03\x06\x01\x07");
     let after = Some(row(&[Value::Absent, Value::Null, text("7")]));
     assert_eq!(found, [Ok(RowPair { before: None, after })]);
@@ -100,7 +100,7 @@ fn rows_behind_a_cell_that_is_no_value_can_be_read() {
     let after = Some(row(&[text("6"), text("b"), text("2")]));
     assert_eq!(found[1..], [Ok(RowPair { before: None, after })]);
 
-    // Of an update, a damaged old side does not hide where the next row begins.
+    // In an update, a damaged old row does not hide where the next row begins.
     let body = [b"\x03\x02\x04".as_slice(), b"\0\x01\xFF\0\x01", b"\0\x01a\0\x02"].concat();
     let found = read(&plan, RowsKind::Update, &body);
     assert!(matches!(&found[0], Err(RowError::Cell { column, .. }) if column == "c1"));
@@ -139,7 +139,7 @@ fn event_cut_anywhere_is_whole_rows_or_an_error() {
                 let same = found.iter().zip(&whole).filter(|(found, whole)| found == whole).count();
                 assert!(same >= rows);
                 let failed = found.iter().any(Result::is_err);
-                // Differences of documents can be counted, and not read.
+                // Rows with JSON diffs can be counted, but not decoded.
                 if kind != RowsKind::PartialUpdate {
                     assert_eq!(count_rows(&plan, kind, &cut).is_err(), failed);
                 }
@@ -193,7 +193,7 @@ proptest! {
             }
             let found = read(&plan, kind, &changed);
             let count = count_rows(&plan, kind, &changed.into());
-            // Cells may be no values where rows can still be told apart.
+            // Counting can succeed even if some cells are invalid.
             prop_assert!(count.is_err() || count == Ok(found.len() as u64));
         }
     }
