@@ -228,7 +228,7 @@ mod tests {
         assert!(!differs(url, "mysql://u:${file:/run/secrets/database}@db:3306/"));
         assert!(differs(url, "mysql://v:${DATABASE_PASSWORD}@db:3306/"));
         assert!(differs(url, "mysql://u:${DATABASE_PASSWORD}@other:3306/"));
-        // The same in the other form.
+        // The same DSN, written as a URL.
         assert!(!differs(pairs, "postgresql://u:x@db/d"));
         let conf = |password| format!("client_conf: {{sasl.username: u, sasl.password: '{password}'}}");
         assert!(differences(&conf("${A}"), &conf("${file:/b}")).unwrap().is_empty());

@@ -220,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    /// The value that the whole text is, without the white space around it.
+    /// Scans the whole text as one value, and returns it without the surrounding white space.
     fn scanned(text: &str) -> Option<&str> {
         let mut scanner = JsonScanner::new(text);
         scanner.skip_space();
@@ -296,7 +296,7 @@ mod tests {
             prop_assert_eq!(scanned(&text), by_serde(&text));
         }
 
-        /// What is JSON but for one character.
+        /// The input is valid JSON with at most one byte changed.
         #[test]
         fn a_spoilt_document_is_json_or_not_as_another_parser_says(
             numbers in prop::collection::vec(any::<f64>(), 0..4),

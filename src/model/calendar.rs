@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn days_are_the_calendar_s_counted_one_by_one() {
         let (mut year, mut month, mut day) = (1970, 1, 1);
-        // More than 400 years, past the leap day that 2000 has and 2100, 2200 and 2300 have not.
+        // More than 400 years: 2000 has a leap day, but 2100, 2200 and 2300 do not.
         for days in 0..150_000 {
             assert_eq!(Date::of_unix_days(days), Date { year, month, day }, "day {days}");
             let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);

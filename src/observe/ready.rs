@@ -146,7 +146,7 @@ mod tests {
     use crate::observe::report::Report;
     use crate::observe::report::tests::{eventful, retry};
 
-    /// Why such a pipeline is not ready.
+    /// The reason why the pipeline is not ready; `None` if it is ready.
     fn reason(status: &PipelineStatus, bounds: ReadyBounds) -> Option<String> {
         let mut report = Report::of([status], &bounds);
         let is_ready = report.is_ready();
@@ -157,7 +157,7 @@ mod tests {
         found.not_ready_because
     }
 
-    /// [`eventful`], which streams again.
+    /// The pipeline of [`eventful`] after it has resumed streaming.
     fn streaming() -> Arc<PipelineStatus> {
         let status = eventful();
         status.sink_retried(None);
@@ -210,10 +210,10 @@ mod tests {
         assert_eq!(of(Some(3)), None);
         let over = "sink `k1`: a delivery was tried 3 times, more than --ready-max-attempts of 2";
         assert_eq!(of(Some(2)), Some(format!("answers 500; {over}")));
-        // A target that is away is another thing than one that does not take an event.
+        // An unreachable target is treated differently from a target that refuses an event.
         status.sink_retry(Some((retry(1, false), "refused")), "refused");
         assert_eq!(of(Some(3)).as_deref(), Some("refused"));
-        // Another trouble than of these deliveries, such as with dead letters.
+        // A problem that is unrelated to these deliveries, for example with dead letters.
         status.sink_retry(Some((retry(1, true), "answers 500")), "answers 500");
         status.sink_trouble(Some("disk full".to_owned()));
         assert_eq!(of(Some(3)).as_deref(), Some("disk full"));

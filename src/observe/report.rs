@@ -351,7 +351,7 @@ pub(super) mod tests {
         })
     }
 
-    /// Of deliveries of two keys, the next try of which is in half a minute.
+    /// A retry of the deliveries of two keys, with the next attempt in 30 seconds.
     pub(in crate::observe) fn retry(attempts: u32, is_reached: bool) -> SinkRetry {
         SinkRetry {
             attempts,
@@ -361,7 +361,7 @@ pub(super) mod tests {
         }
     }
 
-    /// A pipeline with something of everything, which waits before its second try.
+    /// A pipeline with a value in every field, which waits for its second attempt.
     pub(in crate::observe) fn eventful() -> Arc<PipelineStatus> {
         let status = PipelineStatus::named(
             "orders",
@@ -484,7 +484,7 @@ pub(super) mod tests {
         assert_eq!(shown(&status), None);
     }
 
-    /// The dotted paths of a document's fields; of mappings whose keys are their own the mapping.
+    /// Collects the dotted paths of a document's fields. A map with free-form keys counts as one field.
     fn fields(path: &str, value: &Value, into: &mut BTreeSet<String>) {
         match value {
             Value::Object(members) if !["labels", "events.skipped", "events.dead_lettered"].contains(&path) => {

@@ -1,18 +1,18 @@
-//! What `benches/micro` measures of single steps. Only with the feature `bench`, which no release has.
+//! Single processor steps for `benches/micro`. Needs the feature `bench`, which is off in releases.
 
 use super::field::Text;
 use super::template::{Compiled, Rendering};
 use crate::config::template::Template;
 use crate::json;
 
-/// Splits a JSON object into its members; how many there are.
+/// Splits a JSON object into its members, and returns their number.
 pub fn split(text: &str) -> Option<usize> {
     let mut count = 0;
     json::for_each_member(text, |_, _| count += 1).ok()?;
     Some(count)
 }
 
-/// A template as it is when the pipeline runs.
+/// A compiled template, as a running pipeline uses it.
 pub struct Rendered(Compiled<()>);
 
 impl Rendered {
@@ -20,7 +20,7 @@ impl Rendered {
         Self(Compiled::new(template, |_| ()))
     }
 
-    /// Renders it with the same text for each field. False: a field has none.
+    /// Renders the template with the same text for each field. Returns false if a field has no value.
     pub fn render(&self, text: &str, out: &mut String) -> bool {
         out.clear();
         let rendering = self.0.render(out, |(), _| Ok(Some(Text::Plain(text))));

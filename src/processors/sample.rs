@@ -28,7 +28,7 @@ pub(super) fn pattern(text: &str) -> OutboxPattern {
     OutboxPattern::parse(text).unwrap()
 }
 
-/// A processor with the file's defaults, but for `raw_payload: true` and a `default_topic`.
+/// An outbox processor with the default settings, except for `raw_payload: true` and a `default_topic`.
 pub(super) fn outbox() -> pipeline::Outbox {
     pipeline::Outbox {
         id: "outbox".to_owned(),
@@ -87,13 +87,13 @@ pub(super) fn chain(outboxes: Vec<pipeline::Outbox>, sink: &pipeline::Kafka) -> 
     chain_of(&processors, sink)
 }
 
-/// These processors, before a sink.
+/// A chain of these processors for this sink.
 pub(super) fn chain_of(processors: &[pipeline::Processor], sink: &pipeline::Kafka) -> Chain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
     Chain::between(processors, &SinkWishes::new("pg1", &sink, None), sink.envelope())
 }
 
-/// The same where changes of ordinary tables come too.
+/// A chain for a pipeline that also reads ordinary tables.
 pub(super) fn chain_beside_tables(outbox: pipeline::Outbox, sink: &pipeline::Kafka) -> Chain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
     let wishes = SinkWishes {
@@ -104,7 +104,7 @@ pub(super) fn chain_beside_tables(outbox: pipeline::Outbox, sink: &pipeline::Kaf
     Chain::between(&[processor], &wishes, sink.envelope())
 }
 
-/// The same before a sink that has a URL for each event.
+/// A chain for a sink with a URL template.
 pub(super) fn chain_to_url(processors: &[pipeline::Processor], url: &Template) -> Chain {
     let wishes = SinkWishes {
         source_id: "pg1",
@@ -117,7 +117,7 @@ pub(super) fn chain_to_url(processors: &[pipeline::Processor], url: &Template) -
     Chain::between(processors, &wishes, &Envelope::Native)
 }
 
-/// One outbox processor before a sink without templates.
+/// A chain of one outbox processor, for a sink without templates.
 pub(super) fn only(outbox: pipeline::Outbox) -> Chain {
     chain(vec![outbox], &sink(None, None))
 }

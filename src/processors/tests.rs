@@ -1,4 +1,4 @@
-//! The chain: who takes an event, and what becomes of those that nobody takes.
+//! The chain: which processor takes an event, and what happens to an event that no processor takes.
 
 use super::sample::*;
 use super::*;

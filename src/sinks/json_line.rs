@@ -184,9 +184,9 @@ mod tests {
         assert_eq!(members(record(Some(b"a\nb"))), (None, Some(json!("a\nb")), None));
         assert_eq!(members(record(Some(b""))), (None, Some(json!("")), None));
         assert_eq!(members(record(Some(b"\xff"))), (None, None, Some(json!("/w=="))));
-        // JSON's own null is there, and is no tombstone.
+        // A JSON null is a value, not a tombstone.
         assert_eq!(members(record(Some(b" null\n"))), (None, Some(json!(" null\n")), None));
-        // Invalid UTF-8 inside of a string is no JSON.
+        // A string with invalid UTF-8 is not valid JSON.
         assert_eq!(members(record(Some(b"\"\xff\""))).2, Some(json!("Iv8i")));
     }
 

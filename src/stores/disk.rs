@@ -188,7 +188,7 @@ mod tests {
         place.look().to_string()
     }
 
-    /// As a user with no more than its rights.
+    /// Runs the check as an unprivileged user.
     fn told_to_a_user(path: &Path, needs: Needs) -> String {
         let path = path.to_owned();
         let looking = thread::spawn(move || {
@@ -224,7 +224,7 @@ mod tests {
         ] {
             let line = told(&at(path), needs);
             let expected = format!("audit log {}: {found}; free on its disk: ", at(path).display());
-            // The disk of a machine that tests can be full.
+            // The test machine's disk can be nearly full, so ignore the finding's level.
             assert!(line[6..].starts_with(&expected), "{line}");
         }
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
@@ -296,7 +296,7 @@ mod tests {
             let expected = format!("FAIL  audit log {root}/new: cannot create files in `{root}` ({denied}), {remedy}");
             assert_eq!(line, expected);
         }
-        // A file that can be written is not enough for what is made beside it.
+        // A writable file is not enough if other files must be created in its folder.
         right(&file, 0o666);
         assert!(told_to_a_user(&file, Needs::FileAndFolder)[6..].starts_with("audit log"));
         let line = told_to_a_user(&file, Needs::FilesBeside);

@@ -272,7 +272,7 @@ mod tests {
         assert!(matches!(read(&deleted), Err(OffsetError::Nothing)));
     }
 
-    /// As `FileOffsetBackingStore` writes a map of byte arrays.
+    /// The file has a map of byte arrays, in the format that `FileOffsetBackingStore` writes.
     #[test]
     fn an_offset_is_found_in_the_file_of_debezium_server() {
         let mut file = JAVA_OBJECTS.to_vec();

@@ -150,7 +150,7 @@ pub(crate) mod tests {
     use crate::model::trace::dispatch::Severity;
     use std::time::Duration;
 
-    /// A queue with room for so many, and what came into it.
+    /// A queue that holds `room` dispatch records, and its receiver.
     pub(crate) fn queue(room: usize) -> (DispatchQueue, mpsc::Receiver<Dispatch>) {
         let (queue, records) = mpsc::channel(room);
         let origin = DispatchOrigin::new("orders");

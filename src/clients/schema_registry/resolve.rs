@@ -196,7 +196,7 @@ mod tests {
         serde_json::from_value(text).unwrap()
     }
 
-    /// The schema of these documents by subject, the first of which is `root`.
+    /// Compiles the schema `root`. The documents are listed by subject.
     fn compiled(documents: &[(&str, Registered)]) -> Result<Validator, String> {
         let find = |subject: &str| &documents.iter().find(|(found, _)| *found == subject).unwrap().1;
         let (mut assembly, mut open) = Assembly::new(find("root"))?;

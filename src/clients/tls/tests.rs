@@ -1,4 +1,4 @@
-//! Handshakes with a server of this process, whose certificate is made for each test.
+//! Handshakes with an in-process server, whose certificate is generated for each test.
 
 use std::fs;
 
@@ -11,12 +11,12 @@ use super::*;
 
 struct Server {
     config: Arc<ServerConfig>,
-    /// A file with the certificate, as sslrootcert takes it.
+    /// The certificate file, for sslrootcert.
     root: PathBuf,
     _folder: TempDir,
 }
 
-/// A server for `localhost` that signed its own certificate, as a CA or as a plain one.
+/// A server for `localhost` with a self-signed certificate, which is a CA certificate if `is_ca` is true.
 fn self_signed(is_ca: bool) -> Server {
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     if is_ca {
@@ -58,7 +58,7 @@ async fn handshake(server: &Server, ssl: &Ssl, host: &str) -> Result<(), String>
     let name = ServerName::try_from(host.to_owned()).unwrap();
     let result = connector.connect(name, near).await;
     let result = result.map(drop).map_err(|error| error.to_string());
-    // The server's own view of a refusal is no matter.
+    // The server's own error after a refusal does not matter.
     let _ = accepting.await.unwrap();
     result
 }

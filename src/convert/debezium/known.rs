@@ -383,7 +383,7 @@ mod tests {
     use super::*;
     use crate::convert::report::ConversionReport;
 
-    /// What becomes of an option: with ordinary tables or not, and with placed columns or not.
+    /// How the converter treats an option, depending on whether there are ordinary tables and placed columns.
     fn fate(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionFate {
         let mut settings = ConnectorOptions::default();
         settings.insert(name, name, value);

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::path::EventPath;
 
-/// What a path does with the value at its end.
+/// The edit to apply to the value at a path.
 #[derive(Debug, Clone, Copy)]
 enum Does {
     Remove,
@@ -12,7 +12,7 @@ enum Does {
     Leave,
 }
 
-/// The text after these paths, each with what it does. A replacement is the path's place in the list.
+/// Applies each path's edit to the text. A replaced value becomes the index of its path in the list.
 fn edit(text: &str, paths: &[(&str, Does)]) -> Result<String, NotJson> {
     let parsed: Vec<EventPath> = paths.iter().map(|(path, _)| EventPath::parse(path).unwrap()).collect();
     let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
@@ -188,7 +188,7 @@ fn depth_is_no_limit() {
     assert_eq!(removed(&text, &["a", "b.c"]), "{\"b\":{}}");
 }
 
-/// JSON of names `a` to `c`, with blanks, and values that no other place has.
+/// JSON with member names `a` to `c` and white space. Its scalar values contain neither.
 fn document() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
         Just("null".to_owned()),
@@ -214,7 +214,7 @@ fn path() -> impl Strategy<Value = String> {
     prop::collection::vec(step, 1..4).prop_map(|steps| format!("${}", steps.concat()))
 }
 
-/// The same by another way: on values that were taken apart, for documents without duplicate names.
+/// A reference implementation on parsed values, for documents without duplicate names.
 fn by_value(value: &mut serde_json::Value, steps: &[PathStep]) {
     use serde_json::Value;
     let Some((step, rest)) = steps.split_first() else {
@@ -255,14 +255,15 @@ proptest! {
         let edited = removed(&document, &[&path]);
         let mut value: serde_json::Value = serde_json::from_str(&document).unwrap();
         let found: serde_json::Value = serde_json::from_str(&edited).unwrap();
-        // Duplicates are all removed, where another way sees the last alone: compared is what has none.
+        // The editor removes all duplicate members, but the reference sees only the last. So compare only documents
+        // without duplicates.
         if value.to_string().len() == tokens(&document).len() {
             by_value(&mut value, EventPath::parse(&path).unwrap().steps());
             prop_assert_eq!(found, value, "{} {}", document, edited);
         }
     }
 
-    /// Taking the replacements back gives the document, to the byte.
+    /// Undoing the replacements restores the document byte for byte.
     #[test]
     fn what_no_path_leads_to_stays_to_the_byte(document in document(), paths in prop::collection::vec(path(), 1..4)) {
         const MARK: &str = "\"MARK\"";

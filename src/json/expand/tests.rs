@@ -6,7 +6,7 @@ const KEPT: LeftOut = LeftOut {
     null_members: false,
     empty_arrays: false,
 };
-/// What Debezium does unless it is told otherwise.
+/// Debezium's default.
 const LEFT_OUT: LeftOut = LeftOut {
     null_members: true,
     empty_arrays: true,
@@ -16,7 +16,7 @@ fn text_of(text: &str, left_out: LeftOut) -> Option<String> {
     expanded(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
-/// In both ways, with an empty text where it is not expanded.
+/// Checks the expansion with both settings. An empty string means that the text is not expanded.
 #[track_caller]
 fn becomes(text: &str, kept: &str, left_out: &str) {
     assert_eq!(text_of(text, KEPT).unwrap_or_default(), kept, "{text}");

@@ -165,7 +165,8 @@ mod tests {
     use super::super::{BinlogPlace, ByFile, Lsn, MysqlTransaction, Partial, RowCounts, ServerIdentity};
     use super::*;
 
-    /// Transaction n has three events and ends at 10 n + 9; event 0 of each fourth is a unit by itself.
+    /// Transaction n has three events and ends at 10 n + 9. Every fourth transaction is instead a single
+    /// non-transactional event.
     fn postgres_event(transaction: u64, event: u32) -> EventPosition {
         let base = Lsn(transaction.saturating_sub(1) * 10 + 9);
         let single = transaction.is_multiple_of(4);
@@ -256,7 +257,7 @@ mod tests {
         })
     }
 
-    /// Events in their order, with the positions behind them.
+    /// The events in order, each with the position after it.
     fn stream(of: impl Fn(u64, u32) -> EventPosition, identity: &Position) -> Vec<(EventPosition, Position)> {
         let events = (1..8).flat_map(|transaction| (0..3).map(move |event| (transaction, event)));
         let events = events.map(|(transaction, event)| of(transaction, event));
@@ -264,7 +265,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever was gone back to, an event is covered when it, or one behind it, was reached.
+        /// Even after going back, an event is covered if it or a later event was reached.
         #[test]
         fn the_furthest_covers_what_was_reached(kind in 0..4u8, runs in prop::collection::vec((0..21usize, 0..21usize), 1..5)) {
             let identity = postgres(1);
@@ -288,7 +289,7 @@ mod tests {
                 reached = reached.max(one.max(other));
                 let furthest = furthest.as_ref().unwrap();
                 for (index, (event, _)) in events.iter().enumerate() {
-                    // A unit by itself stands here for three events that are the same.
+                    // A non-transactional event appears here as three identical events.
                     let same = events.iter().rposition(|(other, _)| other == event).unwrap();
                     let first = events.iter().position(|(other, _)| other == event).unwrap();
                     prop_assert_eq!(furthest.covers(event), first <= reached, "{} of {}, {}", index, reached, same);
@@ -302,7 +303,7 @@ mod tests {
         let mut furthest = postgres(1).after(&postgres_event(5, 2));
         assert!(furthest.covers(&postgres_event(3, 0)));
         assert!(!furthest.covers(&mysql_event(Kind::File, 1, 0)));
-        // A standby that was promoted has other transactions from there on.
+        // A promoted standby has different transactions after the switch point.
         furthest.extend(&postgres(2).after(&postgres_event(2, 0)));
         assert!(!furthest.covers(&postgres_event(3, 0)));
         assert!(furthest.covers(&postgres_event(2, 0)));

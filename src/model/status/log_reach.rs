@@ -159,7 +159,7 @@ mod tests {
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (Some(900), Some(400)));
         reach.acked(&position(600), now);
         assert_eq!(reach.lag_bytes(), Some(400));
-        // A binlog's files in between count whole.
+        // The binlog files in between count with their full size.
         let places = [(3, 500), (4, 700), (5, 20)].map(|(file, offset)| LogPlace { file, offset });
         reach.files(places.to_vec(), now);
         assert_eq!(reach.lag_bytes(), Some(1220));
@@ -181,7 +181,7 @@ mod tests {
         reach.read(&batch(200), at(3606));
         reach.acked(&position(200), at(3606));
         assert_eq!(reach.stalled(at(3700)), Duration::ZERO, "all is done");
-        // A batch can be there before the log's end is asked for.
+        // A batch can arrive before the end of the log is queried.
         reach.read(&batch(300), at(4000));
         assert_eq!(reach.stalled(at(4010)), Duration::from_secs(10));
         reach.read(&batch(400), at(4011));

@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(rate.per_second(at(200)), 0.0);
         rate.add(at(1000), 60);
         assert_eq!(rate.per_second(at(1000)), 1.0);
-        // A clock that is read twice may give the earlier time last.
+        // Two readings of the clock can arrive out of order.
         rate.add(at(990), 60);
         assert_eq!(rate.per_second(at(1000)), 2.0);
     }

@@ -65,7 +65,7 @@ fn tries_in_a_row_are_counted_until_one_goes_well() {
     status.retry(PipelinePart::Sink, Duration::from_secs(1));
     status.enter(waiting("fenced"));
     assert_eq!(attempt(&status), Some(1));
-    // That the source streams says nothing of the sink.
+    // A streaming source does not mean that the sink has recovered.
     status.streaming();
     status.retry(PipelinePart::Sink, Duration::from_secs(1));
     status.enter(waiting("fenced"));
@@ -85,7 +85,7 @@ fn another_reason_does_not_begin_the_state_anew() {
     assert!(snapshot.last_error_at.is_some());
 }
 
-/// A pipeline with three sinks of which two must have an event.
+/// A pipeline with three sinks and a quorum of two.
 fn of_three() -> Arc<PipelineStatus> {
     let further = ["b", "c"].map(|id| {
         Arc::new(PipelineStatus {

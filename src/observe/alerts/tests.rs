@@ -137,7 +137,7 @@ fn a_pipeline_that_ended_is_an_alert_at_once_and_one_that_waits_after_a_while() 
             "not streaming for 10 min 0 s: waiting: refused".to_owned()
         )]
     );
-    // Another instance does the work, or an operator knows.
+    // Another instance does the work, or an operator paused the pipeline on purpose.
     for source in [
         State::StandBy {
             reason: "in use".to_owned(),

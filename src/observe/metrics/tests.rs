@@ -5,7 +5,7 @@ use super::*;
 use crate::model::skip::SkipReason;
 use crate::observe::report::tests::eventful;
 
-/// Each sample's name with the names of its labels, of a pipeline with something of everything.
+/// The name and label names of each sample, for a pipeline that has a value for every metric.
 pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let text = render(&[eventful()], &MetricPrefix::default());
     let samples = text.lines().filter(|line| !line.starts_with('#'));

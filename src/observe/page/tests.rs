@@ -29,7 +29,7 @@ fn page(pipelines: Vec<PipelineReport>, trend: &Trend, query: &str) -> String {
     render(&report, &trends, PageQuery::parse(query))
 }
 
-/// A trend with the most points, whose values change at each.
+/// A trend with the maximum number of points, each different from the point before.
 fn full_hour() -> Trend {
     let (mut trend, now) = (Trend::default(), Instant::now());
     trend.points.extend((0..360_u32).rev().map(|steps| {

@@ -94,7 +94,7 @@ fn rejected(record: Record) -> DeadLetter {
     letters(OversizedDeadLetter::Stub).of_record(record, &too_large(), &at, 2, now())
 }
 
-/// The headers that are the letter's own, with their values.
+/// The headers that the dead letter adds, with their values.
 fn own(letter: &Record) -> Vec<(&str, &str)> {
     let own = letter
         .headers
@@ -383,7 +383,7 @@ fn a_stub_is_made_once_and_only_where_it_is_wanted() {
     let letters = letters(OversizedDeadLetter::Stub);
     let stub = letters.stub(letter).unwrap();
     assert!(matches!(letters.stub(stub), Err(DeadLetterError::StubTooLarge { .. })));
-    // The application's own header of that name makes no stub.
+    // An application's header with the same name does not mark the record as a stub.
     let mut record = record();
     record.headers.push(Header {
         name: Arc::from(STUB),
@@ -425,7 +425,7 @@ fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
 }
 
 proptest! {
-    /// Whatever the record has, a stub of it is small, and what it keeps is as it was.
+    /// The stub of any record is small, and the parts that it keeps are unchanged.
     #[test]
     fn a_stub_is_small(
         key in prop::option::of(prop::collection::vec(any::<u8>(), 0..3000)),

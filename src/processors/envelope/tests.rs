@@ -1,4 +1,4 @@
-//! Debezium's envelope, to the byte.
+//! Debezium's envelope, compared byte for byte.
 
 use super::*;
 use crate::config::pipeline::Envelope as Config;
@@ -99,7 +99,7 @@ fn what_the_log_does_not_have_of_an_old_row_is_null() {
     let old = || Some(vec![text("1"), Value::Absent]);
     for (operation, new, after) in [
         (Operation::Delete, None, "null"),
-        // Of a new row it is left out: what is there is not known.
+        // In a new row, an absent column is omitted, because its value is unknown.
         (Operation::Update, Some(vec![text("2"), Value::Absent]), r#"{"id":2}"#),
     ] {
         let event = row(Selection::Table, operation, &table("orders", &columns), old(), new);
@@ -109,7 +109,8 @@ fn what_the_log_does_not_have_of_an_old_row_is_null() {
     }
 }
 
-/// The same on each delivery: what a checkpoint has, and no keep-alive moves.
+/// The sequence is the same on each delivery, because the checkpoint stores this value and keep-alives do not change
+/// it.
 #[test]
 fn the_sequence_begins_with_the_end_of_the_transaction_before() {
     let table = table("orders", &[("id", ColumnKind::Integer)]);

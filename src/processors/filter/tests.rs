@@ -57,7 +57,7 @@ fn patterns(texts: &[&str]) -> Vec<OutboxPattern> {
     texts.iter().map(|text| pattern(text)).collect()
 }
 
-/// The filter before an outbox processor and a sink that take everything.
+/// A chain of the filter, then an outbox processor and a sink that accept everything.
 fn chain_of(config: pipeline::Filter) -> Chain {
     let processors = [
         pipeline::Processor::Filter(Box::new(config)),
@@ -112,7 +112,7 @@ fn each_test_is_one_of_a_field_s_text() {
         of: of(texts),
         or_missing,
     };
-    // The test, and whether it lets pass `placed`, null, and a column that there is not.
+    // Each test, and whether it keeps the value `placed`, a null, and a missing column.
     for (test, expected) in [
         (equals("placed"), [true, false, false]),
         (equals("Placed"), [false; 3]),
@@ -191,7 +191,7 @@ fn fields_are_found_where_templates_find_them() {
         let found = [update(), delete(), truncate()].map(|event| keeps(&config, event));
         assert_eq!(found, expected, "{field}");
     }
-    // An object or a list is there and has no text.
+    // An object or a list exists, but has no text to compare.
     for field in ["doc", "doc.a", "doc.l"] {
         assert!(keeps(&by(field, Test::Exists(true)), update()), "{field}");
         assert!(!keeps(&by(field, equals("x")), update()) && keeps(&by(field, differs("x")), update()));
@@ -217,14 +217,14 @@ fn what_the_log_does_not_hold_is_kept() {
     let absent = || without(Value::Absent);
     for test in tests {
         for (field, event) in [
-            // TOASTed, and left alone.
+            // The column is TOASTed and unchanged.
             ("doc", change(Operation::Update, None, Some(without(text("x"))))),
             ("doc.a.b", change(Operation::Update, None, Some(without(text("x"))))),
             (
                 "after.doc",
                 change(Operation::Update, Some(absent()), Some(without(text("x")))),
             ),
-            // Outside of the replica identity.
+            // The column is not part of the replica identity.
             ("status", change(Operation::Delete, Some(absent()), None)),
             (
                 "before.status",
@@ -237,7 +237,7 @@ fn what_the_log_does_not_hold_is_kept() {
             assert!(filter.keeps(&event), "{field} {test:?}");
         }
     }
-    // Nor is there a text to be held against anything.
+    // A cell that is not valid UTF-8 cannot be compared either.
     let not_text = || insert(Value::Text(Bytes::from_static(b"\xff")));
     for test in [equals("x"), differs("x"), whole("x"), Test::Exists(true)] {
         assert!(
@@ -246,7 +246,7 @@ fn what_the_log_does_not_hold_is_kept() {
         );
     }
     assert!(!FilterProcessor::new(&by("status", Test::Exists(false)), "pg1").keeps(&not_text()));
-    // What an old row has is known.
+    // The value is known if the old row has it.
     let event = change(
         Operation::Update,
         Some(cells(text("a"))),
@@ -399,7 +399,7 @@ fn outbox_events_pass_unless_they_are_asked_for() {
         ..none
     };
     assert!(!keeps(&other, inserted()) && keeps(&other, message()));
-    // What is no event anyway is counted as what it is.
+    // A change that is not an outbox event anyway is counted under its own reason.
     let update = row(
         Selection::Outbox,
         Operation::Update,
@@ -409,7 +409,7 @@ fn outbox_events_pass_unless_they_are_asked_for() {
     );
     let outcome = chain_of(other).process(update).unwrap();
     assert_eq!(outcome, Outcome::Skip(SkipReason::OutboxUpdate));
-    // A message that is no object has no members.
+    // A message that is not an object has no members.
     let plain = outboxes(by("event_type", Test::Exists(false)));
     assert!(keeps(&plain, message_to("outbox", "plain text")));
 }
@@ -443,7 +443,7 @@ fn what_is_filtered_out_is_counted_by_the_filter() {
     assert_eq!(counts, [("paid".to_owned(), 2), ("outbox".to_owned(), 0)]);
 }
 
-/// Misspelt, it takes away all of a table.
+/// A misspelt column name would filter out every change of the table.
 #[test]
 fn a_column_that_a_table_does_not_have_is_told_once() {
     let mut chain = chain_of(by("sttaus.state", equals("new")));
@@ -457,7 +457,8 @@ fn a_column_that_a_table_does_not_have_is_told_once() {
         );
         assert!(columns.iter().all(|column| column.is_meant));
     }
-    // What there is of each change, what is to be absent, and what takes nothing away.
+    // The cases include a field that every change has, a column that is expected to be absent, and tests that drop
+    // nothing.
     let none_of = |or_missing| Test::NoneOf {
         of: vec![literal("new")],
         or_missing,

@@ -1,4 +1,4 @@
-//! Laws that hold for any document.
+//! Properties that hold for any document.
 
 use proptest::prelude::*;
 
@@ -6,8 +6,8 @@ use super::tests::{hash, mask, replaced_by, rule};
 use super::*;
 use crate::processors::sample::*;
 
-/// A document of names `a` to `c` in which each value at a path of the rules below is `secret` by its type: text, a number, or an
-/// object around both.
+/// A document with member names `a` to `c`. Every value that the rules below match is a recognisable secret: a text, a
+/// number, or an object that contains both.
 fn document() -> impl Strategy<Value = String> {
     let secret = prop_oneof![
         Just("\"secret\"".to_owned()),
@@ -52,7 +52,7 @@ fn action() -> impl Strategy<Value = MaskAction> {
 }
 
 proptest! {
-    /// Messages, columns of text and of JSON alike.
+    /// Covers messages, text columns and JSON columns.
     #[test]
     fn no_masked_value_is_left_and_json_stays_json(document in document(), one in action(), other in action(), in_row: bool) {
         let masked = if in_row {
@@ -78,7 +78,7 @@ proptest! {
         for secret in ["secret", "s\\u0065cret", "sec\\u0072et", "171717171717"] {
             prop_assert!(!masked.contains(secret), "{}: {}", document, masked);
         }
-        // What is plain is there as often as before, to the byte.
+        // Each unmasked value occurs as often as before, byte for byte.
         for plain in ["\"p\"", "1.50", "[{}, \"x\"]"] {
             prop_assert_eq!(masked.matches(plain).count(), document.matches(plain).count());
         }

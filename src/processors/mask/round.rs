@@ -136,7 +136,7 @@ mod tests {
     }
 
     proptest! {
-        /// In units of 10^-9, which 128 bits hold.
+        /// The reference computes in units of 10^-9, which fit into 128 bits.
         #[test]
         fn it_agrees_with_whole_numbers(units in -1_000_000_000_000_000_000_i64..1_000_000_000_000_000_000, digits in 0_u32..=9) {
             let magnitude = i128::from(units).abs();

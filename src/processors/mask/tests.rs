@@ -56,13 +56,13 @@ fn message_after(rules: Vec<MaskRule>, text: &str) -> String {
     content(&masked(&mask(rules), message(text.to_owned()))).to_owned()
 }
 
-/// A cell after a rule of its column `c`.
+/// Applies a rule to the column `c`, and returns its cell.
 fn cell_after(action: MaskAction, value: Value, kind: ColumnKind) -> Value {
     let event = masked(&mask(vec![rule("c", action)]), outbox_row(&[("c", kind, value)]));
     after(&event)[0].clone()
 }
 
-/// A cell, where `text` is something else.
+/// Builds a text cell, for tests in which a variable shadows `text`.
 fn cell(of: &str) -> Value {
     text(of)
 }
@@ -74,7 +74,7 @@ fn after(event: &ChangeEvent) -> &[Value] {
     }
 }
 
-/// HMAC-SHA-256 of `ada@example.com` under [`hash`]'s key, by another implementation.
+/// HMAC-SHA-256 of `ada@example.com` with [`hash`]'s key, computed by another implementation.
 const HASH: &str = "512383176ce1b4c279ee430548cf07ec0b58efa588517b611c1f0da6d2b9e577";
 
 #[test]
@@ -269,9 +269,9 @@ fn a_rule_whose_column_a_table_lacks_is_told_of_once() {
         };
         assert_eq!(idle_after(with(&["email", "doc"])), []);
         assert_eq!(idle_after(with(&["email"])), [idle("doc.name")]);
-        // Each time the table is told of anew, as after a reconnect.
+        // The table is described again, as after a reconnect. The column is not reported again.
         assert_eq!(idle_after(with(&["email"])), []);
-        // It was renamed.
+        // The column was renamed.
         assert_eq!(idle_after(with(&["e_mail"])), [idle("email")]);
     }
     let others = pipeline::Mask {
@@ -449,7 +449,7 @@ fn a_rejected_event_is_masked_as_far_as_it_can_be() {
     assert_eq!(after(&error.change), [Value::Null]);
 }
 
-/// A mask before an outbox processor and a sink that take everything.
+/// A chain of the mask, then an outbox processor and a sink that accept everything.
 fn chain_of(config: pipeline::Mask, outbox: pipeline::Outbox) -> Chain {
     let processors = [
         pipeline::Processor::Mask(Box::new(config)),
@@ -474,7 +474,7 @@ fn what_comes_behind_sees_the_masked_event_alone() {
     assert_eq!(record.value.as_deref(), Some(&br#"{"b":1}"#[..]));
     assert!(!format!("{record:?}").contains("secret"));
 
-    // What a later processor refuses is parked as it came to it.
+    // If a later processor refuses the event, the dead letter has the masked event.
     let strict = pipeline::Outbox {
         strict: true,
         ..outbox()

@@ -150,7 +150,7 @@ mod tests {
         );
     }
 
-    /// Digests by another implementation.
+    /// The expected digests were computed by another implementation.
     #[test]
     fn a_hash_is_of_all_parts_and_the_separator() {
         let text = r#"{"recordId": 42, "meta": {"hash": "ab"}, "payload": 1}"#;
@@ -182,7 +182,7 @@ mod tests {
         let names: Vec<_> = record.headers.iter().map(|header| &*header.name).collect();
         assert_eq!(names, ["df-event-id", "a", "idempotency-key"]);
 
-        // A dead letter has it too.
+        // A dead letter also has the key.
         let strict = pipeline::Outbox { strict: true, ..config };
         let error = only(strict).process(message(text)).unwrap_err();
         assert!(

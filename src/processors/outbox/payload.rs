@@ -223,7 +223,7 @@ mod tests {
         value(&form(as_form, tombstone_on_empty), payload)
     }
 
-    /// As a message's member, in each form.
+    /// Checks the payload in each form when it is a member of a message.
     #[track_caller]
     fn member(text: &'static str, expected: [&str; 5]) {
         let event = Bytes::from_static(text.as_bytes());
@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    /// As a cell, in each form.
+    /// Checks the payload in each form when it is a cell.
     #[track_caller]
     fn cell(text: &'static str, kind: ColumnKind, expected: [&str; 5]) {
         let value = Value::Text(Bytes::from_static(text.as_bytes()));
@@ -261,7 +261,7 @@ mod tests {
             "[1, 2.0]",
             ["[1, 2.0]", "[1, 2.0]", r#""[1, 2.0]""#, "[1,2.0]", "[1,2.0]"],
         );
-        // What cannot be expanded is a string of its text.
+        // A payload that cannot be expanded becomes a JSON string of its text.
         let mixed = r#"{"m": [1, "a"]}"#;
         member(
             mixed,

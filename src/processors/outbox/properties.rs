@@ -1,4 +1,4 @@
-//! Laws that hold for any message.
+//! Properties that hold for any message.
 
 use proptest::prelude::*;
 

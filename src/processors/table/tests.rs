@@ -98,7 +98,7 @@ fn a_topic_without_its_field_is_unroutable() {
     assert!(unroutable(None, update()).contains("the sink has no `topic`; set `topic` of the sink"));
 }
 
-/// What a person is told to do is what helps.
+/// The error must name the remedy that fits the case.
 #[test]
 fn a_topic_or_url_without_its_field_says_what_helps() {
     let nulls = vec![text("1"), Value::Null, Value::Null];
@@ -127,7 +127,7 @@ fn a_topic_or_url_without_its_field_says_what_helps() {
     }
 }
 
-/// A change without its key would take another partition than the others of its row.
+/// A change without its key would go to another partition than the other changes of its row.
 #[test]
 fn a_key_that_the_log_does_not_have_is_invalid_and_a_null_one_is_none() {
     let invalid = |template: &str, event: ChangeEvent| {
@@ -166,7 +166,7 @@ fn a_key_that_the_log_does_not_have_is_invalid_and_a_null_one_is_none() {
     assert_eq!(key(Some("${kind}"), truncate()), None);
 }
 
-/// The log has an old row where the key was changed, or where it has whole ones.
+/// The log has the old row only if the key changed, or if it logs whole old rows.
 #[test]
 fn the_old_key_of_an_update_that_left_it_alone_is_the_new_row_s() {
     let change = |operation, cells: [Value; 3]| row(Selection::Table, operation, &orders(), None, Some(cells.to_vec()));
@@ -276,7 +276,7 @@ fn a_key_of_a_column_that_a_table_does_not_have_is_told_once() {
     assert_eq!(unknown_after(inserted()).1, []);
 }
 
-/// What the sink asks for is in outbox events too.
+/// The fields that the sink's templates use also exist for outbox events.
 #[test]
 fn an_outbox_event_has_the_same_facts_as_a_row() {
     let facts = "${source.name}.${source.db}.${source.schema}.${source.table}.${op}";
@@ -300,10 +300,10 @@ fn an_outbox_event_has_the_same_facts_as_a_row() {
     let record =
         published(chain(vec![outbox()], &sink(Some("${source.name}.${source.table}"), None)).process(message()));
     assert_eq!(&*record.topic, "pg1.outbox");
-    // A message is in no schema.
+    // A message has no schema.
     let (kind, _) = failed(chain(vec![outbox()], &sink(Some("${source.schema}"), None)).process(message()));
     assert_eq!(kind, ErrorKind::Unroutable);
-    // A field of the application's own comes first.
+    // An application's field with the same name takes precedence.
     let own = crate::processors::sample::message(r#"{"payload":1,"op":"mine","source":{"table":"theirs"}}"#);
     let record = published(chain(vec![outbox()], &sink(Some("${op}.${source.table}"), None)).process(own));
     assert_eq!(&*record.topic, "mine.theirs");

@@ -34,7 +34,7 @@ fn validate() -> pipeline::Validate {
     }
 }
 
-/// Version 1.0.0 for `order.created`, and one that takes only `true` as version 2.
+/// Two schemas for `order.created`: version 1.0.0, and version 2, which accepts only `true`.
 fn with_schemas(on_missing: OnMissingSchema) -> pipeline::Validate {
     let mut known = PayloadSchemas::default();
     known.add("order.created", "1.0.0", ORDER.as_bytes()).unwrap();
@@ -74,7 +74,7 @@ fn requiring_fields(fields: &[&str]) -> pipeline::Validate {
     }
 }
 
-/// None: it passes, as it is.
+/// The reason why the event is refused; `None` if it passes unchanged.
 fn refusal(config: &pipeline::Validate, event: ChangeEvent) -> Option<String> {
     let before = format!("{event:?}");
     match ValidateProcessor::new(config).process(event) {

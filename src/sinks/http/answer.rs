@@ -220,7 +220,7 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(after("3"), Some(3));
-        // A minute after now, and one before.
+        // One minute in the future, and one minute in the past.
         assert_eq!(after("Sun, 06 Nov 1994 08:50:37 GMT"), Some(60));
         assert_eq!(after("Sun, 06 Nov 1994 08:48:37 GMT"), Some(0));
         assert_eq!(after("999999"), Some(3600));

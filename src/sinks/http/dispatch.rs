@@ -389,7 +389,7 @@ mod tests {
     use crate::sinks::http::ordering_queues::BatchLimits;
     use crate::sinks::http::request::RequestMaker;
 
-    /// With one request at a time.
+    /// A dispatcher that sends one request at a time.
     fn dispatcher() -> Dispatcher {
         let text = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
              source: {type: postgres, config: {id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {prefixes: [o]}}}, \

@@ -288,7 +288,7 @@ mod tests {
         let mut small = queues(10, 9);
         (0..3).for_each(|seq| small.push(item(seq, None, 0)));
         assert_eq!(seqs(&small.take().unwrap()), [0]);
-        // One that is larger than a batch goes alone.
+        // A record that is larger than a batch is sent alone.
         let mut smaller = queues(10, 1);
         smaller.push(item(0, None, 0));
         assert_eq!(seqs(&smaller.take().unwrap()), [0]);

@@ -130,7 +130,7 @@ mod tests {
         troubled.remove(&away);
         assert_eq!(shown(&troubled), Some((7, old.at, 3, true)));
         troubled.remove(&old);
-        // It went through once, and once is enough.
+        // Removing the same delivery a second time changes nothing.
         troubled.remove(&old);
         assert_eq!(shown(&troubled), Some((1, young.at, 1, true)));
         assert!(troubled.is_known("1 in vain") && !troubled.is_known("7 in vain"));

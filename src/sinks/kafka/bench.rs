@@ -1,5 +1,5 @@
-//! What `benches/micro` measures of this sink: what a record costs the thread that sends it. Only with the feature `bench`,
-//! which no release has.
+//! Lets `benches/micro` measure the cost of a record for the sending thread. Needs the feature `bench`, which is off in
+//! releases.
 
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ impl ProducerContext for Context {
     fn delivery(&self, _result: &DeliveryResult<'_>, _opaque: usize) {}
 }
 
-/// A producer's queue, behind which no broker answers.
+/// The queue of a producer that has no broker.
 pub struct Queue(BaseProducer<Context>);
 
 impl Queue {
-    /// `records` is the most that it holds.
+    /// Creates a queue that holds at most `records` records.
     ///
     /// # Errors
-    /// Of librdkafka.
+    /// librdkafka cannot create the producer.
     pub fn new(records: usize) -> Result<Self, KafkaError> {
         let mut config = ClientConfig::new();
         config
@@ -45,7 +45,7 @@ impl Queue {
         self.0.send(super::message(record, 0)).map_err(|(error, _)| error)
     }
 
-    /// Drops what it holds.
+    /// Drops all queued records.
     pub fn empty(&self) {
         self.0.purge(PurgeConfig::default().queue());
         while self.0.in_flight_count() > 0 {

@@ -113,14 +113,14 @@ mod tests {
         })
     }
 
-    /// Sends a record and drops it, which is reported.
+    /// Sends a record and purges it, which causes a delivery report.
     fn drop_one(producer: &SharedProducer, seq: usize) {
         let record = BaseRecord::with_opaque_to("t", seq).payload("x").key("k");
         producer.send(record).map_err(|(error, _)| error).unwrap();
         producer.purge(PurgeConfig::default().queue());
     }
 
-    /// Where no broker answers.
+    /// Settings with an address at which no broker answers.
     fn settings(window: &InFlightWindow) -> ProducerSettings {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("p.yaml");
@@ -148,7 +148,7 @@ mod tests {
     async fn each_report_is_told_of_and_taken() {
         let window = window();
         let (producer, reports) = settings(&window).make(1_000_000).unwrap();
-        // Of the brokers that are away first, and of each purge's records then.
+        // The first notifications are about the unreachable brokers. Later ones are about the records of each purge.
         for round in 0..3_usize {
             drop_one(&producer, round);
             let failed = loop {

@@ -188,7 +188,7 @@ pub(super) mod tests {
     use super::*;
     use crate::model::record::OrderingKey;
 
-    /// Of event number n.
+    /// The audit entry of the event with this number.
     pub(in crate::stores::audit) fn entry(number: u64) -> AuditEntry {
         AuditEntry {
             about: About {

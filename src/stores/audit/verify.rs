@@ -175,14 +175,14 @@ mod tests {
             prop_assert_eq!(verifier.last().seq, lines.len() as u64);
         }
 
-        /// Of the last line, whose hash nothing follows, as of any other.
+        /// This also holds for the last line, although no later line refers to its hash.
         #[test]
         fn any_changed_byte_is_found_at_its_line(bodies in bodies(), at: prop::sample::Index, byte: prop::sample::Index, bit in 0..8u32) {
             let mut lines = chain(&bodies);
             let at = at.index(lines.len());
             let byte = byte.index(lines[at].len());
             lines[at][byte] ^= 1 << bit;
-            // Read as a file is: a changed byte can be, or end, a line break.
+            // Split the lines again, as when reading a file: the change can add or remove a line break.
             let text = lines.concat();
             let split: Vec<Vec<u8>> = text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
             let found = fault(&split);
@@ -192,7 +192,7 @@ mod tests {
         #[test]
         fn a_line_that_is_gone_is_missed(bodies in bodies(), at: prop::sample::Index) {
             let mut lines = chain(&bodies);
-            // Without the last one nothing is missed.
+            // A missing last line cannot be detected.
             let at = at.index(lines.len() - 1);
             lines.remove(at);
             prop_assert_eq!(fault(&lines), Some((at, "missing")));

@@ -1,7 +1,7 @@
 use super::*;
 use crate::model::position::{EventPosition, Lsn, Partial, PostgresEventPosition, PostgresPosition};
 
-/// Behind so many transactions.
+/// The position after `done` transactions.
 fn position(done: u64) -> Position {
     Position::Postgres(PostgresPosition {
         system_identifier: 1,
@@ -50,7 +50,7 @@ fn what_comes_again_behind_either_checkpoint_is_not_judged_again() {
     first.write(&position(2));
     first.saved(&position(2));
     assert_eq!(look_at(&kept, 4..=6), 0);
-    // Killed before this one is saved, or behind it.
+    // The process is killed before or after this position is saved.
     first.write(&position(5));
     for done in [2, 5] {
         let next = Sequences::new(folder.path(), "orders");
@@ -84,7 +84,7 @@ fn numbers_of_another_place_in_the_log_or_another_sink_are_not_taken() {
     assert_eq!(look_at(&next.numbers("k2", "validate", 10), 9..=9), 0);
     assert_eq!(look_at(&next.numbers("k1", "other", 10), 9..=9), 0);
     assert_eq!(look_at(&numbers(&next, Some(&position(8))), 9..=9), 0, "learned again");
-    // And not in the file any more.
+    // The old numbers are no longer in the file either.
     assert_eq!(look_at(&numbers(&next, Some(&position(3))), 9..=9), 0);
 }
 

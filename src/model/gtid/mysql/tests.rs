@@ -1,4 +1,4 @@
-//! Texts and bytes are of MySQL 9.7 where they are not made up to be wrong.
+//! The valid texts and bytes come from MySQL 9.7. The invalid ones are made up.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ const TAGGED_BYTES: &str = "0104000000000001\
     385479feeab311f1828402fc0000000108626c756501000000000000000100000000000000\
     0200000000000000";
 
-/// The same of a server without tags.
+/// The same two values from a server without tags.
 const PLAIN_TEXT: &str = "385479fe-eab3-11f1-8284-02fc00000001:1-159";
 const PLAIN_BYTES: &str =
     "0100000000000000385479feeab311f1828402fc0000000101000000000000000100000000000000a000000000000000";
@@ -202,7 +202,7 @@ fn the_servers_binary_form_is_read_and_written() {
         assert_eq!(GtidSet::decode(&unhex(bytes)).unwrap(), set(text), "{text}");
         assert_eq!(encoded(&set(text)), unhex(bytes), "{text}");
     }
-    // As an upgraded server writes it while it knows a tag that the set has no transaction of.
+    // An upgraded server writes this if it knows a tag that has no transaction in the set.
     assert_eq!(GtidSet::decode(&unhex("0100000000000001")).unwrap(), GtidSet::new());
 }
 
@@ -253,7 +253,7 @@ fn malformed_bytes_say_what_is_wrong() {
             format!("{one}{uuid}{one}{one}ffffffffffffffff"),
             interval(1, u64::MAX, 0),
         ),
-        // Servers write no two intervals that touch.
+        // Servers never write two adjacent intervals.
         (
             format!(
                 "{one}{uuid}0200000000000000{one}02000000000000000200000000000000{}",
@@ -326,7 +326,7 @@ fn a_subset_is_covered_at_both_ends() {
     }
 }
 
-/// Few names, so that sets meet.
+/// Uses few sources and tags, so that the sets overlap.
 fn any_gtid() -> impl Strategy<Value = Gtid> {
     let source = prop_oneof![Just([1; 16]), Just([0xFE; 16])];
     let tag = prop_oneof![Just(""), Just("a"), Just("a_"), Just("b")];
@@ -369,7 +369,7 @@ proptest! {
             prop_assert_eq!(set.contains(&gtid), insert);
             prop_assert_eq!(set.is_empty(), model.is_empty());
         }
-        // Equal sets are equal values whatever way they came about.
+        // Equal sets compare as equal, however they were built.
         prop_assert_eq!(&set, &from_model(&model));
         for gtid in &model {
             prop_assert!(set.contains(gtid));

@@ -1,4 +1,5 @@
-//! deploy/prometheus and deploy/grafana: they name only what `/metrics` renders, and the rules have the command's limits.
+//! Checks that deploy/prometheus and deploy/grafana use only metrics that `/metrics` renders, and that the rules have
+//! the same limits as the command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -183,7 +183,7 @@ fn another_table_of_the_same_name_gets_its_own_columns() {
 }
 
 fn kind() -> impl Strategy<Value = ColumnKind> {
-    // Not Json: its cells are the server's JSON, which arbitrary text is not.
+    // Not `Json`: such a cell holds valid JSON from the server, and arbitrary text is not valid JSON.
     prop::sample::select(vec![
         ColumnKind::Boolean,
         ColumnKind::Integer,

@@ -77,7 +77,7 @@ fn orders(operation: Operation) -> ChangeEvent {
     }
 }
 
-/// A change as its data.
+/// The change in the native envelope, which is the data of its CloudEvent.
 fn native(event: ChangeEvent) -> String {
     let record = published(chain(vec![], &sink(Some("t"), None)).process(event));
     String::from_utf8(record.value.unwrap().to_vec()).unwrap()

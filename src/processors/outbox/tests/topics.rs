@@ -78,7 +78,7 @@ fn the_topic_s_steps_come_in_order() {
     );
 }
 
-/// Those topics hold changes of rows, in the sink's envelope.
+/// Those topics hold row changes in the sink's envelope.
 #[test]
 fn an_outbox_event_never_goes_to_a_topic_that_is_made_for_tables() {
     let without_topic = || Config {
@@ -115,7 +115,7 @@ fn an_outbox_event_never_goes_to_a_topic_that_is_made_for_tables() {
         }
         assert_eq!(&*published(process("constant")).topic, "constant");
         assert!(published(process("${source.table}.${s}")).topic.ends_with(".own"));
-        // The rows' own changes are not touched by it.
+        // Changes of ordinary tables still go to that topic.
         let topic = sink(Some("cdc.${source.table}"), None);
         let change = row(
             Selection::Table,

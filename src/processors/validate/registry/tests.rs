@@ -41,13 +41,13 @@ fn validate(subject: Option<&str>, on_missing: OnMissingSchema) -> ValidateProce
     })
 }
 
-/// A schema that takes only this number.
+/// A schema that accepts only this number.
 fn only(version: u32, number: i64) -> RegistryAnswer {
     let validator = jsonschema::options().build(&json!({"const": number})).unwrap();
     RegistryAnswer::Schema(Arc::new(Fetched { version, validator }))
 }
 
-/// What becomes of an event, with its question and the answer to it as often as there is one.
+/// Processes an event. Each time the processor asks the registry, checks the question and gives the next answer.
 fn process(
     validate: &mut ValidateProcessor,
     version: &str,
@@ -106,7 +106,7 @@ fn the_latest_is_asked_for_again_when_it_is_old_and_before_it_refuses() {
     let same = vec![("paid/latest", Known::Doubted, RegistryAnswer::Unchanged)];
     let refused = process(&mut validate, "null", 7, same).unwrap_err();
     assert!(refused.contains("its schema `paid/2`"), "{refused}");
-    // An answer that has just come is not doubted.
+    // A schema that was just fetched is not fetched again when the payload fails.
     validate.age_schemas();
     let other = vec![("paid/latest", Known::Old, only(3, 9))];
     assert!(

@@ -27,7 +27,7 @@ fn validate(actions: [OnFault; 3], require_fields: &[&str]) -> ValidateProcessor
     })
 }
 
-/// None: it passes.
+/// The reason why the event is refused; `None` if it passes.
 fn refusal(validate: &mut ValidateProcessor, event: &str) -> Option<String> {
     match validate.process(message(event.to_owned())) {
         Ok(Step::Pass(_)) => None,
@@ -76,7 +76,7 @@ fn an_aggregate_is_named_by_all_fields_and_a_number_may_be_a_text() {
         r#"{"kind": "cart", "id": "1", "no": "7"}"#,
         r#"{"kind": "order", "id": 1, "no": "2"}"#,
         r#"{"kind": "cart", "id": 1, "no": 8}"#,
-        // Of no aggregate, or without a number.
+        // Events without an aggregate or without a number.
         r#"{"kind": "cart", "no": 1}"#,
         r#"{"kind": "cart", "id": null, "no": 1}"#,
         r#"{"kind": "cart", "id": 1, "no": null}"#,

@@ -20,7 +20,7 @@ fn append(audit_log: &mut AuditLog, count: usize) {
     assert_eq!(done, count);
 }
 
-/// All files, one after the other.
+/// Verifies all files in order.
 fn verified(path: &Path) -> AuditVerifier<usize> {
     let mut verifier = AuditVerifier::default();
     let files = full_files(path).unwrap().into_iter().map(|(_, file)| file);
@@ -162,7 +162,7 @@ fn what_a_failed_sync_left_in_doubt_is_written_again() {
     audit_log.open.as_mut().unwrap().is_suspect = true;
     append(&mut audit_log, 1);
     assert_eq!(verified(&settings.path).line_count(), 4);
-    // Another's bytes in their place are not vouched for.
+    // If another writer has changed the unsynced lines, the sync must fail.
     append(&mut audit_log, 1);
     let text = fs::read(&settings.path).unwrap();
     let changed: Vec<u8> = text

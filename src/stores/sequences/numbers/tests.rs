@@ -20,7 +20,7 @@ fn look_at(numbers: &mut Numbers, aggregate: &str, number: i64, place: u64) -> R
     numbers.look_at(aggregate, number, &at(place), |_| Consequence::Passes)
 }
 
-/// The faults of numbers of one aggregate, in their order; None: in order.
+/// The fault for each number of one aggregate; `None` if the number is in order.
 fn faults(numbers: &[i64]) -> Vec<Option<SequenceFault>> {
     let mut all = Numbers::new(10);
     let looked_at = numbers
@@ -30,7 +30,7 @@ fn faults(numbers: &[i64]) -> Vec<Option<SequenceFault>> {
     looked_at.map(|found| found.err().map(|found| found.fault)).collect()
 }
 
-/// What a restart begins with.
+/// Applies the changed numbers to `kept`, the stored state that a restart begins with.
 fn written(numbers: &mut Numbers, kept: &mut HashMap<String, i64>) {
     for (aggregate, number) in numbers.take_changes(|_| false).numbers {
         match number {
@@ -77,7 +77,7 @@ fn changes_that_could_not_be_written_are_written_later() {
 
 #[test]
 fn what_the_log_no_longer_has_does_not_silence_the_rule() {
-    // The last event was lost with a server; the next one of an aggregate says that it goes on.
+    // The last event was lost with a server. The next number of an aggregate shows that new events have begun.
     let kept = [("a".to_owned(), 3), ("b".to_owned(), 5)];
     let mut numbers = Numbers::of(10, kept, Some("gone".to_owned()), []);
     assert_eq!(look_at(&mut numbers, "b", 5, 1), Ok(()));
@@ -103,8 +103,8 @@ fn a_halt_is_one_whenever_it_comes_again() {
 }
 
 proptest! {
-    /// Whatever the events, whenever the process ends, and whatever part of them comes again: each time that an event comes, it is
-    /// told what one life without an end tells it.
+    /// For any events, any restarts and any repeated events, each event gets the same verdict as in a run without
+    /// restarts.
     #[test]
     fn a_restart_tells_each_event_what_no_restart_tells_it(
         events in prop::collection::vec((0_u8..4, 0_i64..6), 1..60),
@@ -128,7 +128,7 @@ proptest! {
             for (index, expected) in expected.iter().enumerate().take(end).skip(begin) {
                 prop_assert_eq!(judge(&mut numbers, index), *expected, "event {}", index);
             }
-            // Written as they are; the checkpoint is some events behind.
+            // The current numbers are written, but the checkpoint lags by some events.
             let saved = begin.max(end.saturating_sub(back));
             let is_done = |event: &EventPosition| (0..saved).any(|index| at(index as u64) == *event);
             let changes = numbers.take_changes(is_done);
