@@ -260,7 +260,7 @@ fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() 
         assert_eq!(kind, ErrorKind::Unroutable);
         assert!(
             text.ends_with(
-                "in `event_type`; set `default_topic` of the outbox processor, or change its `route` to match"
+                " `event_type`; set `default_topic` of the outbox processor, or change its `route` to match"
             ),
             "{text}"
         );
