@@ -33,7 +33,7 @@ keys! {
     struct DeadLetterKeys(place: Section<DeadLetterPlace>) {
         config: DeadLetterConfigKeys =
             mapping(DeadLetterConfigKeys::section(place)).expecting("a mapping with a topic or a path").required(),
-        /// A webhook that is [notified](dead-letters.md#being-told-of-them) of new dead letters.
+        /// A webhook that is [notified](dead-letters.md#notifications) of new dead letters.
         notify: Option<Notify> = mapping(NotifyKeys::section().build()).optional(),
     }
 }
