@@ -23,7 +23,7 @@ fn audited() -> String {
     format!("{ANY_OUTBOX}{AUDIT}")
 }
 
-fn ledger(relay: &Relay) -> PathBuf {
+fn audit_log(relay: &Relay) -> PathBuf {
     relay.state_dir().join("audit/l.jsonl")
 }
 
@@ -40,7 +40,7 @@ fn lines(path: &Path) -> Vec<Value> {
 
 /// The event lines in all files of the audit log.
 fn event_lines(relay: &Relay) -> Vec<Value> {
-    let path = ledger(relay);
+    let path = audit_log(relay);
     let folder = fs::read_dir(path.parent().expect("a folder")).expect("the folder");
     let mut full: Vec<PathBuf> = folder
         .map(|entry| entry.expect("an entry").path())
@@ -59,7 +59,7 @@ fn verify<S: AsRef<OsStr>>(path: &Path, arguments: impl IntoIterator<Item = S>) 
 }
 
 fn verified(relay: &Relay) -> String {
-    let ended = verify(&ledger(relay), [""; 0]);
+    let ended = verify(&audit_log(relay), [""; 0]);
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.stdout
 }
@@ -73,9 +73,9 @@ over_each!(each_event_has_its_line_and_its_record);
 fn each_event_has_its_line_and_its_record(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
-    let parking = audited().replace("raw_payload: true", "raw_payload: true, strict: true");
+    let with_dead_letters = audited().replace("raw_payload: true", "raw_payload: true, strict: true");
     let mut relay = bed.relay(&format!(
-        "{parking}  dead_letter: {{type: kafka, config: {{topic: '<name>.dead'}}}}\n"
+        "{with_dead_letters}  dead_letter: {{type: kafka, config: {{topic: '<name>.dead'}}}}\n"
     ));
     relay.start();
     relay.wait_ready();
@@ -148,7 +148,7 @@ fn each_event_has_its_line_and_its_record(db: Db) {
 }
 
 #[test]
-fn a_ledger_that_was_tampered_with_is_found_at_the_line() {
+fn an_audit_log_that_was_tampered_with_is_found_at_the_line() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&audited());
     relay.start();
@@ -161,8 +161,8 @@ fn a_ledger_that_was_tampered_with_is_found_at_the_line() {
     // The audit log can be verified while the relay writes it.
     assert!(verified(&relay).contains("5 lines in order"));
     drain(&mut relay);
-    let path = ledger(&relay);
-    let text = fs::read_to_string(&path).expect("the ledger");
+    let path = audit_log(&relay);
+    let text = fs::read_to_string(&path).expect("the audit log");
     let all: Vec<&str> = text.split_inclusive('\n').collect();
     let last = verified(&relay);
     let last = last.trim_end().rsplit_once(": ").expect("a hash").1.to_owned();
@@ -353,7 +353,7 @@ fn while_the_disk_is_full_nothing_counts(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
     relay.expect_error("no event counts as published until its line can be written");
-    let path = ledger(&relay);
+    let path = audit_log(&relay);
     fs::create_dir_all(path.parent().expect("a folder")).expect("the folder");
     symlink("/dev/full", &path).expect("a full disk");
     relay.start();
@@ -390,13 +390,13 @@ fn full_files_are_followed() {
     assert!(all.contains("in 4 files\nbegins after line "), "{all}");
     // The files are listed as a shell would list them.
     let full = event_files(&relay);
-    let ended = verify(&ledger(&relay), &full);
+    let ended = verify(&audit_log(&relay), &full);
     assert_eq!((ended.code, &ended.stdout), (0, &all), "{ended:?}");
     // A single file is valid, but a missing file in the middle is found.
     let ended = verify(&full[1], [""; 0]);
     assert_eq!(ended.code, 0, "{ended:?}");
     fs::remove_file(&full[1]).expect("take it away");
-    let ended = verify(&ledger(&relay), [""; 0]);
+    let ended = verify(&audit_log(&relay), [""; 0]);
     let place = format!("{}:1: missing: found line ", full[2].display());
     assert!(ended.code == 1 && ended.stderr.starts_with(&place), "{ended:?}");
 }

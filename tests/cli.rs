@@ -476,7 +476,7 @@ fn two_files_with_one_name_or_a_taken_address_end_it_before_anything_starts() {
 }
 
 #[test]
-fn no_secret_is_in_any_output_of_a_whole_life_at_trace() {
+fn no_secret_is_in_any_output_of_a_whole_run_at_trace() {
     let bed = TestBed::new();
     let secret = "kafka-secret-9f3";
     let folder = tempfile::tempdir().unwrap();

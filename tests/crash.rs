@@ -6,9 +6,9 @@ use std::time::Duration;
 use rand::Rng;
 
 use crate::support::app::Door;
-use crate::support::lives::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::load::{Load, Plan};
 use crate::support::mysql::Flavor;
+use crate::support::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
 
@@ -18,13 +18,13 @@ const LONG: Duration = Duration::from_secs(180);
 /// The load on a database, and how often the relay is killed during it.
 struct Trial {
     plan: Plan,
-    lives: u64,
+    runs: u64,
     /// Number of messages in one additional large transaction.
     large: u64,
 }
 
 fn trial(db: Db) -> Trial {
-    let (messages, lives, large) = match db {
+    let (messages, runs, large) = match db {
         Db::Postgres | Db::Mysql => (100_000, 10, 200_000),
         Db::Mariadb => (50_000, 5, 50_000),
     };
@@ -34,7 +34,7 @@ fn trial(db: Db) -> Trial {
         messages,
         batch: 20,
     };
-    Trial { plan, lives, large }
+    Trial { plan, runs, large }
 }
 
 /// MariaDB needs its own server, because its binlog compression is a server setting.
@@ -64,20 +64,20 @@ fn sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved(d
     let bed = Bed::with(db, server.as_ref(), None);
     bed.kafka.create_topic(&bed.events(), 4, &[]);
     let mut relay = bed.relay(ANY_OUTBOX);
-    let Trial { plan, lives, large } = trial(db);
+    let Trial { plan, runs, large } = trial(db);
     relay.start();
     relay.wait_ready();
     let mut load = Load::start_held_by(&doors(&bed), plan);
     let mut starts = Vec::new();
-    for life in 1..=lives {
-        load.allow(plan.messages / lives);
-        if life == lives / 2 {
+    for run in 1..=runs {
+        load.allow(plan.messages / runs);
+        if run == runs / 2 {
             load.add_transaction(large);
         }
         // Stay below the messages that were added for this run, so that it reaches the count whatever earlier runs
         // left.
-        let enough = rand::rng().random_range(0..plan.messages / lives);
-        eventually(DEADLINE, &format!("{enough} published in life {life}"), || {
+        let enough = rand::rng().random_range(0..plan.messages / runs);
+        eventually(DEADLINE, &format!("{enough} published in run {run}"), || {
             relay.published() >= enough
         });
         relay.sigkill();
@@ -96,7 +96,7 @@ fn sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved(d
     let account = committed.account(records);
     account.assert_sound();
     println!(
-        "{} of {} came more than once, over {lives} kills",
+        "{} of {} came more than once, over {runs} kills",
         account.doubled.len(),
         committed.count()
     );

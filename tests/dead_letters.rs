@@ -185,8 +185,8 @@ fn assert_whole(bed: &Bed, letter: &Record, event: &Event) {
     assert_eq!(letter.key_text(), event.aggregate_id.as_deref());
 }
 
-over_each!(three_poison_messages_among_ten_thousand_are_parked_and_the_others_arrive_in_order);
-fn three_poison_messages_among_ten_thousand_are_parked_and_the_others_arrive_in_order(db: Db) {
+over_each!(three_poison_messages_among_ten_thousand_are_dead_lettered_and_the_others_arrive_in_order);
+fn three_poison_messages_among_ten_thousand_are_dead_lettered_and_the_others_arrive_in_order(db: Db) {
     const COUNT: usize = 9_997;
     let bed = Bed::new(db);
     let mut relay = started(&bed, [TOPIC_LIMIT, ROOMY], &pipeline(&bed, "halt", ""));
@@ -242,8 +242,8 @@ fn three_poison_messages_among_ten_thousand_are_parked_and_the_others_arrive_in_
     assert_eq!(bed.reader(&["events", "dead"]).exactly(COUNT + 3).len(), COUNT + 3);
 }
 
-over_each!(changes_of_ordinary_tables_are_parked_in_their_envelope);
-fn changes_of_ordinary_tables_are_parked_in_their_envelope(db: Db) {
+over_each!(changes_of_ordinary_tables_are_dead_lettered_in_their_envelope);
+fn changes_of_ordinary_tables_are_dead_lettered_in_their_envelope(db: Db) {
     let bed = Bed::new(db);
     bed.app()
         .run("CREATE TABLE orders (id INT PRIMARY KEY, region VARCHAR(20))");
@@ -325,7 +325,7 @@ fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), cu
     // The search has ended: later records are sent in batches again.
     let restarts = relay.metric("tailpost_restarts_total", &[]);
     // Each refused record can fail four times: in its batch, in two rounds of square-root-sized groups, and alone.
-    assert!(restarts <= 12.0, "{restarts} lives for three culprits");
+    assert!(restarts <= 12.0, "{restarts} sessions for three culprits");
     write(bed, &(0..COUNT).map(good).collect::<Vec<_>>());
     relay.wait_published(2 * COUNT as u64);
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), restarts);
@@ -335,15 +335,15 @@ fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), cu
 const GATHERING: &str = "linger.ms: 5";
 
 #[test]
-fn a_compressed_record_that_is_too_large_is_found_and_parked() {
+fn a_compressed_record_that_is_too_large_is_found_and_dead_lettered() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", &format!("{GATHERING}, compression.type: lz4"));
     let mut relay = started(&bed, [TOPIC_LIMIT, ROOMY], &pipeline);
     refused_in_batches(&bed, &mut relay, || (), too_large, ["too_large", "2"]);
 }
 
-over_each!(a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_parked: postgres, mysql);
-fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_parked(db: Db) {
+over_each!(a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lettered: postgres, mysql);
+fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lettered(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", GATHERING));
     let limit = TOPIC_LIMIT.to_string();
@@ -355,7 +355,7 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_parked(db
 }
 
 #[test]
-fn a_record_that_the_broker_refuses_is_found_and_parked() {
+fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", GATHERING).replace("strict: true", "strict: false");
     // A compacted topic refuses records without a key.
@@ -369,7 +369,7 @@ fn a_record_that_the_broker_refuses_is_found_and_parked() {
     refused_in_batches(&bed, &mut relay, || (), without_key, ["refused", "2"]);
 }
 
-fn a_partition_that_is_missing_is_parked(exactly_once: bool) {
+fn a_partition_that_is_missing_is_dead_lettered(exactly_once: bool) {
     let bed = Bed::new(Db::Postgres);
     let named = "strict: true, columns: {partition: aggregate_id}";
     let mut pipeline = pipeline(&bed, "halt", GATHERING).replace("strict: true", named);
@@ -401,13 +401,13 @@ fn a_partition_that_is_missing_is_parked(exactly_once: bool) {
 }
 
 #[test]
-fn an_event_that_names_a_partition_that_is_missing_is_parked() {
-    a_partition_that_is_missing_is_parked(false);
+fn an_event_that_names_a_partition_that_is_missing_is_dead_lettered() {
+    a_partition_that_is_missing_is_dead_lettered(false);
 }
 
 #[test]
-fn an_event_that_names_a_partition_that_is_missing_is_parked_in_a_transaction() {
-    a_partition_that_is_missing_is_parked(true);
+fn an_event_that_names_a_partition_that_is_missing_is_dead_lettered_in_a_transaction() {
+    a_partition_that_is_missing_is_dead_lettered(true);
 }
 
 /// A dead letter in the middle of a transaction is too large for the dead-letter topic too. The pipeline stops until
@@ -459,7 +459,7 @@ fn a_record_that_is_over_the_producers_limit_halts_until_that_is_raised() {
 }
 
 /// Dead-letters an event as a stub, in the middle of other events.
-fn parks_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
+fn stores_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
     let bed = Bed::new(Db::Postgres);
     let mut pipeline = pipeline(&bed, "stub", client_conf);
     if exactly_once {
@@ -499,27 +499,27 @@ fn parks_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
 }
 
 #[test]
-fn a_dead_letter_that_is_too_large_for_its_topic_is_parked_as_a_stub_where_that_is_wanted() {
-    parks_a_stub("", TOPIC_LIMIT, false);
+fn a_dead_letter_that_is_too_large_for_its_topic_is_dead_lettered_as_a_stub_where_that_is_wanted() {
+    stores_a_stub("", TOPIC_LIMIT, false);
 }
 
 #[test]
-fn a_compressed_dead_letter_that_is_too_large_is_found_and_parked_as_a_stub() {
-    parks_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, false);
+fn a_compressed_dead_letter_that_is_too_large_is_found_and_dead_lettered_as_a_stub() {
+    stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, false);
 }
 
 #[test]
-fn what_is_found_too_large_within_transactions_is_parked_once_as_a_stub() {
-    parks_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, true);
+fn what_is_found_too_large_within_transactions_is_dead_lettered_once_as_a_stub() {
+    stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, true);
 }
 
 #[test]
-fn a_record_that_is_over_the_producers_limit_is_parked_as_a_stub_where_that_is_wanted() {
-    parks_a_stub("message.max.bytes: 50000", ROOMY, false);
+fn a_record_that_is_over_the_producers_limit_is_dead_lettered_as_a_stub_where_that_is_wanted() {
+    stores_a_stub("message.max.bytes: 50000", ROOMY, false);
 }
 
-over_each!(of_what_is_over_the_sources_limit_only_a_stub_can_be_parked);
-fn of_what_is_over_the_sources_limit_only_a_stub_can_be_parked(db: Db) {
+over_each!(of_what_is_over_the_sources_limit_only_a_stub_can_be_dead_lettered);
+fn of_what_is_over_the_sources_limit_only_a_stub_can_be_dead_lettered(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", ""));
     write(&bed, &[good(0), too_large_for_the_source(), good(1)]);
@@ -685,7 +685,7 @@ fn killed_around_dead_letters_within_transactions_each_is_there_once(db: Db) {
 }
 
 #[test]
-fn a_record_whose_topic_nobody_makes_is_parked_and_the_others_go_on() {
+fn a_record_whose_topic_nobody_makes_is_dead_lettered_and_the_others_go_on() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", "allow.auto.create.topics: false");
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline);

@@ -10,7 +10,7 @@ use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, TestBed, over_each, variable};
 
-/// The contract's first example, unchanged.
+/// A pipeline file in DeltaForge's format, with one outbox.
 const EXAMPLE: &str = r#"apiVersion: deltaforge/v1
 kind: Pipeline
 metadata:
@@ -164,7 +164,7 @@ fn the_example_runs(pipeline: &str) {
     assert_eq!(rows[2]["after"], Value::Null);
 }
 
-/// The contract's example with several outboxes, unchanged.
+/// A pipeline file in DeltaForge's format, with several outboxes.
 const TWO_OUTBOXES: &str = r#"apiVersion: deltaforge/v1
 kind: Pipeline
 metadata:

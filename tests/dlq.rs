@@ -36,7 +36,7 @@ const LIMIT: usize = 2_000;
 
 /// A running pipeline with four dead letters: three that its target does not accept yet, and between them an event that
 /// never became a record.
-struct Parked {
+struct DeadLettered {
     /// Declared first, so that the relay ends before its bed is deleted.
     relay: Relay,
     bed: Bed,
@@ -44,7 +44,7 @@ struct Parked {
     http: Option<Target>,
 }
 
-/// An event that is refused until [`Parked::mend`] is called. It is too large for the topic.
+/// An event that is refused until [`DeadLettered::mend`] is called. It is too large for the topic.
 fn refused(name: &str, event_type: &str, key: &str) -> Event {
     let noise: String = (0..2 * LIMIT)
         .map(|_| char::from(rand::random_range(b'a'..=b'z')))
@@ -59,7 +59,7 @@ fn taken(text: &str, event_type: &str, key: &str) -> Event {
         .id(text.split(' ').next().unwrap_or_default())
 }
 
-impl Parked {
+impl DeadLettered {
     fn in_file() -> Self {
         let target = Target::new(|request, _| Answer::Status(if request.text().contains("bad") { 422 } else { 200 }));
         Self::with(&HTTP_PIPELINE.replace("<url>", &target.url()), Some(target))
@@ -171,10 +171,10 @@ fn fails(ended: &Ended, code: i32, text: &str) {
     assert!(ended.stderr.contains(text), "`{text}` is not in\n{}", ended.stderr);
 }
 
-fn each_filter_chooses_its_letters(parked: &Parked) {
-    let all = parked.ids(&[]);
+fn each_filter_chooses_its_letters(dead_lettered: &DeadLettered) {
+    let all = dead_lettered.ids(&[]);
     assert_eq!(all.len(), 4, "{all:?}");
-    let name = parked.bed.name.as_str();
+    let name = dead_lettered.bed.name.as_str();
     let cases: [(&[&str], &[usize]); 14] = [
         (&["--reason", "permanent_failure"], &[0, 1, 3]),
         (&["--reason", "schema_validation_failed"], &[2]),
@@ -194,34 +194,38 @@ fn each_filter_chooses_its_letters(parked: &Parked) {
     for (arguments, expected) in cases {
         let expected: Vec<&String> = expected.iter().map(|index| &all[*index]).collect();
         assert_eq!(
-            parked.ids(arguments).iter().collect::<Vec<_>>(),
+            dead_lettered.ids(arguments).iter().collect::<Vec<_>>(),
             expected,
             "{arguments:?}"
         );
     }
-    let table = parked.done("list", &["--aggregate-id", "b"]);
+    let table = dead_lettered.done("list", &["--aggregate-id", "b"]);
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines.len(), 2, "{table}");
     assert!(lines[0].starts_with("ID") && lines[1].starts_with(&all[1]), "{table}");
     for cell in ["permanent_failure", "paid", "Order/b", "no"] {
         assert!(lines[1].contains(cell), "{table}");
     }
-    fails(&parked.run("list", &["--since", "yesterday"]), 2, "expected a time");
+    fails(
+        &dead_lettered.run("list", &["--since", "yesterday"]),
+        2,
+        "expected a time",
+    );
 }
 
 #[test]
 fn each_filter_chooses_its_letters_of_a_file() {
-    each_filter_chooses_its_letters(&Parked::in_file());
+    each_filter_chooses_its_letters(&DeadLettered::in_file());
 }
 
 #[test]
 fn each_filter_chooses_its_letters_of_a_topic() {
-    each_filter_chooses_its_letters(&Parked::in_topic());
+    each_filter_chooses_its_letters(&DeadLettered::in_topic());
 }
 
-fn letters_are_shown_counted_and_exported(parked: &Parked) {
-    let ids = parked.ids(&[]);
-    let shown: Value = serde_json::from_str(&parked.done("show", &[&ids[1], "--json"])).unwrap();
+fn letters_are_shown_counted_and_exported(dead_lettered: &DeadLettered) {
+    let ids = dead_lettered.ids(&[]);
+    let shown: Value = serde_json::from_str(&dead_lettered.done("show", &[&ids[1], "--json"])).unwrap();
     assert_eq!(
         (
             &shown["event_id"],
@@ -237,18 +241,18 @@ fn letters_are_shown_counted_and_exported(parked: &Parked) {
         headers.contains(&json!({"name": "df-event-type", "value": "paid"})),
         "{shown}"
     );
-    let text = parked.done("show", &[&ids[1]]);
+    let text = dead_lettered.done("show", &[&ids[1]]);
     assert!(
         text.contains("df-event-type: paid") && text.contains("\"bad-2 "),
         "{text}"
     );
 
-    let exported = parked.done("export", &["--event-type", "paid"]);
+    let exported = dead_lettered.done("export", &["--event-type", "paid"]);
     assert_eq!(exported.lines().count(), 1);
     assert_eq!(serde_json::from_str::<Value>(&exported).unwrap(), shown);
-    assert_eq!(parked.done("export", &[]).lines().count(), 4);
+    assert_eq!(dead_lettered.done("export", &[]).lines().count(), 4);
 
-    let stats: Value = serde_json::from_str(&parked.done("stats", &["--json"])).unwrap();
+    let stats: Value = serde_json::from_str(&dead_lettered.done("stats", &["--json"])).unwrap();
     assert_eq!(
         (
             &stats["letters"],
@@ -265,110 +269,114 @@ fn letters_are_shown_counted_and_exported(parked: &Parked) {
     );
     assert!(stats["oldest"].as_str() <= stats["newest"].as_str());
     assert!(
-        parked
+        dead_lettered
             .done("stats", &["--reason", "permanent_failure"])
             .starts_with("dead letters 3\n")
     );
 
     let unknown = ids[3].replace(|digit: char| digit.is_ascii_digit() && digit != '0', "9") + "99";
     fails(
-        &parked.run("show", &[&unknown]),
+        &dead_lettered.run("show", &[&unknown]),
         1,
         &format!("has no dead letter {unknown}"),
     );
-    fails(&parked.run("show", &["first"]), 2, "partition:offset");
+    fails(&dead_lettered.run("show", &["first"]), 2, "partition:offset");
 }
 
 #[test]
 fn letters_of_a_file_are_shown_counted_and_exported() {
-    letters_are_shown_counted_and_exported(&Parked::in_file());
+    letters_are_shown_counted_and_exported(&DeadLettered::in_file());
 }
 
 #[test]
 fn letters_of_a_topic_are_shown_counted_and_exported() {
-    letters_are_shown_counted_and_exported(&Parked::in_topic());
+    letters_are_shown_counted_and_exported(&DeadLettered::in_topic());
 }
 
-fn letters_are_sent_again_in_their_order_and_not_twice(parked: &mut Parked) {
-    let restarts = parked.relay.metric("tailpost_restarts_total", &[]);
-    let ids = parked.ids(&[]);
-    fails(&parked.run("replay", &[]), 2, "--all");
-    fails(&parked.run("replay", &[&ids[0], "--limit", "1"]), 2, "no filter");
-    if parked.http.is_some() {
-        fails(&parked.run("replay", &["--all", "--to", "a-topic"]), 2, "is not a URL");
+fn letters_are_sent_again_in_their_order_and_not_twice(dead_lettered: &mut DeadLettered) {
+    let restarts = dead_lettered.relay.metric("tailpost_restarts_total", &[]);
+    let ids = dead_lettered.ids(&[]);
+    fails(&dead_lettered.run("replay", &[]), 2, "--all");
+    fails(&dead_lettered.run("replay", &[&ids[0], "--limit", "1"]), 2, "no filter");
+    if dead_lettered.http.is_some() {
+        fails(
+            &dead_lettered.run("replay", &["--all", "--to", "a-topic"]),
+            2,
+            "is not a URL",
+        );
     }
-    let said = parked.done("replay", &["--all", "--dry-run"]);
+    let said = dead_lettered.done("replay", &["--all", "--dry-run"]);
     assert!(said.ends_with("3 would be sent, 1 would fail, 0 left out\n"), "{said}");
-    assert_eq!(parked.replays().len(), 0);
+    assert_eq!(dead_lettered.replays().len(), 0);
 
-    let failed = parked.run("replay", &[&ids[1]]);
+    let failed = dead_lettered.run("replay", &[&ids[1]]);
     assert_eq!(failed.code, 1, "{failed:?}");
     assert!(failed.stdout.contains("failed: "), "{failed:?}");
-    assert_eq!(parked.ids(&["--replayed", "no"]).len(), 4);
-    let shown: Value = serde_json::from_str(&parked.done("show", &[&ids[1], "--json"])).unwrap();
+    assert_eq!(dead_lettered.ids(&["--replayed", "no"]).len(), 4);
+    let shown: Value = serde_json::from_str(&dead_lettered.done("show", &[&ids[1], "--json"])).unwrap();
     assert!(
         shown["replay_outcome"].as_str().unwrap().starts_with("failed: "),
         "{shown}"
     );
 
-    parked.mend();
-    let before = parked.replays().len();
-    let ended = parked.run("replay", &["--all", "--rate", "1000"]);
+    dead_lettered.mend();
+    let before = dead_lettered.replays().len();
+    let ended = dead_lettered.run("replay", &["--all", "--rate", "1000"]);
     assert!(
         ended.stdout.ends_with("3 published, 1 failed, 0 left out\n"),
         "{ended:?}"
     );
-    let replays = parked.replays().split_off(before);
+    let replays = dead_lettered.replays().split_off(before);
     let replay = |name: &str| (name.to_owned(), Some(name.to_owned()), true);
     assert_eq!(replays, [replay("bad-1"), replay("bad-2"), replay("bad-4")]);
     let replayed = [0, 1, 3].map(|index| ids[index].clone());
-    assert_eq!(parked.ids(&["--replayed", "yes"]), replayed);
+    assert_eq!(dead_lettered.ids(&["--replayed", "yes"]), replayed);
     // The marks that record a replay are not listed as dead letters.
-    assert_eq!(parked.ids(&[]), ids);
+    assert_eq!(dead_lettered.ids(&[]), ids);
 
-    let said = parked.done("replay", &["--reason", "permanent_failure"]);
+    let said = dead_lettered.done("replay", &["--reason", "permanent_failure"]);
     assert_eq!(said, "0 published, 0 failed, 0 left out\n");
-    fails(&parked.run("replay", &[&ids[0]]), 1, "--again");
-    parked.done("replay", &[&ids[0], "--again"]);
-    let invalid = parked.run("replay", &[&ids[2]]);
+    fails(&dead_lettered.run("replay", &[&ids[0]]), 1, "--again");
+    dead_lettered.done("replay", &[&ids[0], "--again"]);
+    let invalid = dead_lettered.run("replay", &[&ids[2]]);
     assert!(
         invalid.code == 1 && invalid.stdout.contains("`strict` found no text"),
         "{invalid:?}"
     );
     assert_eq!(
-        parked.replayed_names().split_off(before),
+        dead_lettered.replayed_names().split_off(before),
         ["bad-1", "bad-2", "bad-4", "bad-1"]
     );
 
     // The pipeline kept running all the time.
-    parked.bed.app().emit(&taken("good-6", "placed", "a"));
-    parked.relay.wait_published(2);
-    assert_eq!(parked.relay.metric("tailpost_restarts_total", &[]), restarts);
-    parked.relay.wait_ready();
+    dead_lettered.bed.app().emit(&taken("good-6", "placed", "a"));
+    dead_lettered.relay.wait_published(2);
+    assert_eq!(dead_lettered.relay.metric("tailpost_restarts_total", &[]), restarts);
+    dead_lettered.relay.wait_ready();
 }
 
 #[test]
 fn letters_of_a_file_are_sent_again_in_their_order_and_not_twice() {
-    letters_are_sent_again_in_their_order_and_not_twice(&mut Parked::in_file());
+    letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::in_file());
 }
 
 #[test]
 fn letters_of_a_topic_are_sent_again_in_their_order_and_not_twice() {
-    letters_are_sent_again_in_their_order_and_not_twice(&mut Parked::in_topic());
+    letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::in_topic());
 }
 
 #[test]
 fn a_replay_beside_transactions_fences_nobody() {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     let pipeline = PIPELINE.replace("id: k1", "id: k1, exactly_once: true") + checkpoint;
-    letters_are_sent_again_in_their_order_and_not_twice(&mut Parked::with(&pipeline, None));
+    letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::with(&pipeline, None));
 }
 
 #[test]
 fn letters_go_elsewhere_with_other_headers_where_that_is_said() {
-    let parked = Parked::in_topic();
-    let mended = parked.bed.topic("mended");
-    parked.bed.kafka.create_topic(&mended, 1, &[]);
+    let dead_lettered = DeadLettered::in_topic();
+    let mended = dead_lettered.bed.topic("mended");
+    dead_lettered.bed.kafka.create_topic(&mended, 1, &[]);
     let arguments = [
         "--all",
         "--as-is",
@@ -379,10 +387,10 @@ fn letters_go_elsewhere_with_other_headers_where_that_is_said() {
         "--set-header",
         "x=1=2",
     ];
-    let said = parked.done("replay", &arguments);
+    let said = dead_lettered.done("replay", &arguments);
     // The event that never became a record is published too, unchanged.
     assert!(said.ends_with("4 published, 0 failed, 0 left out\n"), "{said}");
-    let mut reader = parked.bed.reader(&["mended"]);
+    let mut reader = dead_lettered.bed.reader(&["mended"]);
     let records = reader.exactly(4);
     for record in records {
         assert_eq!(
@@ -392,45 +400,54 @@ fn letters_go_elsewhere_with_other_headers_where_that_is_said() {
         assert_eq!(record.header("tailpost-dlq-reason"), None);
     }
     assert_eq!(records[0].key_text(), Some("a"));
-    let unknown = parked.run("replay", &["--all", "--again", "--limit", "1", "--to", "not a topic"]);
+    let unknown = dead_lettered.run("replay", &["--all", "--again", "--limit", "1", "--to", "not a topic"]);
     assert_eq!(unknown.code, 1, "{unknown:?}");
 }
 
 #[test]
 fn letters_of_a_file_are_purged_by_filter_and_only_when_that_is_meant() {
-    let parked = Parked::in_file();
-    let ids = parked.ids(&[]);
-    fails(&parked.run("purge", &[]), 2, "--all");
-    fails(&parked.run("purge", &["--all"]), 2, "--yes");
-    assert_eq!(parked.done("purge", &["--all", "--dry-run"]), "4 would be purged\n");
-    assert_eq!(parked.done("purge", &["--pipeline", "another", "--yes"]), "0 purged\n");
-    assert_eq!(parked.ids(&[]), ids);
-    assert_eq!(parked.done("purge", &["--event-type", "placed", "--yes"]), "3 purged\n");
-    assert_eq!(parked.ids(&[]), ids[1..2]);
-    assert_eq!(parked.done("purge", &["--all", "--yes"]), "1 purged\n");
-    assert_eq!(parked.done("stats", &[]).lines().next(), Some("dead letters 0"));
+    let dead_lettered = DeadLettered::in_file();
+    let ids = dead_lettered.ids(&[]);
+    fails(&dead_lettered.run("purge", &[]), 2, "--all");
+    fails(&dead_lettered.run("purge", &["--all"]), 2, "--yes");
+    assert_eq!(
+        dead_lettered.done("purge", &["--all", "--dry-run"]),
+        "4 would be purged\n"
+    );
+    assert_eq!(
+        dead_lettered.done("purge", &["--pipeline", "another", "--yes"]),
+        "0 purged\n"
+    );
+    assert_eq!(dead_lettered.ids(&[]), ids);
+    assert_eq!(
+        dead_lettered.done("purge", &["--event-type", "placed", "--yes"]),
+        "3 purged\n"
+    );
+    assert_eq!(dead_lettered.ids(&[]), ids[1..2]);
+    assert_eq!(dead_lettered.done("purge", &["--all", "--yes"]), "1 purged\n");
+    assert_eq!(dead_lettered.done("stats", &[]).lines().next(), Some("dead letters 0"));
 }
 
 #[test]
 fn a_topic_is_purged_as_a_whole_or_up_to_a_time() {
-    let parked = Parked::in_topic();
+    let dead_lettered = DeadLettered::in_topic();
     fails(
-        &parked.run("purge", &["--event-type", "placed", "--yes"]),
+        &dead_lettered.run("purge", &["--event-type", "placed", "--yes"]),
         2,
         "retention.ms",
     );
-    fails(&parked.run("purge", &["--all"]), 2, "--yes");
-    assert_eq!(parked.done("purge", &["--until", "1h", "--yes"]), "0 purged\n");
-    assert_eq!(parked.ids(&[]).len(), 4);
-    let list: Value = serde_json::from_str(&parked.done("list", &["--json"])).unwrap();
+    fails(&dead_lettered.run("purge", &["--all"]), 2, "--yes");
+    assert_eq!(dead_lettered.done("purge", &["--until", "1h", "--yes"]), "0 purged\n");
+    assert_eq!(dead_lettered.ids(&[]).len(), 4);
+    let list: Value = serde_json::from_str(&dead_lettered.done("list", &["--json"])).unwrap();
     let third = list[2]["parked_at"].as_str().unwrap().to_owned();
     let earlier = |letter: &&Value| letter["parked_at"].as_str() < Some(&third);
     let before = list.as_array().unwrap().iter().filter(earlier).count();
-    let purged = parked.done("purge", &["--until", &third, "--yes"]);
+    let purged = dead_lettered.done("purge", &["--until", &third, "--yes"]);
     assert_eq!(purged, format!("{before} purged\n"));
-    assert_eq!(parked.ids(&[]).len(), 4 - before);
-    parked.done("purge", &["--all", "--yes"]);
-    assert_eq!(parked.ids(&[]).len(), 0);
+    assert_eq!(dead_lettered.ids(&[]).len(), 4 - before);
+    dead_lettered.done("purge", &["--all", "--yes"]);
+    assert_eq!(dead_lettered.ids(&[]).len(), 0);
 }
 
 #[test]
@@ -459,23 +476,23 @@ fn without_a_place_or_its_server_it_is_said_what_is_missing() {
 
 #[test]
 fn a_target_that_does_not_answer_ends_the_replay_and_marks_nothing() {
-    let mut parked = Parked::in_file();
-    let target = parked.http.as_ref().unwrap();
+    let mut dead_lettered = DeadLettered::in_file();
+    let target = dead_lettered.http.as_ref().unwrap();
     target.behave(|_, _| Answer::Hold);
-    let ended = parked.run("replay", &["--all", "--timeout", "300ms"]);
+    let ended = dead_lettered.run("replay", &["--all", "--timeout", "300ms"]);
     fails(&ended, 1, "the target did not answer within");
     assert!(
         ended.stdout.ends_with("0 published, 1 failed, 0 left out\n"),
         "{ended:?}"
     );
-    assert_eq!(parked.ids(&["--replayed", "no"]).len(), 4);
+    assert_eq!(dead_lettered.ids(&["--replayed", "no"]).len(), 4);
     target.let_go();
     target.behave(|_, _| Answer::Status(401));
-    fails(&parked.run("replay", &["--all"]), 1, "answers 401");
-    parked.relay.sigterm();
-    assert_eq!(parked.relay.wait_exit(DEADLINE), 0);
+    fails(&dead_lettered.run("replay", &["--all"]), 1, "answers 401");
+    dead_lettered.relay.sigterm();
+    assert_eq!(dead_lettered.relay.wait_exit(DEADLINE), 0);
     // A replay also works while the pipeline is stopped.
-    parked.mend();
-    let said = parked.done("replay", &["--reason", "permanent_failure"]);
+    dead_lettered.mend();
+    let said = dead_lettered.done("replay", &["--reason", "permanent_failure"]);
     assert!(said.ends_with("3 published, 0 failed, 0 left out\n"), "{said}");
 }

@@ -70,17 +70,17 @@ fn sigkill_in_the_middle_of_transactions_loses_and_doubles_nothing(db: Db) {
         messages: 30_000,
         batch: 20,
     };
-    let lives = 8;
+    let runs = 8;
     relay.start();
     relay.wait_ready();
     let mut load = Load::start_held(&bed, plan);
-    for life in 1..=lives {
-        load.allow(plan.messages / lives);
-        if life == lives / 2 {
+    for run in 1..=runs {
+        load.allow(plan.messages / runs);
+        if run == runs / 2 {
             load.add_transaction(30_000);
         }
-        let enough = rand::rng().random_range(0..plan.messages / lives);
-        eventually(DEADLINE, &format!("{enough} published in life {life}"), || {
+        let enough = rand::rng().random_range(0..plan.messages / runs);
+        eventually(DEADLINE, &format!("{enough} published in run {run}"), || {
             relay.published() >= enough
         });
         relay.sigkill();
@@ -145,10 +145,10 @@ over_each!(a_transaction_that_is_cut_short_by_a_stop_is_committed_and_the_next_s
 fn a_transaction_that_is_cut_short_by_a_stop_is_committed_and_the_next_start_goes_on_behind_it(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&pipeline("", ""));
-    for life in 0..3 {
+    for run in 0..3 {
         relay.start();
         relay.wait_ready();
-        emit(&bed, &life.to_string());
+        emit(&bed, &run.to_string());
         relay.wait_published(1);
         relay.sigterm();
         assert_eq!(relay.wait_exit(DEADLINE), 0);

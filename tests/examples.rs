@@ -66,9 +66,9 @@ fn datasets_are_published_masked_and_held_against_their_rules() {
     ] {
         assert_eq!(record.header(name), Some(expected), "{name}");
     }
-    let ledger = relay.state_dir().join("audit/datasets.jsonl");
-    let lines: Vec<Value> = fs::read_to_string(&ledger)
-        .expect("the ledger")
+    let audit_log = relay.state_dir().join("audit/datasets.jsonl");
+    let lines: Vec<Value> = fs::read_to_string(&audit_log)
+        .expect("the audit log")
         .lines()
         .map(|line| serde_json::from_str(line).expect("JSON"))
         .collect();
@@ -76,7 +76,7 @@ fn datasets_are_published_masked_and_held_against_their_rules() {
     assert_eq!(of("status"), ["published", "dead_letter", "dead_letter"].map(Some));
     assert_eq!(of("care_label"), [Some("internal"), None, Some("internal")]);
     assert_eq!(lines[0]["dataset_id"], "sales.daily");
-    let verified = tailpost(["ledger".as_ref(), "verify".as_ref(), ledger.as_os_str()]);
+    let verified = tailpost(["ledger".as_ref(), "verify".as_ref(), audit_log.as_os_str()]);
     assert_eq!(verified.code, 0, "{verified:?}");
 
     let mut reader = bed.reader(&["dead"]);

@@ -1,9 +1,9 @@
 //! Kills the relay between each two steps of send, ack, save and confirm, or of send, commit and ack. Nothing is lost,
 //! order is kept, and no event before the checkpoint is repeated. In exactly-once mode, no event at all is repeated.
 
-use crate::support::lives::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
+use crate::support::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, over_each};
 
 /// Failpoints, each with the number of the hit that kills. The first hits occur during the start, later ones under
@@ -53,12 +53,12 @@ fn killed_between_send_ack_save_and_confirm_it_repeats_only_what_was_not_saved(d
     let bed = Bed::new(db);
     let mut starts = Vec::new();
     let mut before = None;
-    let committed = killed_at_each(&bed, ANY_OUTBOX, &points, |life, relay| match life {
-        Life::Begins => {
+    let committed = killed_at_each(&bed, ANY_OUTBOX, &points, |run, relay| match run {
+        ProcessRun::Begins => {
             before = confirmed(&bed);
             starts.push(Start::of_next(&bed, relay));
         }
-        Life::Killed(point) => assert_killed_at(point, &bed, relay, starts.last().expect("this life's"), before),
+        ProcessRun::Killed(point) => assert_killed_at(point, &bed, relay, starts.last().expect("this run's"), before),
     });
     let mut reader = bed.reader(&["events"]);
     let records = reader.all();
@@ -80,7 +80,7 @@ fn exactly_once_killed_between_send_commit_and_ack_it_repeats_nothing(db: Db) {
 }
 
 /// The stage that a run of the relay has reached.
-enum Life<'a> {
+enum ProcessRun<'a> {
     /// The run is about to start.
     Begins,
     /// The run was killed at this failpoint.
@@ -88,7 +88,12 @@ enum Life<'a> {
 }
 
 /// Kills one run after another at these failpoints under load, and lets the last run drain. Calls `look` between runs.
-fn killed_at_each(bed: &Bed, pipeline: &str, points: &[&str], mut look: impl FnMut(Life<'_>, &Relay)) -> Committed {
+fn killed_at_each(
+    bed: &Bed,
+    pipeline: &str,
+    points: &[&str],
+    mut look: impl FnMut(ProcessRun<'_>, &Relay),
+) -> Committed {
     bed.kafka.create_topic(&bed.events(), 4, &[]);
     let mut relay = bed.relay(pipeline);
     // PostgreSQL keeps no log for a slot that does not exist yet.
@@ -97,7 +102,7 @@ fn killed_at_each(bed: &Bed, pipeline: &str, points: &[&str], mut look: impl FnM
     relay.sigkill();
     let load = Load::start_held(bed, PLAN);
     for point in points {
-        look(Life::Begins, &relay);
+        look(ProcessRun::Begins, &relay);
         relay.arm(Some(point));
         relay.start();
         eventually(DEADLINE, &format!("killed at {point}"), || {
@@ -105,11 +110,11 @@ fn killed_at_each(bed: &Bed, pipeline: &str, points: &[&str], mut look: impl FnM
             !relay.runs()
         });
         relay.wait_killed();
-        look(Life::Killed(point), &relay);
+        look(ProcessRun::Killed(point), &relay);
     }
     load.allow(PLAN.messages);
     let committed = load.finish();
-    look(Life::Begins, &relay);
+    look(ProcessRun::Begins, &relay);
     relay.arm(None);
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);

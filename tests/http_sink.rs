@@ -128,8 +128,8 @@ fn a_target_that_misbehaves_gets_it_again_until_it_has_it() {
     relay.wait_ready();
 }
 
-over_each!(what_the_target_does_not_take_is_parked_with_why_and_the_rest_goes_on);
-fn what_the_target_does_not_take_is_parked_with_why_and_the_rest_goes_on(db: Db) {
+over_each!(what_the_target_does_not_take_is_dead_lettered_with_why_and_the_rest_goes_on);
+fn what_the_target_does_not_take_is_dead_lettered_with_why_and_the_rest_goes_on(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| match request.text() {
         "1" => Answer::Full(422, String::new(), "no such field".to_owned()),

@@ -119,13 +119,13 @@ fn an_outage_costs_no_large_event_but_a_lowered_limit_is_noticed() {
     relay.start_ready();
     bed.app().emit(&small(1));
     relay.wait_published(1);
-    for (options, published, parked) in [(roomy, 3, 0), (&*format!("{roomy} {LIMIT}"), 4, 1)] {
+    for (options, published, dead_lettered) in [(roomy, 3, 0), (&*format!("{roomy} {LIMIT}"), 4, 1)] {
         broker.down();
         bed.app().emit_all(&[noise(1_500_000), small(2)]).unwrap();
         relay.wait_not_ready("no Kafka broker answers");
         broker.restart_with(options);
         eventually(DEADLINE, "both events are settled", || {
-            relay.published() >= published && errors(&relay).len() == parked
+            relay.published() >= published && errors(&relay).len() == dead_lettered
         });
         relay.wait_ready();
     }

@@ -19,7 +19,7 @@ fn the_broker_decides_on_the_size_of_a_record() {
     relay.start_ready();
     for (count, length) in (1..).zip([1_500_000, 2_500_000, 1]) {
         bed.app().emit(&Event::of("1".repeat(length)));
-        eventually(DEADLINE, "the event is published or parked", || {
+        eventually(DEADLINE, "the event is published or dead-lettered", || {
             relay.published() + relay.letters("dead.sqlite").len() as u64 == count
         });
     }

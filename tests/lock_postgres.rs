@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
 
 /// A source during the first connection of a session.
-struct Life {
+struct ProcessRun {
     running: JoinHandle<(Result<(), SourceError>, LogChannel)>,
     answer: Option<CheckpointAnswer>,
     batches: mpsc::Receiver<LogBatch>,
@@ -52,7 +52,7 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
     PostgresSource::new(Arc::new(source.as_ref().clone()), options, Default::default())
 }
 
-fn begin(runtime: &Runtime, pipeline: &Pipeline) -> Life {
+fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
     let (question, answer) = CheckpointQuestion::new();
     let (sender, batches) = mpsc::channel(100);
     let (confirmed_sender, confirmed) = watch::channel(None);
@@ -64,7 +64,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> Life {
         claim: Claim::Ask(question),
         view: SourceView::new(tailpost::relay::status_of(pipeline)),
     };
-    Life {
+    ProcessRun {
         running: connect(runtime, pipeline, log),
         answer: Some(answer),
         batches,
@@ -86,7 +86,7 @@ fn connect(
     })
 }
 
-impl Life {
+impl ProcessRun {
     fn wait_asked(&self, runtime: &Runtime) {
         let answer = self.answer.as_ref().expect("not answered yet");
         let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.asked()).await });
@@ -201,34 +201,34 @@ fn from_wherever_it_is_told_to_begin_exactly_the_rest_comes_though_the_server_be
 
     for (done, (_, behind)) in (1..).zip(&events).take(6) {
         eventually(DEADLINE, "the slot free", || bed.active_pid().is_none());
-        let mut life = begin(&runtime, &pipeline);
-        life.wait_asked(&runtime);
-        life.answer(Some(behind.clone()));
-        let rest = life.events(&runtime, 7 - done);
+        let mut run = begin(&runtime, &pipeline);
+        run.wait_asked(&runtime);
+        run.answer(Some(behind.clone()));
+        let rest = run.events(&runtime, 7 - done);
         assert_eq!(rest, events[done..], "behind {behind}");
-        life.abandon(&runtime);
+        run.abandon(&runtime);
     }
 }
 
 #[test]
-fn a_connection_that_is_lost_before_the_answer_ends_the_life_and_no_other_takes_that_answer() {
+fn a_connection_that_is_lost_before_the_answer_ends_the_session_and_no_other_takes_that_answer() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     make_slot(&bed);
     let pipeline = pipeline(&bed, OUTBOX);
-    let mut life = begin(&runtime, &pipeline);
-    life.wait_asked(&runtime);
+    let mut run = begin(&runtime, &pipeline);
+    run.wait_asked(&runtime);
     bed.admin()
         .execute("SELECT pg_terminate_backend($1)", &[&bed.active_pid().unwrap()])
         .unwrap();
-    let (ended, log) = life.ended(&runtime);
+    let (ended, log) = run.ended(&runtime);
     let error = ended.expect_err("the lock was lost");
     assert!(matches!(error, SourceError::TakenOver(_)), "{error}");
     eventually(DEADLINE, "the slot free", || bed.active_pid().is_none());
 
-    life.answer(None);
-    life.running = connect(&runtime, &pipeline, log);
-    let error = life.ended(&runtime).0.expect_err("another may have been there");
+    run.answer(None);
+    run.running = connect(&runtime, &pipeline, log);
+    let error = run.ended(&runtime).0.expect_err("another may have been there");
     assert!(matches!(error, SourceError::TakenOver(_)), "{error}");
     eventually(DEADLINE, "the slot free", || bed.active_pid().is_none());
 }
@@ -238,15 +238,15 @@ fn a_missing_slot_is_made_after_the_answer() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     let pipeline = pipeline(&bed, OUTBOX);
-    let mut life = begin(&runtime, &pipeline);
-    life.wait_asked(&runtime);
+    let mut run = begin(&runtime, &pipeline);
+    run.wait_asked(&runtime);
     assert_eq!(bed.confirmed(), None, "there is no slot yet");
-    life.answer(None);
+    run.answer(None);
     // The slot is active from the start of its creation, but has a confirmed position only when it is complete.
     eventually(DEADLINE, "the slot made", || bed.confirmed().is_some());
     bed.app().emit("outbox", "0");
-    assert_eq!(life.events(&runtime, 1)[0].0, "0");
-    life.abandon(&runtime);
+    assert_eq!(run.events(&runtime, 1)[0].0, "0");
+    run.abandon(&runtime);
 }
 
 #[test]
@@ -254,11 +254,11 @@ fn a_slot_that_another_instance_made_meanwhile_is_a_reason_to_ask_anew() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     let pipeline = pipeline(&bed, OUTBOX);
-    let mut life = begin(&runtime, &pipeline);
-    life.wait_asked(&runtime);
+    let mut run = begin(&runtime, &pipeline);
+    run.wait_asked(&runtime);
     make_slot(&bed);
-    life.answer(None);
-    let error = life.ended(&runtime).0.expect_err("the slot is another's");
+    run.answer(None);
+    let error = run.ended(&runtime).0.expect_err("the slot is another's");
     assert!(matches!(error, SourceError::TakenOver(_)), "{error}");
     // The next session finds the slot.
     let next = begin(&runtime, &pipeline);

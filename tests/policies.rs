@@ -347,7 +347,7 @@ fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
     let count = reader.records.len();
     // The search has ended: later records are sent in batches again.
     let restarts = relay.metric("tailpost_restarts_total", &[]);
-    assert!(restarts <= 6.0, "{restarts} lives for one culprit");
+    assert!(restarts <= 6.0, "{restarts} sessions for one culprit");
     let published = relay.published();
     write(&bed, &(0..COUNT).map(good).collect::<Vec<_>>());
     relay.wait_published(published + COUNT as u64);

@@ -366,7 +366,7 @@ fn a_position_moves_to_kafka_and_back_and_nothing_is_lost_or_repeated(db: Db) {
     let mut relay = bed.relay(ANY_OUTBOX);
     let mut reader = bed.reader(&["events"]);
     let mut count = 0;
-    let mut life = |relay: &mut Relay| {
+    let mut run = |relay: &mut Relay| {
         count += 1;
         relay.start();
         relay.wait_ready();
@@ -376,9 +376,9 @@ fn a_position_moves_to_kafka_and_back_and_nothing_is_lost_or_repeated(db: Db) {
         assert_eq!(relay.wait_exit(DEADLINE), 0);
         reader.exactly(count);
     };
-    life(&mut relay);
+    run(&mut relay);
     let early = done(&relay, "", "export", &["--store", "file"]);
-    life(&mut relay);
+    run(&mut relay);
 
     relay.rewrite(&bed.fill(&kept_in_kafka(false)));
     relay.fails();
@@ -398,11 +398,11 @@ fn a_position_moves_to_kafka_and_back_and_nothing_is_lost_or_repeated(db: Db) {
         "{imported}"
     );
     assert!(!relay.checkpoint_file().exists());
-    life(&mut relay);
+    run(&mut relay);
     assert_ne!(done(&relay, "", "export", &[]), exported);
 
     relay.rewrite(&bed.fill(&kept_in_kafka(true)));
-    life(&mut relay);
+    run(&mut relay);
     let shown: Value = serde_json::from_str(&done(&relay, "", "show", &["--json"])).unwrap();
     assert_eq!(
         shown["store"],
@@ -413,7 +413,7 @@ fn a_position_moves_to_kafka_and_back_and_nothing_is_lost_or_repeated(db: Db) {
     relay.rewrite(&bed.fill(ANY_OUTBOX));
     done(&relay, &exported, "import", &[]);
     assert_eq!(done(&relay, "", "export", &[]), exported);
-    life(&mut relay);
+    run(&mut relay);
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn update(record: &str, number: u32) -> Event {
 
 #[test]
 #[ignore = "fetches RDF4J: make test-targets"]
-fn updates_of_a_record_are_done_in_order_and_a_malformed_one_is_parked() {
+fn updates_of_a_record_are_done_in_order_and_a_malformed_one_is_dead_lettered() {
     let mut server = JavaServer::rdf4j();
     let bed = Bed::new(Db::Postgres);
     let mut relay = relay(&bed, &server, &[]);

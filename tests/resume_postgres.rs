@@ -297,8 +297,8 @@ fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit()
         ))
         .unwrap();
     }
-    for life in 0..3 {
-        app.emit("outbox", &format!(r#"{{"payload": {life}}}"#));
+    for run in 0..3 {
+        app.emit("outbox", &format!(r#"{{"payload": {run}}}"#));
         relay.wait_settled(1);
         let end: Lsn = app
             .query_one("SELECT pg_current_wal_flush_lsn()::text", &[])

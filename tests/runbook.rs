@@ -140,7 +140,7 @@ fn each_command_of_the_runbook_does_what_it_is_for() {
     let mut app = App::Mysql(bed.app());
     app.emit(&Event::of("1").key("1"));
     // Rows of other tests' tables are received too, so the count of settled events proves nothing.
-    eventually(DEADLINE, "the event is parked", || {
+    eventually(DEADLINE, "the event is dead-lettered", || {
         relay.dead_lettered("max_retries_exceeded") == 1
     });
     target.behave(|_, _| Answer::Status(200));

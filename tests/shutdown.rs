@@ -13,7 +13,7 @@ fn sigterm_under_load_loses_and_doubles_nothing(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 4, &[]);
     let mut relay = bed.relay(ANY_OUTBOX);
-    let lives = 5;
+    let runs = 5;
     let plan = Plan {
         connections: 4,
         keys: 200,
@@ -24,14 +24,14 @@ fn sigterm_under_load_loses_and_doubles_nothing(db: Db) {
     // PostgreSQL's slot is created at the first start. Only later writes are promised to arrive.
     relay.wait_ready();
     let load = Load::start_held(&bed, plan);
-    for life in 1..=lives {
-        load.allow(plan.messages / lives);
-        let enough = rand::rng().random_range(1..plan.messages / lives);
+    for run in 1..=runs {
+        load.allow(plan.messages / runs);
+        let enough = rand::rng().random_range(1..plan.messages / runs);
         eventually(DEADLINE, "some published", || relay.published() >= enough);
         relay.sigterm();
         assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
         assert!(!relay.log().contains("drain_timeout"), "{}", relay.log());
-        if life < lives {
+        if run < runs {
             relay.start();
             relay.wait_ready();
         }

@@ -76,7 +76,7 @@ fn wait_indexed(solr: &JavaServer, records: u32, rows: u32) {
     });
 }
 
-fn a_refused_document_is_parked_and_its_record_goes_on(db: Db) {
+fn a_refused_document_is_dead_lettered_and_its_record_goes_on(db: Db) {
     let solr = JavaServer::solr();
     let bed = Bed::new(db);
     let mut relay = relay(&bed, &core(&solr));
@@ -118,14 +118,14 @@ fn a_refused_document_is_parked_and_its_record_goes_on(db: Db) {
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_refused_document_is_parked_and_its_record_goes_on_from_postgres() {
-    a_refused_document_is_parked_and_its_record_goes_on(Db::Postgres);
+fn a_refused_document_is_dead_lettered_and_its_record_goes_on_from_postgres() {
+    a_refused_document_is_dead_lettered_and_its_record_goes_on(Db::Postgres);
 }
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_refused_document_is_parked_and_its_record_goes_on_from_mysql() {
-    a_refused_document_is_parked_and_its_record_goes_on(Db::Mysql);
+fn a_refused_document_is_dead_lettered_and_its_record_goes_on_from_mysql() {
+    a_refused_document_is_dead_lettered_and_its_record_goes_on(Db::Mysql);
 }
 
 /// At the crash, the acknowledged documents are only in Solr's own log, and not yet visible to searches.

@@ -50,13 +50,13 @@ fn a_killed_instance_comes_back_at_once_though_the_server_may_not_know_yet(db: D
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();
     relay.wait_ready();
-    for life in 1..=5 {
+    for run in 1..=5 {
         publish(&bed, &mut relay, 1);
         bed.wait_done_to_the_end(&relay);
         relay.sigkill();
         relay.start();
         relay.wait_ready();
-        bed.reader(&["events"]).exactly(life);
+        bed.reader(&["events"]).exactly(run);
     }
 }
 

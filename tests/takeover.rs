@@ -7,11 +7,11 @@ use rustix::process::Signal;
 use tailpost::model::position::Position;
 
 use crate::support::any_bed::LogEnd;
-use crate::support::lives::{Start, assert_saved_is_not_repeated};
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::positions::Positions;
 use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
+use crate::support::runs::{Start, assert_saved_is_not_repeated};
 use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
 
 /// The longest time from the death of one instance until the other is ready.

@@ -51,7 +51,7 @@ fn values(bed: &Bed, topic: &str) -> Vec<String> {
 }
 
 #[test]
-fn with_dead_letters_such_an_event_is_parked_and_the_others_go_on() {
+fn with_dead_letters_such_an_event_is_dead_lettered_and_the_others_go_on() {
     let broker = strict_broker();
     for more in ["", ", exactly_once: true"] {
         let bed = bed(&broker);
@@ -114,7 +114,7 @@ fn with_any_other_policy_such_an_event_waits_for_its_topic() {
 }
 
 #[test]
-fn an_event_whose_topic_collides_with_another_is_parked() {
+fn an_event_whose_topic_collides_with_another_is_dead_lettered() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline(", create_topics: {partitions: 1, replication_factor: 1}", ""));
     relay.start_ready();

@@ -190,16 +190,16 @@ fn among(suspects: u64) -> SearchState {
 }
 
 /// Starts a relay that has a dead-letter topic.
-fn start_parking(
+fn start_with_dead_letters(
     errors: ErrorPolicies,
     oversized: OversizedDeadLetter,
     search_state: SearchState,
     script: Script,
 ) -> Bench {
-    start_pipeline(&parking(errors, oversized), search_state, script)
+    start_pipeline(&with_dead_letters(errors, oversized), search_state, script)
 }
 
-fn parking(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> Pipeline {
+fn with_dead_letters(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> Pipeline {
     let dead_letter = DeadLetterConfig {
         place: DeadLetterPlace::Topic("dead".to_owned()),
         oversized,
@@ -437,7 +437,7 @@ async fn a_stop_waits_for_what_is_in_flight_no_longer_than_the_drain_may_take() 
     assert!(bench.acked.borrow().is_none(), "one of the batch was not acked");
 }
 
-const PARK: ErrorPolicies = ErrorPolicies {
+const DEAD_LETTERS: ErrorPolicies = ErrorPolicies {
     invalid: ErrorPolicy::DeadLetter,
     unroutable: ErrorPolicy::DeadLetter,
     rejected: ErrorPolicy::DeadLetter,

@@ -35,7 +35,7 @@ pub struct Relay {
     child: Option<(Child, JoinHandle<()>)>,
     log: Arc<Mutex<Vec<String>>>,
     /// Index of the first log line of the current run.
-    life: usize,
+    run: usize,
     expected_errors: Vec<String>,
     secrets: Vec<String>,
 }
@@ -52,7 +52,7 @@ impl Relay {
             http: free_address(),
             child: None,
             log: Arc::default(),
-            life: 0,
+            run: 0,
             expected_errors: Vec::new(),
             secrets: Vec::new(),
         }
@@ -68,7 +68,7 @@ impl Relay {
             http: free_address(),
             child: None,
             log: Arc::default(),
-            life: 0,
+            run: 0,
             expected_errors: Vec::new(),
             secrets: self.secrets.clone(),
         }
@@ -161,7 +161,7 @@ impl Relay {
     /// Starts a run with more arguments, such as `--once`.
     pub fn start_with(&mut self, arguments: &[&str]) {
         assert!(self.child.is_none(), "it runs already");
-        self.life = self.log.lock().unwrap().len();
+        self.run = self.log.lock().unwrap().len();
         let mut child = Command::new(env!("CARGO_BIN_EXE_tailpost"))
             .arg("run")
             .arg(self.folder.path().join("pipeline.yaml"))
@@ -201,7 +201,7 @@ impl Relay {
 
     /// The log of the current run.
     pub fn log(&self) -> String {
-        self.log.lock().unwrap()[self.life..].join("\n")
+        self.log.lock().unwrap()[self.run..].join("\n")
     }
 
     /// Counts the log lines of all runs that meet the condition.
@@ -238,9 +238,9 @@ impl Relay {
     /// Waits until a log line of the current run contains the text, and returns that line.
     pub fn wait_log(&mut self, text: &str) -> String {
         let what = format!("a log line with `{text}`");
-        let (log, life) = (Arc::clone(&self.log), self.life);
+        let (log, run) = (Arc::clone(&self.log), self.run);
         let search = move || {
-            log.lock().unwrap()[life..]
+            log.lock().unwrap()[run..]
                 .iter()
                 .find(|line| line.contains(text))
                 .cloned()

@@ -13,7 +13,7 @@ fn audit(keys: &str) -> Audit {
 }
 
 #[test]
-fn a_ledger_has_its_defaults() {
+fn an_audit_log_has_its_defaults() {
     let found = audit("");
     assert_eq!(found.path, PathBuf::from("a.jsonl"));
     assert_eq!((found.max_size, found.keep), (64 * 1024 * 1024, None));
@@ -46,7 +46,7 @@ fn a_line_s_members_are_the_file_s_to_name() {
 }
 
 #[test]
-fn what_a_ledger_cannot_be_is_refused() {
+fn what_an_audit_log_cannot_be_is_refused() {
     for (keys, expected) in [
         ("audit: {}", "audit.path: missing key"),
         ("audit: {path: ''}", "audit.path: expected text that is not empty"),

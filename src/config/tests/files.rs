@@ -126,11 +126,11 @@ fn two_files_with_one_transactional_id_for_one_kafka_are_refused() {
 }
 
 #[test]
-fn two_files_with_one_audit_ledger_are_refused() {
+fn two_files_with_one_audit_log_are_refused() {
     let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, ledger: &str| {
+    let write = |name: &str, audit_log: &str| {
         let text =
-            spec_with(&format!("audit: {{path: {ledger}}}")).replace("name: order-events", &format!("name: {name}"));
+            spec_with(&format!("audit: {{path: {audit_log}}}")).replace("name: order-events", &format!("name: {name}"));
         let path = folder.path().join(format!("{name}.yaml"));
         fs::write(&path, text).unwrap();
         path

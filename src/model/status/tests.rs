@@ -125,18 +125,18 @@ fn a_quorum_is_ready_and_as_old_as_the_best_so_many_sinks() {
 #[test]
 fn dead_letters_of_late_are_those_of_all_sinks() {
     let status = of_three();
-    let parked = |count| Progress {
+    let dead_lettered = |count| Progress {
         settled: Settled {
             dead_lettered: [(DeadLetterReason::PoisonMessage, count)].into(),
             ..Settled::default()
         },
         ..Progress::default()
     };
-    status.settled(&parked(7));
+    status.settled(&dead_lettered(7));
     assert_eq!(status.snapshot().dead_letters_of_late, 0, "nobody asked");
     status.watch_dead_letters(Duration::from_secs(3600));
-    status.settled(&parked(1));
-    status.further_sinks()[1].settled(&parked(2));
+    status.settled(&dead_lettered(1));
+    status.further_sinks()[1].settled(&dead_lettered(2));
     assert_eq!(status.snapshot().dead_letters_of_late, 3);
 }
 

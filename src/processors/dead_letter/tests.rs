@@ -45,7 +45,7 @@ fn error(mut chain: Chain, event: ChangeEvent) -> ProcessError {
     chain.process(event).expect_err("an error")
 }
 
-fn parked(chain: Chain, event: ChangeEvent) -> Record {
+fn dead_lettered(chain: Chain, event: ChangeEvent) -> Record {
     let error = error(chain, event);
     letters(OversizedDeadLetter::Halt)
         .of_event(&error, now())
@@ -110,7 +110,7 @@ fn own(letter: &Record) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn a_record_is_parked_with_its_bytes_and_headers_and_why() {
+fn a_record_is_dead_lettered_with_its_bytes_and_headers_and_why() {
     let letter = of_record(record());
     assert_eq!(letter.partition, None, "that of another topic");
     assert_eq!(&*letter.topic, "events.dead");
@@ -138,7 +138,7 @@ fn a_record_is_parked_with_its_bytes_and_headers_and_why() {
 }
 
 #[test]
-fn a_tombstone_is_parked_as_one() {
+fn a_tombstone_is_dead_lettered_as_one() {
     let letter = of_record(Record {
         value: None,
         key: None,
@@ -148,7 +148,7 @@ fn a_tombstone_is_parked_as_one() {
 }
 
 #[test]
-fn a_message_is_parked_whole_with_all_that_could_be_told() {
+fn a_message_is_dead_lettered_whole_with_all_that_could_be_told() {
     let content = "{\"id\": \"7f\",\"aggregate_id\":42, \"event_type\":\"Created\",\"trace\":\"t\",\"payload\":{}}";
     let config = pipeline::Outbox {
         default_topic: None,
@@ -156,7 +156,7 @@ fn a_message_is_parked_whole_with_all_that_could_be_told() {
         additional_headers: vec![("x-trace".to_owned(), "trace".to_owned())],
         ..outbox()
     };
-    let letter = parked(only(config), message(content));
+    let letter = dead_lettered(only(config), message(content));
     assert_eq!(value(&letter), content);
     assert_eq!(letter.key.as_deref(), Some(&b"42"[..]));
     assert_eq!(letter.timestamp_ms, 1_700_000_000_123);
@@ -193,7 +193,7 @@ fn what_lacks_a_field_still_tells_where_it_should_have_gone() {
         topic: Some(rule("orders.${event_type}")),
         ..outbox()
     };
-    let letter = parked(only(config), message(r#"{"event_type":"Created","aggregate_id":1}"#));
+    let letter = dead_lettered(only(config), message(r#"{"event_type":"Created","aggregate_id":1}"#));
     assert_eq!(header(&letter, "tailpost-dlq-detail"), Some("invalid"));
     assert_eq!(header(&letter, "tailpost-dlq-reason"), Some("poison_message"));
     assert_eq!(header(&letter, "tailpost-dlq-topic"), Some("orders.Created"));
@@ -209,7 +209,7 @@ fn what_strict_asks_for_in_vain_is_a_schema_that_does_not_hold() {
         ..outbox()
     };
     for content in ["{\"payload\":1,\"aggregate_id\":1}", "\0\u{ff}no object"] {
-        let letter = parked(only(config()), message(content));
+        let letter = dead_lettered(only(config()), message(content));
         assert_eq!(value(&letter), content);
         assert_eq!(header(&letter, "tailpost-dlq-reason"), Some("schema_validation_failed"));
         assert_eq!(header(&letter, "tailpost-dlq-detail"), Some("invalid"));
@@ -225,7 +225,7 @@ fn a_field_that_is_no_text_leaves_the_other_fields_in_the_headers() {
         ..outbox()
     };
     let content = r#"{"aggregate_type":"\ud800","aggregate_id":1,"event_type":"E","payload":1}"#;
-    let letter = parked(only(config), message(content));
+    let letter = dead_lettered(only(config), message(content));
     assert_eq!(header(&letter, "tailpost-dlq-detail"), Some("invalid"));
     assert_eq!(header(&letter, "df-aggregate-type"), None);
     assert_eq!(
@@ -241,7 +241,7 @@ fn a_message_that_no_processor_takes_has_an_id_of_its_place() {
         tables: vec![pattern("orders")],
         ..outbox()
     };
-    let letter = parked(only(config), message_to("payments", &b"\xff\0"[..]));
+    let letter = dead_lettered(only(config), message_to("payments", &b"\xff\0"[..]));
     assert_eq!(letter.value.as_deref(), Some(&b"\xff\0"[..]));
     assert_eq!(letter.key, None);
     assert_eq!(header(&letter, "tailpost-dlq-prefix"), Some("payments"));
@@ -250,7 +250,7 @@ fn a_message_that_no_processor_takes_has_an_id_of_its_place() {
 }
 
 #[test]
-fn an_outbox_row_is_parked_as_an_object_whatever_its_bytes() {
+fn an_outbox_row_is_dead_lettered_as_an_object_whatever_its_bytes() {
     let not_text = || Value::Text(Bytes::from_static(b"a\xff"));
     let row = outbox_row(&[
         ("id", ColumnKind::Uuid, text("7f")),
@@ -262,7 +262,7 @@ fn an_outbox_row_is_parked_as_an_object_whatever_its_bytes() {
         ("none", ColumnKind::Text, Value::Null),
         ("absent", ColumnKind::Text, Value::Absent),
     ]);
-    let letter = parked(only(outbox()), row);
+    let letter = dead_lettered(only(outbox()), row);
     assert_eq!(
         value(&letter),
         r#"{"id":"7f","aggregate_id":"42","aggregate_type":"\\x61ff","number":18446744073709551615,"payload":{"a": 1.50, "a": null},"data":"\\x00ff","none":null}"#
@@ -274,7 +274,7 @@ fn an_outbox_row_is_parked_as_an_object_whatever_its_bytes() {
 }
 
 #[test]
-fn an_ordinary_row_is_parked_in_its_envelope() {
+fn an_ordinary_row_is_dead_lettered_in_its_envelope() {
     let table = table("orders", &[("id", ColumnKind::Integer), ("note", ColumnKind::Text)]);
     let values = |note| Some(vec![text("1"), note]);
     let not_text = Value::Text(Bytes::from_static(b"\xff"));
@@ -286,7 +286,7 @@ fn an_ordinary_row_is_parked_in_its_envelope() {
         before_and_after.0,
         before_and_after.1,
     );
-    let letter = parked(chain(vec![], &sink(Some("cdc.${note}"), None)), event);
+    let letter = dead_lettered(chain(vec![], &sink(Some("cdc.${note}"), None)), event);
     let head = r#"{"before":{"id":1,"note":"old"},"after":{"id":1,"note":"\\xff"},"source":{"#;
     assert!(value(&letter).starts_with(head), "{}", value(&letter));
     assert!(value(&letter).ends_with(r#""op":"u","ts_ms":1700000000123}"#));
@@ -303,7 +303,7 @@ fn an_error_quotes_nothing_of_the_event_and_is_bounded() {
         ..outbox()
     };
     let content = r#"{"event_type":"secret topic!","aggregate_id":"secret","payload":"secret"}"#;
-    let letter = parked(only(config), message_to(&"é".repeat(5000), content));
+    let letter = dead_lettered(only(config), message_to(&"é".repeat(5000), content));
     let error = header(&letter, "tailpost-dlq-error").unwrap();
     assert!(!error.contains("secret"), "{error}");
     assert!((1000..=1024).contains(&error.len()) && error.ends_with("é…"), "{error}");
@@ -321,7 +321,7 @@ fn oversized(origin: Origin) -> ProcessError {
 }
 
 #[test]
-fn of_discarded_bytes_only_a_stub_can_be_parked() {
+fn of_discarded_bytes_only_a_stub_can_be_dead_lettered() {
     let error = oversized(Origin::Prefix("outbox".to_owned()));
     let halted = letters(OversizedDeadLetter::Halt).of_event(&error, now());
     assert_eq!(halted, Err(DeadLetterError::Discarded));
@@ -409,7 +409,16 @@ fn a_stub_of_a_tombstone_has_a_size_and_no_hash() {
 fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
     let mut letters = letters(OversizedDeadLetter::Stub);
     let invalid = letters
-        .of_event(&error(only(outbox()), message("no JSON")), now())
+        .of_event(
+            &error(
+                only(pipeline::Outbox {
+                    strict: true,
+                    ..outbox()
+                }),
+                message("{}"),
+            ),
+            now(),
+        )
         .unwrap();
     let discarded = letters.of_event(&oversized(Origin::Table("shop.outbox".to_owned())), now());
     let stubs = [invalid.clone(), rejected(record())].map(|letter| letters.stub(letter).unwrap());

@@ -297,7 +297,7 @@ impl World {
         let kind = match (topic, self.log.changes()[change].kind) {
             (Topic::Events, kind) => kind,
             // A stub is small enough.
-            (Topic::DeadLetters, Kind::TooLargeToPark) if header(record, "tailpost-dlq-stub").is_none() => {
+            (Topic::DeadLetters, Kind::TooLargeForDeadLetter) if header(record, "tailpost-dlq-stub").is_none() => {
                 Kind::TooLarge
             }
             (Topic::DeadLetters, _) => Kind::Good,
@@ -310,7 +310,7 @@ impl World {
             producer.waiting = true;
             return Err(NotTaken::NoRoom);
         }
-        if matches!(kind, Kind::TooLarge | Kind::TooLargeToPark) {
+        if matches!(kind, Kind::TooLarge | Kind::TooLargeForDeadLetter) {
             let error = failed(DeliveryErrorKind::Record(RecordFault::TooLarge));
             return Err(NotTaken::Rejected(error));
         }

@@ -316,7 +316,7 @@ impl Driver {
         let mut ahead = world.log.changes()[floor..].iter();
         let halts = |kind| match policy(kind, &policies) {
             Some(ErrorPolicy::Halt) => true,
-            Some(ErrorPolicy::DeadLetter) => kind == Kind::TooLargeToPark && !world.scenario.has_stubs(),
+            Some(ErrorPolicy::DeadLetter) => kind == Kind::TooLargeForDeadLetter && !world.scenario.has_stubs(),
             _ => false,
         };
         if !ahead.any(|change| halts(change.kind)) {

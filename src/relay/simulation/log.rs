@@ -32,7 +32,7 @@ pub(super) enum Kind {
     /// The sink rejects its record permanently.
     TooLarge,
     /// The sink also rejects its dead letter, but accepts a stub.
-    TooLargeToPark,
+    TooLargeForDeadLetter,
     /// The sink first returns the record for a while, and only then finds that its topic is unknown.
     UnknownTopic,
     /// The broker refuses its record, which fails the whole batch.
@@ -189,7 +189,7 @@ impl Log {
                     Kind::Foreign,
                     Kind::Invalid,
                     Kind::TooLarge,
-                    Kind::TooLargeToPark,
+                    Kind::TooLargeForDeadLetter,
                     Kind::UnknownTopic,
                     Kind::Refused,
                 ]),

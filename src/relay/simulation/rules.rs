@@ -17,7 +17,7 @@ pub(super) enum Topic {
 pub(super) struct Rules {
     /// How many times each change's record is durable in the event topic, and in the dead-letter topic.
     published: Vec<u32>,
-    parked: Vec<u32>,
+    dead_lettered: Vec<u32>,
     /// For each key: its good changes in commit order, and how many of them are durable.
     keys: BTreeMap<u64, (Vec<usize>, usize)>,
     /// All changes before this one are settled.
@@ -29,7 +29,7 @@ pub(super) fn policy(kind: Kind, policies: &ErrorPolicies) -> Option<ErrorPolicy
     match kind {
         Kind::Good | Kind::Foreign => None,
         Kind::Invalid => Some(policies.invalid),
-        Kind::TooLarge | Kind::TooLargeToPark | Kind::UnknownTopic | Kind::Refused => Some(policies.rejected),
+        Kind::TooLarge | Kind::TooLargeForDeadLetter | Kind::UnknownTopic | Kind::Refused => Some(policies.rejected),
     }
 }
 
@@ -43,7 +43,7 @@ impl Rules {
         }
         Self {
             published: vec![0; log.changes().len()],
-            parked: vec![0; log.changes().len()],
+            dead_lettered: vec![0; log.changes().len()],
             keys,
             frontier: 0,
         }
@@ -56,7 +56,7 @@ impl Rules {
     pub(super) fn durable(&mut self, log: &Log, number: usize, topic: Topic, once: bool) -> Result<(), String> {
         let counts = match topic {
             Topic::Events => &mut self.published,
-            Topic::DeadLetters => &mut self.parked,
+            Topic::DeadLetters => &mut self.dead_lettered,
         };
         counts[number] += 1;
         let doubled = counts[number] > 1;
@@ -77,7 +77,7 @@ impl Rules {
     }
 
     pub(super) fn is_durable(&self, number: usize) -> bool {
-        self.published[number] > 0 || self.parked[number] > 0
+        self.published[number] > 0 || self.dead_lettered[number] > 0
     }
 
     /// Everything before this change is settled.
@@ -90,7 +90,7 @@ impl Rules {
             let settled = match (change.kind, policy(change.kind, policies)) {
                 (Kind::Foreign, _) | (_, Some(ErrorPolicy::Skip)) => true,
                 (_, None) => self.published[self.frontier] > 0,
-                (_, Some(ErrorPolicy::DeadLetter)) => self.parked[self.frontier] > 0,
+                (_, Some(ErrorPolicy::DeadLetter)) => self.dead_lettered[self.frontier] > 0,
                 (_, Some(ErrorPolicy::Halt)) => false,
             };
             if !settled {
@@ -102,7 +102,7 @@ impl Rules {
 
     /// Number of records that are durable more than once.
     pub(super) fn doubled(&self) -> usize {
-        let counts = self.published.iter().chain(&self.parked);
+        let counts = self.published.iter().chain(&self.dead_lettered);
         counts.filter(|count| **count > 1).count()
     }
 }

@@ -8,7 +8,7 @@ async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
         rejected: vec![("4".to_owned(), RecordFault::TooLarge)],
         ..Script::default()
     };
-    let mut bench = start_parking(PARK, OversizedDeadLetter::Halt, SearchState::default(), script);
+    let mut bench = start_with_dead_letters(DEAD_LETTERS, OversizedDeadLetter::Halt, SearchState::default(), script);
     bench.give(batch(1..=5, Some(2))).await;
     assert_eq!(bench.sent(5).await, ["1", "letter 2", "3", "letter 4", "5"]);
     for seq in [0, 2, 3, 4] {
@@ -24,8 +24,8 @@ async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
     assert_eq!(bench.acked_change().await, None);
     let totals = bench.status.snapshot().totals;
     assert_eq!((totals.received, totals.published, totals.in_flight()), (5, 3, 0));
-    let parked = [("permanent_failure", 1), ("poison_message", 1)];
-    assert_eq!(totals.dead_lettered, parked.into());
+    let dead_lettered = [("permanent_failure", 1), ("poison_message", 1)];
+    assert_eq!(totals.dead_lettered, dead_lettered.into());
 }
 
 /// Runs sessions until one ends for a reason other than a sink failure. Returns the labels that each session sent, and
@@ -40,7 +40,7 @@ async fn sessions(
     let (mut sessions, mut session, mut first) = (Vec::new(), SearchState::default(), 1);
     loop {
         assert!(sessions.len() < 10, "it comes to no end: {sessions:?}");
-        let mut bench = start_parking(errors, oversized, session, Script::default());
+        let mut bench = start_with_dead_letters(errors, oversized, session, Script::default());
         bench.give(batch(first..=3, invalid.then_some(2))).await;
         bench.batches.take();
         let mut answered = 0;
@@ -83,14 +83,14 @@ fn halted(end: RelayEnd) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_record_that_was_refused_in_its_batch_is_dead_lettered_and_the_others_go_on() {
-    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Halt, false, &["2"]).await;
+    let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Halt, false, &["2"]).await;
     assert!(matches!(end, RelayEnd::Drained), "{end:?}");
     assert_eq!(sessions, [vec!["1", "2", "3"], vec!["1", "2"], vec!["letter 2", "3"]]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_that_was_refused_halts_and_is_not_sent_for_ever() {
-    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Halt, false, &["2", "letter 2"]).await;
+    let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Halt, false, &["2", "letter 2"]).await;
     let error = halted(end);
     assert!(
         error.contains("also too large for the dead-letter topic `dead`"),
@@ -104,7 +104,7 @@ async fn a_dead_letter_that_was_refused_halts_and_is_not_sent_for_ever() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_that_was_refused_is_dead_lettered_as_a_stub_where_that_is_wanted() {
-    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Stub, false, &["2", "letter 2"]).await;
+    let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Stub, false, &["2", "letter 2"]).await;
     assert!(matches!(end, RelayEnd::Drained), "{end:?}");
     assert_eq!(
         sessions,
@@ -120,7 +120,7 @@ async fn a_dead_letter_that_was_refused_is_dead_lettered_as_a_stub_where_that_is
 #[tokio::test(start_paused = true)]
 async fn a_stub_that_was_refused_halts() {
     let refuses = ["2", "letter 2", "stub 2"];
-    let (sessions, end) = sessions(PARK, OversizedDeadLetter::Stub, false, &refuses).await;
+    let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Stub, false, &refuses).await;
     let error = halted(end);
     assert!(error.contains("does not even take a stub"), "{error}");
     assert_eq!(sessions.len(), 5, "{sessions:?}");
@@ -129,7 +129,10 @@ async fn a_stub_that_was_refused_halts() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_of_an_invalid_event_that_was_refused_follows_no_policy_of_records() {
     for rejected in [ErrorPolicy::Skip, ErrorPolicy::Halt, ErrorPolicy::DeadLetter] {
-        let errors = ErrorPolicies { rejected, ..PARK };
+        let errors = ErrorPolicies {
+            rejected,
+            ..DEAD_LETTERS
+        };
         let (sessions, end) = sessions(errors, OversizedDeadLetter::Halt, true, &["letter 2"]).await;
         let error = halted(end);
         assert!(
@@ -151,7 +154,7 @@ async fn a_dead_letter_that_its_topic_never_takes_halts_in_its_place() {
             rejected: vec![("letter 2".to_owned(), fault), ("stub 2".to_owned(), fault)],
             ..Script::default()
         };
-        let bench = start_parking(PARK, OversizedDeadLetter::Stub, SearchState::default(), script);
+        let bench = start_with_dead_letters(DEAD_LETTERS, OversizedDeadLetter::Stub, SearchState::default(), script);
         bench.give(batch(1..=3, Some(2))).await;
         bench.sent(1).await;
         bench.acks.acked(Seq(0));

@@ -151,8 +151,8 @@ async fn a_record_that_the_sink_will_never_take_is_rejected_in_its_place() {
 #[tokio::test(start_paused = true)]
 async fn a_culprit_that_was_not_come_to_is_left_to_the_next_session_again() {
     let known = culprit(3, RecordFault::TooLarge);
-    let bench = start_parking(
-        PARK,
+    let bench = start_with_dead_letters(
+        DEAD_LETTERS,
         OversizedDeadLetter::Halt,
         SearchState {
             culprits: vec![known.clone()],

@@ -85,7 +85,7 @@ impl Run {
 
     /// Runs a session that begins after event `from`.
     async fn live(&self, from: u64, search_state: SearchState, mut cut: Option<usize>) -> Session {
-        let pipeline = parking(PARK, OversizedDeadLetter::Halt);
+        let pipeline = with_dead_letters(DEAD_LETTERS, OversizedDeadLetter::Halt);
         let status = crate::relay::status_of(&pipeline);
         let mut bench = start_with(
             &pipeline,
@@ -226,5 +226,5 @@ fn a_record_that_is_the_last_but_few_of_those_searched_is_found_as_fast() {
         leads: false,
     };
     let (_, sessions) = in_paused_time(run.run());
-    assert_eq!(sessions, 4, "in its batch, in its group, alone, and parked");
+    assert_eq!(sessions, 4, "in its batch, in its group, alone, and dead-lettered");
 }

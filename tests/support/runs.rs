@@ -50,15 +50,15 @@ pub fn assert_ids_stay(records: &[Record]) {
 pub fn assert_saved_is_not_repeated(records: &[Record], starts: &[Start]) {
     for record in records {
         let id = record.header("df-event-id").expect("an event id");
-        let life = starts
+        let run = starts
             .iter()
             .rposition(|start| record.offset >= start.ends[&record.partition]);
-        let Some(saved) = life.and_then(|life| starts[life].saved.as_ref()) else {
+        let Some(saved) = run.and_then(|run| starts[run].saved.as_ref()) else {
             continue;
         };
         assert!(
             !Place::of(id).is_done(saved),
-            "{record:?} was saved at {saved} when its life began"
+            "{record:?} was saved at {saved} when its run began"
         );
     }
 }
