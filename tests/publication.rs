@@ -403,7 +403,10 @@ fn a_publication_that_was_made_before_its_slot_is_not_called_younger_for_another
         relay.wait_settled(1);
         relay.sigterm();
         relay.wait_exit(DEADLINE);
-        assert_eq!(relay.count_log("may be younger"), 0, "{}", relay.log());
+        let too_young = "did not exist yet";
+        assert_eq!(relay.count_log(too_young), 0, "{}", relay.log());
+        let findings = relay.checked(0, &[]);
+        assert!(!findings.contains(too_young), "{findings}");
     }
     admin.execute("SELECT pg_drop_replication_slot($1)", &[&other]).unwrap();
 }
