@@ -47,7 +47,10 @@ fn position_set_asks_the_standby_that_the_pipeline_would_read() {
     let set = || relay.command(&["position", "set"], &["--lsn", &place, "--accept-gap"]);
 
     let refused = set();
-    assert!(refused.code != 0 && refused.stderr.contains("is after the end of the server's WAL"), "{refused:?}");
+    assert!(
+        refused.code != 0 && refused.stderr.contains("is after the end of the server's WAL"),
+        "{refused:?}"
+    );
     // The pipeline skips a standby that lacks its slot.
     on_standby
         .execute("SELECT pg_drop_replication_slot($1)", &[&bed.slot])

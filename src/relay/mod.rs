@@ -57,7 +57,7 @@ use crate::config::{Delivery, ErrorPolicies};
 use crate::model::status::PipelineStatus;
 use crate::processors::{Chain, DeadLetters};
 use crate::sinks::{Sink, SinkError};
-use crate::stores::audit::Port;
+use crate::stores::audit::AuditPort;
 
 use failures::Failures;
 use gates::Gates;
@@ -70,7 +70,7 @@ use processing::Processing;
 use search::Search;
 use sending::UnsentRecord;
 use sent_events::SentEvents;
-use transaction::OpenTransaction;
+use transaction::SinkTransaction;
 use window::{InFlightWindow, Unsettled};
 
 pub use halt::HaltError;
@@ -115,7 +115,7 @@ pub struct RelayParts<S> {
     pub delivery: Delivery,
     pub status: Arc<PipelineStatus>,
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
-    pub port: Option<Port>,
+    pub port: Option<AuditPort>,
     /// State of the search for a refused record, from the previous session.
     pub search_state: SearchState,
     /// Number of events that an earlier session already counted as received and that the source will deliver again.
@@ -143,7 +143,7 @@ pub struct Relay<S> {
     sent: SentEvents,
     window: InFlightWindow,
     /// `None` unless the sink delivers exactly once.
-    transaction: Option<OpenTransaction>,
+    transaction: Option<SinkTransaction>,
     policy: Policy,
     failures: Failures,
     search: Search,
@@ -187,7 +187,7 @@ impl<S: Sink> Relay<S> {
             sink_busy: false,
             sent: SentEvents::default(),
             window,
-            transaction: longest_open.map(|limit| OpenTransaction::new(delivery.transaction_interval, limit)),
+            transaction: longest_open.map(|limit| SinkTransaction::new(delivery.transaction_interval, limit)),
             policy: Policy::new(parts.policies, parts.dead_letters, &status),
             failures: Failures::default(),
             search: Search::new(parts.search_state),

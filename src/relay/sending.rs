@@ -12,7 +12,7 @@ use super::intake::ResumePoint;
 use super::news::{News, SentRecord};
 use super::policy::Refusal;
 use super::search::Grouping;
-use super::transaction::OpenTransaction;
+use super::transaction::SinkTransaction;
 
 /// Number of events that the relay handles before it checks for acknowledgements again.
 const TURN: usize = 256;
@@ -42,7 +42,7 @@ impl<S: Sink> Relay<S> {
         if self.failures.has_any() || self.is_commit_held() {
             return false;
         }
-        if self.transaction.as_ref().is_some_and(OpenTransaction::is_over) && !self.sink_busy {
+        if self.transaction.as_ref().is_some_and(SinkTransaction::is_over) && !self.sink_busy {
             self.commit();
         }
         for _ in 0..TURN {
@@ -130,7 +130,7 @@ impl<S: Sink> Relay<S> {
     fn announce(&mut self, unsent: &UnsentRecord) {
         let (seq, record, at) = (self.window.next_seq(), unsent.outgoing.record(), self.intake.at());
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
-        if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(OpenTransaction::has_records)) {
+        if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {
             let id = self.processing.chain.event_id(record);
             self.sent.push(seq, at.clone(), &record.topic, id);
         }

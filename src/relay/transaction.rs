@@ -17,13 +17,13 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const LULL: Duration = Duration::from_millis(10);
 /// A commit may be delayed by the event's age divided by this number, up to [`BACKLOG_INTERVAL`]. Fewer commits clear a
 /// backlog faster: nothing is sent while the brokers finish a commit, and that takes a large share of
-/// [`OpenTransaction::interval`].
+/// [`SinkTransaction::interval`].
 const AGE_PART: u32 = 10;
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a transactional sink since its last commit.
 #[derive(Debug)]
-pub(super) struct OpenTransaction {
+pub(super) struct SinkTransaction {
     interval: Duration,
     /// The longest time that a record may wait for its commit, even in a backlog.
     longest: Duration,
@@ -40,7 +40,7 @@ pub(super) struct OpenTransaction {
     pub(super) held: Option<ResumePoint>,
 }
 
-impl OpenTransaction {
+impl SinkTransaction {
     /// `interval` is how long a transaction collects fresh records under load. `limit` caps the longer wait during a
     /// backlog.
     pub(super) fn new(interval: Duration, limit: Duration) -> Self {
@@ -135,7 +135,7 @@ mod tests {
 
     /// How long a transaction stays open if its first event has this age.
     fn lasts(interval: Duration, limit: Duration, age: Duration) -> Duration {
-        let mut transaction = OpenTransaction::new(interval, limit);
+        let mut transaction = SinkTransaction::new(interval, limit);
         let age_us = i64::try_from(age.as_micros()).unwrap();
         transaction.taken(unix_us() - age_us);
         transaction.due_at().unwrap() - Instant::now()
@@ -164,7 +164,7 @@ mod tests {
             500 * MS,
             "nor more than the sink lets them wait"
         );
-        let mut ahead = OpenTransaction::new(100 * MS, wide);
+        let mut ahead = SinkTransaction::new(100 * MS, wide);
         ahead.taken(i64::MAX);
         assert_eq!(
             ahead.due_at(),

@@ -15,7 +15,7 @@ use crate::model::timer::until;
 use crate::sinks::{Sink, SinkError};
 
 use super::news::News;
-use super::transaction::OpenTransaction;
+use super::transaction::SinkTransaction;
 use super::window::GATHER;
 use super::{Ended, Relay, RelayEnd};
 
@@ -123,7 +123,7 @@ impl<S: Sink> Relay<S> {
 
     /// Whether everything that was sent is settled, and nothing more will be sent.
     fn is_drained(&self, around: &Surroundings<'_>, paused: bool) -> bool {
-        let is_committed = self.transaction.as_ref().is_none_or(OpenTransaction::is_empty);
+        let is_committed = self.transaction.as_ref().is_none_or(SinkTransaction::is_empty);
         let is_settled = self.window.is_empty() && is_committed && self.gates.is_empty();
         // A paused pipeline may stop with unsent events: the next start reads them again.
         let stops_in_pause = paused && around.stop.is_cancelled();

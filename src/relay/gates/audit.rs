@@ -12,7 +12,7 @@ use crate::model::progress::{Fate, Progress};
 use crate::model::record::{About, Record};
 use crate::model::trace::span::{Parent, SpanContext};
 use crate::relay::news::{News, RefusedRecord, SentRecord, SkippedEvent};
-use crate::stores::audit::{AuditEntry, AuditOutcome, Port};
+use crate::stores::audit::{AuditEntry, AuditOutcome, AuditPort};
 
 /// The watermark stops once this many entries are waiting to be written. The in-flight limits then bound the memory
 /// use.
@@ -21,7 +21,7 @@ const MOST_UNWRITTEN: u64 = 4096;
 /// One relay's pending audit entries, and the progress that waits for them to be written.
 #[derive(Debug)]
 pub(super) struct AuditGate {
-    port: Port,
+    port: AuditPort,
     /// Entries of the events in flight, in the order in which the events settle.
     drafts: VecDeque<Draft>,
     /// End position of the last batch. It is needed to turn an event's position into a position to resume from.
@@ -56,7 +56,7 @@ impl Draft {
 }
 
 impl AuditGate {
-    pub(super) fn new(port: Port) -> Self {
+    pub(super) fn new(port: AuditPort) -> Self {
         Self {
             port,
             drafts: VecDeque::new(),

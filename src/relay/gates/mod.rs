@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::model::position::Position;
 use crate::model::progress::Progress;
-use crate::stores::audit::Port;
+use crate::stores::audit::AuditPort;
 use crate::stores::sequences::Sequences;
 
 use super::news::News;
@@ -26,7 +26,7 @@ pub(super) struct Gates {
 }
 
 impl Gates {
-    pub(super) fn new(audit: Option<Port>, sequences: Option<Arc<Sequences>>, window: &InFlightWindow) -> Self {
+    pub(super) fn new(audit: Option<AuditPort>, sequences: Option<Arc<Sequences>>, window: &InFlightWindow) -> Self {
         if audit.is_some() {
             window.keep_tried();
         }

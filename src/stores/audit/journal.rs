@@ -163,13 +163,13 @@ impl Journal {
     }
 
     /// Creates the handle through which one sink's relay submits audit entries during one session.
-    pub(crate) fn port(&self, sink: &str, acks: Acks) -> Option<Port> {
+    pub(crate) fn port(&self, sink: &str, acks: Acks) -> Option<AuditPort> {
         let inner = self.0.as_ref()?;
         let sink = inner.sink(sink);
         let known = sink.furthest().clone();
         // The send fails only if the writer thread has failed, and then nothing can be written anyway.
         let _ = inner.queue.send(AuditJob::Open);
-        Some(Port {
+        Some(AuditPort {
             state: Arc::new(PortState {
                 sink,
                 acks,
@@ -248,7 +248,7 @@ impl Drop for JournalThread {
 
 /// The handle through which one relay submits entries to the audit writer thread.
 #[derive(Debug)]
-pub struct Port {
+pub struct AuditPort {
     state: Arc<PortState>,
     queue: Sender<AuditJob>,
     /// The position up to which events were settled before this session began.
@@ -258,7 +258,7 @@ pub struct Port {
     has_audit_log: bool,
 }
 
-impl Port {
+impl AuditPort {
     /// Whether the event is known to have been settled before this session, which makes it a duplicate.
     pub(crate) fn is_repeated(&self, at: &EventPosition) -> bool {
         self.known.as_ref().is_some_and(|known| known.covers(at))

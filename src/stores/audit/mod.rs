@@ -34,7 +34,7 @@ pub use chain::{Hash, Head};
 pub(crate) use dispatches::DispatchLog;
 pub use entry::{AuditEntry, AuditOutcome};
 pub use files::{full_files, is_in_use, number_of};
-pub use journal::{Journal, Port};
+pub use journal::{AuditPort, Journal};
 pub use log_file::AuditLogError;
 pub(crate) use preflight::preflight;
 pub use verify::{AuditVerifier, LineFault};
