@@ -54,7 +54,7 @@ keys! {
 keys! {
     struct MetadataKeys -> Metadata {
         /// The pipeline's name in its checkpoint, logs and metrics. It has at most 63 characters from `a-z 0-9 . _ -`.
-        /// Two files with the same name are refused.
+        /// Two pipelines with the same name are refused.
         name: String = name().required(),
         /// The owner of the pipeline. It appears in each log line and in the metric `tailpost_pipeline_info`.
         tenant: Option<String> = filled().optional(),

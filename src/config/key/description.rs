@@ -35,7 +35,7 @@ pub(in crate::config) enum Files {
 pub(in crate::config) enum Absent {
     /// The key is required.
     Refused,
-    /// The feature that the key configures is off.
+    /// There is no default to show: the feature is off, or the keys inside have their own defaults.
     Nothing,
     /// The key has this default value.
     Value(Value),

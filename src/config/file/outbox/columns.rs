@@ -26,8 +26,9 @@ keys! {
         /// partition. The event is `rejected` if the topic has no such partition.
         partition: Option<String> = filled().optional(),
         /// The field with more headers, as a JSON object or an `hstore`. Its members become text headers after all
-        /// other headers. A member is left out if its name is already in use. `json_as` decides about objects and
-        /// lists, and `on_null` about nulls. If a name occurs twice, the last value counts, whatever the column's type.
+        /// other headers. A member is left out if its name is already in use. Objects and lists are left out
+        /// unless `json_as` says otherwise, and `on_null` decides about nulls. If a name occurs twice, the last value
+        /// counts, whatever the column's type.
         headers: Option<String> = filled().optional(),
         /// The field with the trace context: a W3C `traceparent`, or Java properties with `traceparent` and
         /// `tracestate`, as in Debezium's `tracingspancontext`. They become headers with these names. Other text is
