@@ -18,14 +18,19 @@ pub(super) fn join(path: &str, name: &str) -> String {
 /// Whether a key's path suggests that the key holds a secret. The key may be one that the user chose.
 pub(super) fn names_secret(path: &str) -> bool {
     let name = path.to_ascii_lowercase();
-    ["password", "secret", "token", "key"]
+    let holds_secrets = [".auth", ".headers", ".signature"]
         .iter()
-        .any(|word| name.contains(word))
+        .any(|key| name.ends_with(key));
+    holds_secrets
+        || ["password", "secret", "token", "key"]
+            .iter()
+            .any(|word| name.contains(word))
 }
 
 /// Quotes a value for an error message, on one short line. Hides a value that could contain a password.
 pub(super) fn quoted(text: &str) -> String {
-    if text.contains("://") || text.to_ascii_lowercase().contains("password") {
+    let has_login = text.split_once('@').is_some_and(|(login, _)| login.contains(':'));
+    if has_login || text.contains("://") || text.to_ascii_lowercase().contains("password") {
         return "text that could hold a password".to_owned();
     }
     format!("`{}`", shown(text))

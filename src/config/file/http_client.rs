@@ -8,7 +8,6 @@ use secrecy::SecretString;
 
 use crate::config::key::{Choice, Key, TypeKey, ValueType, entries, file_path, filled, fixed, keys, mapping, secret};
 use crate::config::pipeline::{HttpAuth, Ssl, SslMode};
-use crate::config::shown::quoted;
 use crate::config::url::parse_url;
 
 keys! {
@@ -63,7 +62,7 @@ fn username() -> ValueType<String> {
     filled()
         .expecting(USERNAME)
         .then(|reader, field, name| match name.contains(':') {
-            true => Err(reader.unexpected(field, USERNAME, quoted(&name))),
+            true => Err(reader.unexpected(field, USERNAME, "text with a colon".to_owned())),
             false => Ok(name),
         })
 }
@@ -136,6 +135,9 @@ pub(super) fn base_url(expected: &'static str, if_credentials: &'static str) -> 
                 Err(reader.refuse(field, if_credentials))
             }
             Some(url) if url.query().is_none() && url.fragment().is_none() => Ok(url),
-            _ => Err(reader.unexpected(field, expected, quoted(&text))),
+            _ => {
+                let found = reader.text(field)?.found();
+                Err(reader.unexpected(field, expected, found))
+            }
         })
 }

@@ -107,6 +107,40 @@ fn a_secret_is_in_no_output() {
 }
 
 #[test]
+fn misplaced_credentials_of_an_http_client_are_in_no_message() {
+    let registry = |keys: &str| {
+        let validate = format!("    - {{type: validate, schemas: {{registry: {{{keys}}}}}}}\n");
+        with("  processors:\n", &format!("  processors:\n{validate}"))
+    };
+    let webhook = |keys: &str| {
+        let notify = format!("notify: {{url: 'http://h/', {keys}}}");
+        spec_with(&format!(
+            "dead_letter: {{type: kafka, config: {{topic: dead}}, {notify}}}"
+        ))
+    };
+    let cases = [
+        (registry(&format!("url: 'u:{MARK}@h'")), "registry.url: expected"),
+        (registry("url: '${MARK}'"), "registry.url: expected"),
+        (
+            registry(&format!("url: 'http://h', auth: 'Bearer {MARK}'")),
+            "auth: expected",
+        ),
+        (
+            registry("url: 'http://h', auth: {type: basic, username: 'u:${MARK}', password: p}"),
+            "username: expected",
+        ),
+        (
+            webhook(&format!("headers: 'Authorization: {MARK}'")),
+            "headers: expected",
+        ),
+    ];
+    for (text, violation) in cases {
+        let output = all_output(&text);
+        assert!(output.contains(violation) && !output.contains(MARK), "{output}\n{text}");
+    }
+}
+
+#[test]
 fn a_number_under_a_secrets_name_is_not_shown() {
     for line in ["labels: {db_password: 271828}", "annotations: {api_token: 271828}"] {
         let text = with("tenant: acme", line);
