@@ -113,7 +113,7 @@ fn misplaced_credentials_of_an_http_client_are_in_no_message() {
         with("  processors:\n", &format!("  processors:\n{validate}"))
     };
     let webhook = |keys: &str| {
-        let notify = format!("notify: {{url: 'http://h/', {keys}}}");
+        let notify = format!("notify: {{webhook: 'http://h/', {keys}}}");
         spec_with(&format!(
             "dead_letter: {{type: kafka, config: {{topic: dead}}, {notify}}}"
         ))

@@ -268,7 +268,7 @@ fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() 
         assert_eq!(kind, ErrorKind::Invalid);
         assert!(!text.contains("`topic`"), "{text}");
         let of_topic =
-            "in `event_type`; give the event a topic, or set `strict: false` to fall back to `default_topic`";
+            "of `event_type`; give the event a topic, or set `strict: false` to fall back to `default_topic`";
         assert!(text.ends_with(of_topic) || event_type == "null", "{text}");
         let by_default = |config: &mut Config| config.default_topic = Some("default".to_owned());
         assert_eq!(&*published(topic(by_default, event_type)).topic, "default");
