@@ -41,9 +41,9 @@ keys! {
 keys! {
     struct DeadLetterConfigKeys(place: Section<DeadLetterPlace>) {
         place: DeadLetterPlace = place,
-        /// What to do if a dead letter is too large for its topic, or if the source had to discard the event's content.
-        /// `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the value's
-        /// size and, if known, its hash.
+        /// This key applies when a dead letter is too large for its topic, or when the source had to discard the
+        /// event's content. `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the
+        /// value's size and, if known, its hash.
         oversized: OversizedDeadLetter =
             words([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).default("halt"),
     }

@@ -26,8 +26,8 @@ keys! {
             .then(check_overlaps)
             .expecting("a list of rules such as {path: payload.email, action: remove}")
             .required(),
-        /// What to do if a rule cannot be applied to a value, such as `round` to a text. `reject` makes the event
-        /// `invalid`. `ignore` leaves the value unmasked.
+        /// This key applies when a rule does not fit a value, for example when `round` gets a text. `reject` makes the
+        /// event `invalid`. `ignore` leaves the value unmasked.
         on_mismatch: OnMismatch =
             words([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).default("reject"),
     }

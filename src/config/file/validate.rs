@@ -38,8 +38,8 @@ keys! {
             filled().optional().default_text(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
         /// The field with the payload. Needs `schemas`, `require` or `unique`.
         payload: Vec<String> = field().default("payload"),
-        /// What to do if no schema exists for an event's type and version. `reject` makes the event `invalid`, and
-        /// `allow` lets it pass. Needs `schemas`.
+        /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
+        /// and `allow` lets it pass. Needs `schemas`.
         on_missing_schema: OnMissingSchema =
             words([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
         /// Values that payloads must contain.
@@ -95,11 +95,11 @@ keys! {
         field: Vec<String> = field().expecting("the name of the field with the sequence number").required(),
         /// The fields that identify an aggregate. Each aggregate has its own sequence.
         per: Vec<Vec<String>> = fields().default(["aggregate_id"]),
-        /// What to do if an event repeats the highest number so far.
+        /// tailpost takes this action when an event repeats the highest sequence number so far.
         on_repeat: OnFault = action(),
-        /// What to do if an event skips a number.
+        /// tailpost takes this action when an event skips a sequence number.
         on_gap: OnFault = action(),
-        /// What to do if an event's number is below the highest number so far.
+        /// tailpost takes this action when an event's sequence number is below the highest so far.
         on_backwards: OnFault = action(),
         /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
         max_aggregates: usize = capacity(),
@@ -110,7 +110,7 @@ keys! {
     struct UniqueKeys -> Unique {
         /// The fields that make up the idempotency key.
         key: Vec<Vec<String>> = fields().expecting("a list of the fields that make up the idempotency key").required(),
-        /// What to do if a known key arrives with a different payload.
+        /// tailpost takes this action when a known idempotency key arrives with a different payload.
         on_conflict: OnFault = action(),
         /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
         max_keys: usize = capacity(),

@@ -51,8 +51,8 @@ keys! {
         /// `columns.timestamp`, `columns.partition`, `columns.headers` or `idempotency_key` names. A null field does
         /// not count as missing.
         on_missing: OnMissing = words([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).default("skip"),
-        /// What to do with an additional header whose field is null. `skip` leaves the header out, and `keep` sends it
-        /// with a null value.
+        /// This key applies when the field of an additional header is null. `skip` leaves the header out, and `keep`
+        /// sends it with a null value.
         on_null: OnNull = words([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).default("skip"),
         /// With `true`, the record's value is the payload's bytes. With `false`, the value is the sink's envelope, with
         /// the payload in `after`.
@@ -83,8 +83,8 @@ keys! {
         tombstone_on_empty: bool = boolean().default(false),
         /// With `true`, an event is `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
         strict: bool = boolean().default(false),
-        /// What to do with an [UPDATE](#update) of an outbox row, which is not an event. `skip` counts it, and `warn`
-        /// also logs a warning. `halt` stops the pipeline, regardless of `spec.errors`.
+        /// This key applies to an [UPDATE](#update) of an outbox row, which is not an event. `skip` counts the update,
+        /// and `warn` also logs a warning. `halt` stops the pipeline, regardless of `spec.errors`.
         on_update: OnUpdate =
             words([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).default("skip"),
     }

@@ -34,8 +34,8 @@ keys! {
         transactional_id: String = transactional_id()
             .or_else(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
             .default_text("`tailpost-` followed by the pipeline's name"),
-        /// What to do if another instance fences this instance again, right after it restarted from being fenced.
-        /// `stand_by` waits and retries at long intervals. `stop` stops the pipeline.
+        /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
+        /// long intervals. `stop` stops the pipeline.
         on_fenced: OnFenced = words([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
     }
 }
