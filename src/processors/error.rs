@@ -444,12 +444,12 @@ fn advice(on_update: OnUpdate) -> (&'static str, &'static str) {
 /// Why Kafka would refuse a topic's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TopicFault {
-    #[error("the name is empty")]
+    #[error("the topic's name is empty")]
     Empty,
-    #[error("the name is {bytes} bytes long")]
+    #[error("the topic's name is {bytes} bytes long")]
     TooLong { bytes: usize },
-    #[error("the name is `.` or `..`")]
+    #[error("the topic's name is `.` or `..`")]
     Dots,
-    #[error("the name has an illegal character")]
+    #[error("the topic's name has a character that Kafka does not allow")]
     Character,
 }
