@@ -6,35 +6,55 @@ use crate::model::event::Operation;
 
 /// The number of changes that were read but not sent, for each reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SkipCounts(BTreeMap<SkipReason, u64>);
+pub struct SkipCounts {
+    by_reason: BTreeMap<SkipReason, u64>,
+    by_source: u64,
+}
 
 impl SkipCounts {
     pub fn add(&mut self, reason: SkipReason, count: u64) {
-        *self.0.entry(reason).or_default() += count;
+        *self.by_reason.entry(reason).or_default() += count;
     }
 
     pub fn merge(&mut self, other: Self) {
-        for (reason, count) in other.0 {
+        for (reason, count) in other.by_reason {
             self.add(reason, count);
+        }
+        self.by_source += other.by_source;
+    }
+
+    /// Marks all changes that are counted so far as skipped by the source.
+    pub fn of_source(self) -> Self {
+        Self {
+            by_source: self.total(),
+            ..self
         }
     }
 
+    /// The number of changes that the source skipped. They never became events, so they were never in flight.
+    pub fn by_source(&self) -> u64 {
+        self.by_source
+    }
+
     pub fn total(&self) -> u64 {
-        self.0.values().sum()
+        self.by_reason.values().sum()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_reason.is_empty()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (SkipReason, u64)> {
-        self.0.iter().map(|(reason, count)| (*reason, *count))
+        self.by_reason.iter().map(|(reason, count)| (*reason, *count))
     }
 }
 
 impl<const N: usize> From<[(SkipReason, u64); N]> for SkipCounts {
     fn from(counts: [(SkipReason, u64); N]) -> Self {
-        Self(counts.into())
+        Self {
+            by_reason: counts.into(),
+            by_source: 0,
+        }
     }
 }
 

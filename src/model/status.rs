@@ -462,6 +462,9 @@ impl PipelineStatus {
         if !settled.is_empty() {
             inner.attempts = 0;
         }
+        // A binlog position does not count the changes that the source skips, so the source may read such a change more
+        // or less often than the events around it. Counted as received any earlier, it could stay in flight for ever.
+        inner.totals.received += settled.skipped.by_source();
         inner.totals.published += settled.published;
         inner.published.add(Instant::now(), settled.published);
         for (reason, count) in &settled.dead_lettered {

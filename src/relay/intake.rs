@@ -37,7 +37,7 @@ impl Intake {
         self.events = batch.events.into();
         self.batch = Some(OpenLogBatch {
             end: batch.end,
-            skipped: batch.skipped,
+            skipped: batch.skipped.of_source(),
             current: None,
             previous: None,
         });

@@ -426,6 +426,24 @@ async fn skip_goes_on_and_counts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_that_the_source_skips_is_never_in_flight() {
+    let mut bench = start("", 0, Script::default());
+    let skipped = SkipCounts::from([(crate::model::skip::SkipReason::OutboxDelete, 3)]);
+    bench
+        .give(LogBatch {
+            skipped,
+            ..batch(1..=2, None)
+        })
+        .await;
+    bench.sent(2).await;
+    assert_eq!(bench.status.snapshot().totals.in_flight(), 2);
+    (0..2).for_each(|seq| bench.acks.acked(Seq(seq)));
+    assert_eq!(bench.acked_change().await, None);
+    let totals = bench.status.snapshot().totals;
+    assert_eq!((totals.received, totals.skipped.total(), totals.in_flight()), (5, 3, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_waits_for_what_is_in_flight_no_longer_than_the_drain_may_take() {
     let mut bench = start("", 0, Script::default());
     bench.give(batch(1..=2, None)).await;

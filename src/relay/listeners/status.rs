@@ -27,7 +27,7 @@ impl StatusUpdater {
     }
 
     fn taken(&mut self, batch: &LogBatch) {
-        let received = batch.events.len() as u64 + batch.skipped.total();
+        let received = batch.events.len() as u64;
         let again = received.min(self.counted);
         self.counted -= again;
         self.status.count(|totals| totals.received += received - again);
