@@ -15,6 +15,7 @@ use scan::{JsonScanner, Written};
 pub(crate) use compact::compact;
 pub(crate) use edit::{EditVerdict, JsonPlace, NotJson, edited};
 pub(crate) use expand::{expanded, write_number};
+pub(crate) use scan::plain_len;
 
 /// The error for text that is not exactly one JSON object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

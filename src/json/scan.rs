@@ -96,6 +96,14 @@ impl<'a> JsonScanner<'a> {
         })
     }
 
+    /// Like [`Self::name`], for a name that nobody reads.
+    fn skip_name(&mut self) -> Option<()> {
+        self.takes(b'"').then_some(())?;
+        self.string()?;
+        self.skip_space();
+        self.takes(b':').then(|| self.skip_space())
+    }
+
     /// Consumes one JSON value and returns its text.
     pub(super) fn value(&mut self) -> Option<&'a str> {
         let begin = self.at;
@@ -108,7 +116,7 @@ impl<'a> JsonScanner<'a> {
                     self.skip_space();
                     if !self.takes(b'}') {
                         around.extend(inside.replace(JsonContainer::Object));
-                        self.name()?;
+                        self.skip_name()?;
                         continue;
                     }
                 }
@@ -138,7 +146,7 @@ impl<'a> JsonScanner<'a> {
                     }
                     (b',', JsonContainer::Object) => {
                         self.skip_space();
-                        self.name()?;
+                        self.skip_name()?;
                         break;
                     }
                     (b']', JsonContainer::Array) | (b'}', JsonContainer::Object) => inside = around.pop(),
@@ -194,7 +202,8 @@ impl<'a> JsonScanner<'a> {
 }
 
 /// The number of leading bytes before the first quote, backslash or control character.
-fn plain_len(bytes: &[u8]) -> usize {
+#[inline]
+pub(crate) fn plain_len(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const HIGH_BITS: u64 = ONES << 7;
     // Test eight bytes at once. The result has the high bit set in each byte below `limit`, which must be at most 0x80.

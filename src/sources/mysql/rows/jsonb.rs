@@ -17,6 +17,7 @@ mod tests;
 pub use opaque::OpaqueError;
 
 use super::float;
+use crate::json::plain_len;
 
 /// The maximum nesting depth of a JSON document that MySQL accepts (`JSON_DOCUMENT_MAX_DEPTH`).
 const MAX_DEPTH: usize = 100;
@@ -456,20 +457,6 @@ fn write_quoted(text: &[u8], out: &mut Vec<u8>) {
         rest = behind;
     }
     out.push(b'"');
-}
-
-/// The number of leading bytes in `text` that need no JSON escape.
-fn plain_len(text: &[u8]) -> usize {
-    // Check eight bytes at a time without branching on each, because most strings need no escapes.
-    let (chunks, _) = text.as_chunks::<8>();
-    let is_plain = |chunk: &&[u8; 8]| !chunk.iter().fold(false, |special, &byte| special | is_special(byte));
-    let len = 8 * chunks.iter().take_while(is_plain).count();
-    let rest = text.get(len..).unwrap_or_default();
-    len + rest.iter().take_while(|&&byte| !is_special(byte)).count()
-}
-
-fn is_special(byte: u8) -> bool {
-    byte < b' ' || byte == b'"' || byte == b'\\'
 }
 
 fn write_escape(special: u8, out: &mut Vec<u8>) {
