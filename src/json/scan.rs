@@ -218,9 +218,20 @@ pub(crate) fn plain_len(bytes: &[u8]) -> usize {
             return index * 8 + found.trailing_zeros() as usize / 8;
         }
     }
-    let is_plain = |byte: &&u8| **byte >= b' ' && !matches!(byte, b'"' | b'\\');
+    let is_plain = |byte: &&u8| IS_PLAIN[usize::from(**byte)];
     bytes.len() - rest.len() + rest.iter().take_while(is_plain).count()
 }
+
+/// For each byte, whether a JSON string can hold it without an escape.
+static IS_PLAIN: [bool; 256] = {
+    let (mut table, mut byte) = ([true; 256], 0);
+    while byte < b' ' as usize {
+        table[byte] = false;
+        byte += 1;
+    }
+    (table[b'"' as usize], table[b'\\' as usize]) = (false, false);
+    table
+};
 
 #[cfg(test)]
 mod tests {
