@@ -46,7 +46,7 @@ TEST_THREADS ?= 6
 # The demo runs the binary that the tests built. A separate build would compile again, because the tests' dependencies enable
 # more features, in this crate (failpoints) and in others.
 servers-test:
-	@tools/setup.sh chromium
+	@tools/setup.sh chromium queues
 	$(TEST) --test main -- --test-threads $(TEST_THREADS)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done

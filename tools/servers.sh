@@ -8,13 +8,14 @@
 #   tools/servers.sh status            list the servers, with pid, ports and memory
 #   tools/servers.sh env    [NAME...]  print `export TAILPOST_TEST_...` lines for eval. Default: one running server each of
 #                                      PostgreSQL, MySQL, MariaDB and Kafka (the name without a version, else the newest)
-#   tools/servers.sh sql    NAME [client arguments]   open an SQL shell as the administrator
+#   tools/servers.sh sql    NAME [client arguments]   open an SQL shell as the administrator; or run redis-cli or rabbitmqctl
 #   tools/servers.sh bin    NAME       print the folder of the server's programs; fetch them if needed
 #   tools/servers.sh with   NAME... -- COMMAND        run COMMAND with these servers and their environment. Running servers
 #                                      are used as they are; the others start empty and are stopped afterwards
 #
 # NAME: pg (the newest on this host), pg14, pg15, pg16, pg17, pg18, pg19; mysql (9), mysql80; mariadb (10.11), mariadb106, mariadb11 (11.8),
-#       mariadb114; kafka; pgbouncer (1.24), pgbouncer118. For version differences see servers/postgres.sh, servers/mysql.sh.
+#       mariadb114; kafka; pgbouncer (1.24), pgbouncer118; nats; rabbitmq; redis, valkey; sqs (ElasticMQ); sns (moto, with SQS too).
+#       For version differences see servers/postgres.sh, servers/mysql.sh.
 #       NAME@INSTANCE is an additional server with its own data, for a test that restarts, kills or damages its server.
 #
 # Environment, read at each start (pg15@ruin reads PG15_RUIN_OPTS and PG15_RUIN_PORT; its OPTS default to PG15_OPTS):
@@ -23,6 +24,8 @@
 #   PG17_B_STANDBY_OF=pg17@a   the first start copies that running server, and replicates from it until `SELECT pg_promote()`
 #   PGBOUNCER_TARGET=5432      the port of PgBouncer's PostgreSQL server      PGBOUNCER_OPTS="pool_mode=transaction"   more settings
 #   KAFKA_OPTS="message.max.bytes=2000000"      more broker settings, key=value
+#   NATS_OPTS="max_payload: 8MB"   RABBITMQ_OPTS="max_message_size = 65536"   more lines of the configuration file
+#   REDIS_OPTS="--cluster-enabled yes"          more server options      REDIS_SENTINEL_OF=6379   a sentinel for that port's server
 #   PG15_PORT  MYSQL_PORT  KAFKA_PORT  KAFKA_SSL_PORT  KAFKA_SASL_SSL_PORT  KAFKA_SASL_PORT   fixed ports instead of free ones
 #   KAFKA_VERSION  KAFKA_HEAP=256m  KAFKA_JIT=c1 (full for benchmarks)
 #   TAILPOST_SERVERS   the servers' folder (${TMPDIR:-/tmp}/tailpost-servers-UID)
@@ -102,6 +105,8 @@ kind_of() {
     mysql | mysql80 | mariadb | mariadb106 | mariadb11 | mariadb114) echo mysql ;;
     kafka) echo kafka ;;
     pgbouncer | pgbouncer118) echo pgbouncer ;;
+    nats | rabbitmq | sqs | sns) echo "$1" ;;
+    redis | valkey) echo redis ;;
     *) return 1 ;;
   esac
 }
@@ -151,6 +156,39 @@ take_port() {
 }
 listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 port() { cat "$dir/port${1+-$1}"; } # port [LABEL]
+
+# fetch_once NAME COMMAND...: runs the command with the folder $cache/NAME as its last argument, unless it has succeeded before.
+fetch_once() {
+  local folder=$cache/$1
+  shift
+  mkdir -p "$cache"
+  (
+    flock 7
+    [ ! -e "$folder.complete" ] || exit 0
+    say "fetching ${folder##*/}"
+    rm -rf "$folder"
+    "$@" "$folder" >&2 && touch "$folder.complete"
+  ) 7>"$folder.lock" || die "${folder##*/} could not be fetched"
+}
+from_debian() { "$tools/servers/unpack.sh" "${*: -1}" "${@:1:$#-1}"; } # from_debian SUITE BINS PACKAGE... FOLDER
+from_conda() { # from_conda PACKAGE... FOLDER
+  "$tools/setup.sh" queues &&
+    micromamba create --quiet --yes --always-copy --prefix "${*: -1}" --override-channels --channel conda-forge "${@:1:$#-1}"
+}
+
+# launch COMMAND...: starts the server in $dir/data, and waits until it listens on its port.
+launch() {
+  local i
+  run mkdir -p "$dir/data"
+  run_in=$dir/data become "$@" >"$dir/log" 2>&1 </dev/null 9>&- &
+  echo $! >"$dir/pid"
+  for ((i = 0; i < 9000; i++)); do
+    ! listens "$(port)" || return 0
+    kill -0 $! 2>/dev/null || break
+    sleep 0.02
+  done
+  show_log "$dir/log"
+}
 
 up() {
   load "$1"; lock

@@ -20,7 +20,7 @@ pgbouncer_bin() {
 }
 
 pgbouncer_start() {
-  local bin settings i
+  local bin settings
   [ -n "$(option TARGET)" ] || die "$name needs the port of a PostgreSQL server in ${own}_TARGET"
   bin=$(pgbouncer_bin)
   take_port
@@ -38,14 +38,7 @@ auth_type = scram-sha-256
 auth_file = $dir/data/users
 $(printf '%s\n' "${settings[@]}")
 CONF
-  run_in=$dir/data become "$bin/pgbouncer" pgbouncer.ini >"$dir/log" 2>&1 </dev/null 9>&- &
-  echo $! >"$dir/pid"
-  for ((i = 0; i < 3000; i++)); do
-    ! listens "$(port)" || return 0
-    kill -0 $! 2>/dev/null || break
-    sleep 0.02
-  done
-  show_log "$dir/log"
+  launch "$bin/pgbouncer" pgbouncer.ini
 }
 
 pgbouncer_pid() { cat "$dir/pid"; }

@@ -1,0 +1,15 @@
+<!-- The jars of the SQS server for tests: tools/servers/sqs.sh copies what this project depends on. Nothing of it is shipped. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>tailpost</groupId>
+  <artifactId>test-sqs</artifactId>
+  <version>1</version>
+  <packaging>pom</packaging>
+  <dependencies>
+    <dependency>
+      <groupId>org.elasticmq</groupId>
+      <artifactId>elasticmq-server_2.13</artifactId>
+      <version>1.7.1</version>
+    </dependency>
+  </dependencies>
+</project>

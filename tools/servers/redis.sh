@@ -1,0 +1,48 @@
+# shellcheck shell=bash disable=SC2154,SC2119 # servers.sh sets the variables
+# Redis or Valkey on 127.0.0.1, with a plain and a TLS port. It syncs each write to its append-only file.
+# Sourced by servers.sh, which describes the functions to define.
+
+redis_name() { echo "$1"; }
+redis_pid() { cat "$dir/pid"; }
+redis_signal() { echo TERM; }
+redis_sql() { "$(redis_bin)/${name%%@*}-cli" -p "$(port)" "$@"; }
+redis_env() {
+  echo "export TAILPOST_TEST_REDIS=127.0.0.1:$(port)"
+  echo "export TAILPOST_TEST_REDIS_TLS=localhost:$(port tls)"
+  echo "export TAILPOST_TEST_REDIS_BUS_PORT=$(port bus)"
+}
+
+redis_bin() {
+  fetch_once "${name%%@*}" redis_fetch "${name%%@*}"
+  echo "$cache/${name%%@*}/usr/bin"
+}
+
+redis_fetch() { # redis_fetch PRODUCT FOLDER
+  from_debian trixie usr/bin "$1-server" "$2" || return
+  # Debian links the server to the file checker, and the program's name decides which of the two runs.
+  rm "$2/usr/bin/$1-server"
+  sed "s/--argv0 \"[^\"]*\"/--argv0 $1-server/" "$2/usr/bin/$1-check-rdb" >"$2/usr/bin/$1-server"
+  chmod 755 "$2/usr/bin/$1-server"
+}
+
+redis_start() {
+  local server options label
+  server=$(redis_bin)/${name%%@*}-server
+  for label in '' tls bus; do take_port $label; done
+  read -ra options <<<"$(option OPTS)"
+  options=(--bind 127.0.0.1 --port "$(port)" "${options[@]}")
+  if [ -z "$(option SENTINEL_OF)" ]; then
+    launch "$server" --appendonly yes --appendfsync always --save '' --repl-diskless-sync-delay 0 --cluster-port "$(port bus)" \
+      --tls-port "$(port tls)" --tls-auth-clients optional --tls-ca-cert-file "$base/tls/ca.crt" \
+      --tls-cert-file "$base/tls/server.crt" --tls-key-file "$base/tls/server.key" "${options[@]}"
+    return
+  fi
+  # A sentinel rewrites its file. This one monitors `main`, and decides alone.
+  run mkdir -p "$dir/data"
+  [ -e "$dir/data/sentinel.conf" ] || run tee "$dir/data/sentinel.conf" >/dev/null <<CONF
+sentinel monitor main 127.0.0.1 $(option SENTINEL_OF) 1
+sentinel down-after-milliseconds main 3000
+sentinel failover-timeout main 5000
+CONF
+  launch "$server" "$dir/data/sentinel.conf" --sentinel "${options[@]}"
+}
