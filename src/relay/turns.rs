@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::model::batch::LogBatch;
-use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::delivery::DeliveryError;
 use crate::model::error_text::error_chain;
 use crate::model::position::Position;
 use crate::model::status::State;
@@ -201,10 +201,10 @@ impl<S: Sink> Relay<S> {
             // Wait for the sink's reports on the records in flight: the failed record may not be reported yet, and it
             // decides how to continue. A fenced sink needs no wait, because no record is at fault.
             error if error.can_heal() && !error.is_fenced() && self.window.event_count() > 0 => {
-                self.window.acks().broken(DeliveryError {
-                    kind: DeliveryErrorKind::Unavailable,
-                    text: error_chain(&error),
-                });
+                self.window.acks().broken(DeliveryError::unavailable(match error {
+                    SinkError::Delivery(error) => error.text,
+                    error => error_chain(&error),
+                }));
             }
             error => return Some(RelayEnd::SinkFailed(error)),
         }
