@@ -16,7 +16,7 @@ use crate::processors::Chain;
 use crate::sinks;
 use crate::sources;
 use crate::sources::mysql::FirstStart;
-use crate::stores::{audit, checkpoints, dead_letters, sequences};
+use crate::stores::{audit, checkpoints, dead_letters, sequences, shared};
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {
@@ -80,6 +80,12 @@ async fn findings(pipeline: &config::Pipeline, state_dir: &Path) -> Vec<Finding>
     findings.extend(in_file.err());
     findings.extend(sequences::preflight(pipeline, state_dir));
     findings.extend(dead_letters::preflight(pipeline, state_dir));
+    if let config::Checkpoint::Shared(place) = &pipeline.checkpoint {
+        findings.push(shared::preflight("checkpoint", place, &pipeline.name).await);
+    }
+    if let Some(config::DeadLetterPlace::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {
+        findings.push(shared::preflight("dead letters", place, &pipeline.name).await);
+    }
     findings.extend(audit::preflight(pipeline, state_dir));
     findings
 }

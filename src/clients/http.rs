@@ -30,8 +30,7 @@ pub enum HttpClientError {
 
 /// A builder for an HTTP client that trusts the system's root certificates.
 pub(crate) fn builder() -> ClientBuilder {
-    // Select ring as the crypto provider of rustls. The call has no effect if the process already has a provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tls::install_provider();
     plain()
 }
 

@@ -1,8 +1,11 @@
 //! Clients that several sources, sinks or stores share.
 
+pub(crate) mod aws;
 pub mod backoff;
 pub mod http;
 pub mod kafka;
+pub(crate) mod nats;
 pub mod otlp;
+pub(crate) mod redis;
 pub mod schema_registry;
 pub mod tls;

@@ -29,7 +29,9 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::config::{Ssl, SslMode};
+use crate::config::{QueueServers, Ssl, SslMode};
+use crate::model::delivery::DeliveryError;
+use crate::model::error_text::error_chain;
 
 /// Why a TLS client could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +81,21 @@ pub(crate) const HTTP: FileOptions = FileOptions {
 /// Whether the I/O error comes from TLS itself, and not from a broken connection.
 pub(crate) fn is_tls_verdict(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
+}
+
+/// Makes ring the provider for libraries that build their own TLS configuration. Has no effect the second time.
+pub(crate) fn install_provider() {
+    let _ = ring::default_provider().install_default();
+}
+
+/// The TLS configuration for the servers of a queue; `None` without TLS. The files are read at each call, so a new
+/// connection uses a renewed certificate.
+///
+/// # Errors
+/// A certificate or key file cannot be used.
+pub(crate) fn for_servers(servers: &QueueServers) -> Result<Option<Arc<ClientConfig>>, DeliveryError> {
+    let config = servers.tls.as_ref().map(|ssl| client_config(ssl, HTTP)).transpose();
+    config.map_err(|error| DeliveryError::refused(error_chain(&error)))
 }
 
 /// Builds the TLS configuration of a client.

@@ -47,12 +47,14 @@ pub(crate) use file::RESERVED_HEADERS;
 pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
-    Audit, AuditNames, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic, CloudEvents, CloudEventsMode,
-    Columns, CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile, DeadLetterPlace, DebeziumSchema, Delivery,
-    Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File, Filter, FurtherSink, GtidStart, HeaderNames, Http,
-    HttpAuth, HttpBatch, Kafka, KeyAs, Method, Mysql, MysqlStart, Notify, OnFenced, OnMissing, OnNull, OnUpdate,
-    Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PayloadAs, Pipeline, Postgres, Processor, Restart, Retry,
-    SchemaRegistry, SinkConfig, SourceConfig, Ssl, SslMode, Start, StatusSet, Stdout, TopicRule,
+    Audit, AuditNames, AwsConfig, AwsService, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic, CloudEvents,
+    CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile, DeadLetterPlace,
+    DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File, Filter, FurtherSink, GtidStart,
+    HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka, KeyAs, Method, Mysql, MysqlStart, NatsBucket, NatsConfig,
+    NatsLogin, Notify, OnFenced, OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter,
+    PayloadAs, Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig,
+    RedisConfig, RedisEntry, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace,
+    SinkConfig, SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TopicRule, hash_tag,
 };
 pub use route::{Rewrite, Route};
 pub use schema::json_schema;

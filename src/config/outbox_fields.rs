@@ -1,7 +1,7 @@
 //! Collects the columns that the outbox processors read, so that a source can check its tables before any row arrives.
 
 use super::pattern::OutboxPattern;
-use super::pipeline::{Columns, Ordering, Outbox, Processor, RetryColumns, SinkConfig};
+use super::pipeline::{Columns, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload};
 use super::suggest::nearest;
 use crate::model::row::NameCase;
 
@@ -45,15 +45,15 @@ pub struct MissingColumn {
 }
 
 impl OutboxFields {
-    pub(super) fn new<'s>(processors: &[Processor], mut sinks: impl Iterator<Item = &'s SinkConfig>) -> Self {
-        let needs_key = sinks.any(|sink| match sink {
-            SinkConfig::Http(http) if !matches!(http.ordering, Ordering::Key) => false,
-            sink => sink.key().is_none(),
-        });
+    pub(super) fn new<'s>(processors: &[Processor], sinks: impl Iterator<Item = &'s SinkConfig>) -> Self {
+        let sinks: Vec<&SinkConfig> = sinks.collect();
+        let is_ordered_by_key = |sink: &SinkConfig| sink.ordering().is_none_or(|ordering| *ordering == Ordering::Key);
+        let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
+        let needs_payload = sinks.iter().any(|sink| *sink.payload() == SinkPayload::Usual);
         let outboxes = processors.iter().filter_map(Processor::outbox);
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
-            fields: wanted_by(outbox, needs_key),
+            fields: wanted_by(outbox, needs_key, needs_payload),
         });
         Self(fields.collect())
     }
@@ -76,7 +76,7 @@ impl OutboxFields {
     }
 }
 
-fn wanted_by(outbox: &Outbox, needs_key: bool) -> Vec<WantedField> {
+fn wanted_by(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<WantedField> {
     let (columns, defaults) = (&outbox.columns, Columns::default());
     let named = |setting: String, name: &String| WantedField {
         name: name.clone(),
@@ -98,7 +98,7 @@ fn wanted_by(outbox: &Outbox, needs_key: bool) -> Vec<WantedField> {
         ),
         ("event_type", Some(&columns.event_type), Some(&defaults.event_type)),
         ("event_id", Some(&columns.event_id), Some(&defaults.event_id)),
-        ("payload", Some(&columns.payload), None),
+        ("payload", needs_payload.then_some(&columns.payload), None),
         ("topic", columns.topic.as_ref(), None),
         ("timestamp", columns.timestamp.as_ref().map(|column| &column.name), None),
         ("partition", columns.partition.as_ref(), None),

@@ -8,10 +8,12 @@ mod envelope;
 mod filter;
 mod mask;
 mod outbox;
+mod queue;
+mod shared;
 mod sink;
 mod validate;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -28,9 +30,14 @@ pub use outbox::{
     Columns, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate,
     Outbox, PayloadAs, RetryColumns, TimeUnit, TimestampColumn, TopicRule,
 };
+pub use queue::{
+    AwsConfig, AwsService, HostPort, NatsConfig, NatsLogin, QueueConfig, QueueSending, QueueServers, QueueTarget,
+    RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag,
+};
+pub use shared::{NatsBucket, SharedPlace, StateTable};
 pub use sink::{
     BatchForm, Body, CommitPolicy, CreateTopics, File, FurtherSink, Http, HttpAuth, HttpBatch, Kafka, Method, OnFenced,
-    Ordering, Retry, SinkConfig, StatusSet, Stdout,
+    Ordering, Retry, SinkConfig, SinkPayload, StatusSet, Stdout,
 };
 pub use validate::{
     OnFault, OnMissingSchema, Requirement, SchemaPlace, SchemaRegistry, Schemas, Sequence, Unique, Validate,
@@ -54,8 +61,8 @@ pub struct Pipeline {
     pub source: SourceConfig,
     /// The processors in the order of the file. Each event passes through them until a processor takes the event.
     pub processors: Vec<Processor>,
-    /// The leading sink: the first required sink of type `kafka`, or else the first required sink. A checkpoint in
-    /// Kafka is stored in this sink's cluster.
+    /// The leading sink: the first required sink of type `kafka` or with `exactly_once`, or else the first required
+    /// sink. A checkpoint in Kafka is stored in this sink's cluster.
     pub sink: SinkConfig,
     /// The sinks other than the leading sink, in the order of the file.
     pub further_sinks: Vec<FurtherSink>,
@@ -106,11 +113,23 @@ impl Pipeline {
         })
     }
 
+    /// The topics for events that the file names literally for the leading sink. Templates with fields are left out,
+    /// because they depend on the event.
+    pub fn named_topics(&self) -> BTreeSet<String> {
+        let outboxes = || self.processors.iter().filter_map(Processor::outbox);
+        let templates = outboxes().filter_map(|outbox| outbox.topic.as_ref()?.template());
+        let constants = templates
+            .chain(self.sink.topic())
+            .filter(|template| template.is_constant());
+        let defaults = outboxes().filter_map(|outbox| outbox.default_topic.clone());
+        constants.map(ToString::to_string).chain(defaults).collect()
+    }
+
     /// Returns the Kafka transactional id of the leading sink. `None` unless the pipeline uses `exactly_once` or stores
     /// its checkpoint in Kafka.
     pub fn transactional_id(&self) -> Option<&str> {
         let kafka = self.sink.kafka()?;
-        let in_use = kafka.exactly_once || self.checkpoint != Checkpoint::File;
+        let in_use = kafka.exactly_once || matches!(self.checkpoint, Checkpoint::Kafka(_));
         in_use.then_some(kafka.transactional_id.as_str())
     }
 }
@@ -155,6 +174,15 @@ impl SourceConfig {
         }
     }
 
+    /// Tells the source about a shared store, which may be a table in the source's own database.
+    pub(super) fn add_shared_place(&mut self, place: &SharedPlace) {
+        match (self, place) {
+            (Self::Postgres(source), SharedPlace::Postgres { table, .. }) => source.state_tables.push(table.clone()),
+            (Self::Mysql(source), SharedPlace::Mysql { table, .. }) => source.state_tables.push(table.clone()),
+            _ => {}
+        }
+    }
+
     pub(super) fn set_on_update(&mut self, on_update: OnUpdate) {
         match self {
             Self::Postgres(postgres) => postgres.on_update = on_update,
@@ -194,6 +222,8 @@ pub struct Postgres {
     /// of outbox tables.
     pub on_update: OnUpdate,
     pub outbox_fields: OutboxFields,
+    /// The tables in which this pipeline keeps its checkpoint or dead letters. They are never selected.
+    pub state_tables: Vec<StateTable>,
     pub start: Start,
 }
 
@@ -236,6 +266,8 @@ pub struct Mysql {
     /// of outbox tables.
     pub on_update: OnUpdate,
     pub outbox_fields: OutboxFields,
+    /// The tables in which this pipeline keeps its checkpoint or dead letters. They are never selected.
+    pub state_tables: Vec<StateTable>,
     pub start: MysqlStart,
 }
 
@@ -352,6 +384,7 @@ pub enum DeadLetterPlace {
     Topic(String),
     /// A local SQLite file.
     File(DeadLetterFile),
+    Shared(Arc<SharedPlace>),
 }
 
 /// `spec.dead_letter` of type `sqlite`.
@@ -373,11 +406,11 @@ impl DeadLetterFile {
 }
 
 impl DeadLetterConfig {
-    /// Returns the dead letter topic, or `None` if dead letters are stored in a file.
+    /// Returns the dead letter topic, or `None` if dead letters are stored elsewhere.
     pub fn topic(&self) -> Option<&str> {
         match &self.place {
             DeadLetterPlace::Topic(topic) => Some(topic),
-            DeadLetterPlace::File(_) => None,
+            DeadLetterPlace::File(_) | DeadLetterPlace::Shared(_) => None,
         }
     }
 }
@@ -397,9 +430,10 @@ pub enum OversizedDeadLetter {
 pub enum Checkpoint {
     /// A file under the state directory.
     File,
-    /// A compacted topic in the sink's Kafka cluster, so that any machine can resume the pipeline. Always used with
-    /// `exactly_once`.
+    /// A compacted topic in the sink's Kafka cluster, so that any machine can resume the pipeline.
     Kafka(CheckpointTopic),
+    /// Another place that any machine can read.
+    Shared(Arc<SharedPlace>),
 }
 
 /// The Kafka topic that stores checkpoints. Any number of pipelines can share the topic.

@@ -57,6 +57,19 @@ impl YamlMapping {
         self.entries.iter().any(|entry| entry.key == key)
     }
 
+    pub(super) fn remove(&mut self, key: &str) -> Option<YamlNode> {
+        let index = self.entries.iter().position(|entry| entry.key == key)?;
+        Some(self.entries.remove(index).node)
+    }
+
+    /// The string under this key, if it is one.
+    pub(super) fn text_of(&self, key: &str) -> Option<&str> {
+        match &self.entries.iter().find(|entry| entry.key == key)?.node {
+            YamlNode::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
     pub(super) fn to_text(&self) -> String {
         let mut out = String::new();
         self.write(&mut out, 0);

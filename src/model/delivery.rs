@@ -10,6 +10,18 @@ pub struct DeliveryError {
 }
 
 impl DeliveryError {
+    /// A failure that may end by itself.
+    pub fn unavailable(text: String) -> Self {
+        let kind = DeliveryErrorKind::Unavailable;
+        Self { kind, text }
+    }
+
+    /// A failure that only an operator can end.
+    pub fn refused(text: String) -> Self {
+        let kind = DeliveryErrorKind::Refused;
+        Self { kind, text }
+    }
+
     pub fn given_up() -> Self {
         Self {
             kind: DeliveryErrorKind::Record(RecordFault::GivenUp),

@@ -15,12 +15,17 @@ const MOVED: &[(&str, &str)] = &[
     ("schema_registry", "clients::schema_registry"),
     ("sequences", "stores::sequences"),
     ("sink", "sinks"),
+    ("sink::http", "sinks::engine"),
     ("sink::kafka", "clients::kafka"),
     ("source", "sources"),
     ("telemetry", "observe"),
     ("telemetry::otlp", "clients::otlp"),
     ("tls", "clients::tls"),
 ];
+
+/// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at
+/// the lower levels they can show payloads and credentials.
+const QUIET_CLIENTS: &str = "async_nats=off,lapin=off,amq_protocol=off,reqsign=off,tokio_postgres=off";
 
 /// How log lines are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -36,8 +41,9 @@ pub fn start(format: LogFormat) {
     // itself.
     let default = "info,librdkafka=off,rdkafka=off";
     let filter = std::env::var("TAILPOST_LOG").ok();
-    let filter = filter.and_then(|filter| EnvFilter::try_new(with_present_names(&filter)).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(default));
+    let filter =
+        filter.and_then(|filter| EnvFilter::try_new(format!("{QUIET_CLIENTS},{}", with_present_names(&filter))).ok());
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{QUIET_CLIENTS},{default}")));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr);
@@ -90,7 +96,7 @@ mod tests {
             ("warn,tailpost::source::mysql", ",tailpost::sources::mysql"),
             (
                 "tailpost::sink=debug",
-                ",tailpost::sinks=debug,tailpost::clients::kafka=debug",
+                ",tailpost::sinks=debug,tailpost::sinks::engine=debug,tailpost::clients::kafka=debug",
             ),
         ] {
             assert_eq!(with_present_names(filter), format!("{filter}{added}"));

@@ -183,6 +183,8 @@ pub enum Problem {
          (`columns.timestamp.unit` sets the unit, and is required for numbers below 10^8)"
     )]
     NoTimestamp { field: String },
+    #[error("the event lacks the field `{field}`, which the sink's `{key}` needs: add the field, or correct `{key}`")]
+    NoSinkPayload { key: &'static str, field: String },
     #[error("`{field}` holds no headers: expected a JSON object or an hstore")]
     NoHeaders { field: String },
     #[error(
@@ -196,7 +198,7 @@ pub enum Problem {
     )]
     StrictFields { fields: String },
     #[error("`strict` found no topic: {tried}; give the event a topic, or set `strict: false` to fall back to {later}")]
-    StrictTopic { tried: String, later: &'static str },
+    StrictTopic { tried: String, later: String },
     #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
     NotText { field: String, fault: TextFault },
     #[error(
@@ -272,8 +274,13 @@ pub enum Problem {
          without `tables`"
     )]
     NotTaken,
-    #[error("the event has no topic: {tried}; set `default_topic` of the outbox processor or `topic` of the sink")]
-    NoTopic { tried: String },
+    #[error("the event has no topic: {tried}; set `default_topic` of the outbox processor or `{key}` of the sink")]
+    NoTopic { tried: String, key: &'static str },
+    #[error(
+        "the event has no exchange: the sink's `exchange` finds no usable text in `{field}`; expected a text without a \
+         slash, a number or a boolean in that field"
+    )]
+    NoExchange { field: String },
     #[error(
         "the event has no topic: {tried}; set `default_topic` of the outbox processor, or change its `route` to match"
     )]
@@ -351,6 +358,7 @@ impl Problem {
             | Self::NoPartition { .. }
             | Self::NoRetrySetting { .. }
             | Self::NoHeaders { .. }
+            | Self::NoSinkPayload { .. }
             | Self::StrictFields { .. }
             | Self::StrictTopic { .. }
             | Self::NotText { .. }
@@ -373,6 +381,7 @@ impl Problem {
             | Self::Updated { .. } => ErrorKind::Invalid,
             Self::NotTaken
             | Self::NoTopic { .. }
+            | Self::NoExchange { .. }
             | Self::NotRouted { .. }
             | Self::NoTableTopic { .. }
             | Self::NoTableUrl { .. }
@@ -388,8 +397,8 @@ impl Problem {
 /// advice fixes only future changes. Changes already in the log follow the error policy for the given `ErrorKind`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Remedy {
-    #[error("set `topic` of the sink")]
-    SetTopic,
+    #[error("set `{0}` of the sink")]
+    SetTopic(&'static str),
     #[error(
         "the database's log does not contain that field for this change: run ALTER TABLE ... REPLICA IDENTITY FULL, \
          or use only columns of the replica identity; for changes that are in the log already, set `errors.{}: \

@@ -9,12 +9,14 @@ pub mod bench;
 mod dead_letter;
 mod envelope;
 mod error;
+mod exchange;
 mod field;
 mod filter;
 mod mask;
 mod ordering;
 mod outbox;
 mod place;
+mod sink_payload;
 mod subject;
 mod table;
 mod template;
@@ -34,9 +36,9 @@ pub use outbox::OutboxProcessor;
 pub(crate) use unknown::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAnswer, SchemaQuestion};
-use crate::config::SchemaRegistry;
 use crate::config::pipeline::{self, Pipeline};
 use crate::config::template::Template;
+use crate::config::{QueueTarget, SchemaRegistry, SinkPayload};
 use crate::model::event::{Change, ChangeEvent, Selection};
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
@@ -135,6 +137,10 @@ struct SinkWishes<'a> {
     /// Whether the source reads ordinary tables in addition to outbox events.
     has_tables: bool,
     target: SinkTarget<'a>,
+    naming: TopicNaming<'a>,
+    payload: &'a SinkPayload,
+    /// Whether the sink retries single events, so that an event may bring its own retry settings.
+    retries: bool,
     /// The sink's key template, for records that have no key of their own.
     key: Option<&'a Template>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
@@ -150,6 +156,36 @@ enum SinkTarget<'a> {
     Url(&'a Template),
 }
 
+/// How a sink names its topics.
+#[derive(Debug, Clone, Copy)]
+struct TopicNaming<'a> {
+    /// The sink's key for its topic template, for messages.
+    key: &'static str,
+    /// Whether a name must follow Kafka's rules. If not, the sink itself checks the name.
+    is_of_kafka: bool,
+    /// The template of RabbitMQ's exchange, which comes before each topic.
+    exchange: Option<&'a Template>,
+}
+
+impl<'a> TopicNaming<'a> {
+    const KAFKA: Self = Self {
+        key: "topic",
+        is_of_kafka: true,
+        exchange: None,
+    };
+
+    fn of_queue(target: &'a QueueTarget) -> Self {
+        Self {
+            key: target.topic_key(),
+            is_of_kafka: false,
+            exchange: match target {
+                QueueTarget::Rabbitmq(rabbitmq) => Some(&rabbitmq.exchange),
+                QueueTarget::Nats(_) | QueueTarget::Aws(_) | QueueTarget::Redis(_) => None,
+            },
+        }
+    }
+}
+
 impl<'a> SinkWishes<'a> {
     fn new(
         source_id: &'a str,
@@ -157,21 +193,21 @@ impl<'a> SinkWishes<'a> {
         dead_letter: Option<&pipeline::DeadLetterConfig>,
     ) -> Self {
         let target = match sink {
-            pipeline::SinkConfig::Kafka(kafka) => SinkTarget::Topic(kafka.topic.as_ref()),
-            pipeline::SinkConfig::File(pipeline::File { lines, .. }) | pipeline::SinkConfig::Stdout(lines) => {
-                SinkTarget::Topic(Some(&lines.topic))
-            }
             pipeline::SinkConfig::Http(http) => SinkTarget::Url(&http.url),
+            sink => SinkTarget::Topic(sink.topic()),
         };
-        let has_dead_letter_file = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
-        let about = match sink {
-            pipeline::SinkConfig::Http(http) => Some(&http.ordering),
-            _ => has_dead_letter_file.then_some(&pipeline::Ordering::Unordered),
-        };
+        // Only a dead letter in a topic can do without the metadata.
+        let stores_dead_letters = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
+        let about = sink
+            .ordering()
+            .or(stores_dead_letters.then_some(&pipeline::Ordering::Unordered));
         Self {
             source_id,
             has_tables: false,
             target,
+            naming: sink.queue_target().map_or(TopicNaming::KAFKA, TopicNaming::of_queue),
+            payload: sink.payload(),
+            retries: sink.ordering().is_some(),
             key: sink.key(),
             about,
             audited: &[],

@@ -26,15 +26,16 @@ use std::sync::Arc;
 
 use super::envelope::EnvelopeWriter;
 use super::error::{Outline, Problem, ProcessError};
+use super::exchange::ExchangeTemplate;
 use super::field::{Fields, Names, Slot};
 use super::ordering::CompiledOrdering;
 use super::place::{ChangeFacts, OutboxPlace};
 use super::template::Compiled;
 use super::topic::{OwnTopic, SinkTopic, TopicCascade, TopicNames};
 use super::url::UrlTemplate;
-use super::{Outcome, ProcessEvent, SinkTarget, SinkWishes, Step, UnknownColumn};
+use super::{Outcome, ProcessEvent, SinkTarget, SinkWishes, Step, UnknownColumn, sink_payload};
 use crate::config::pattern::OutboxPattern;
-use crate::config::pipeline::{self, HeadersAs, OnMissing, OnUpdate, TopicRule};
+use crate::config::pipeline::{self, HeadersAs, OnMissing, OnUpdate, SinkPayload, TopicRule};
 use crate::config::template::Template;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
 use crate::model::record::{About, OrderingKey, Record};
@@ -64,6 +65,8 @@ pub struct OutboxProcessor {
     audited: Vec<Compiled<OutboxPlace>>,
     /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
     payload_form: Option<PayloadForm>,
+    /// The sink's template for the value, which replaces the payload and the envelope.
+    payload_template: Option<Compiled<OutboxPlace>>,
     envelope: EnvelopeWriter,
     missing_keys: MissingKeys,
 }
@@ -72,13 +75,42 @@ pub struct OutboxProcessor {
 #[derive(Debug)]
 enum OutboxTarget {
     Topic(TopicCascade),
+    /// The topic is a routing key within an exchange.
+    Exchange(TopicCascade, Box<ExchangeTemplate<OutboxPlace>>),
     Url(UrlTemplate<OutboxPlace>),
 }
 
 impl OutboxTarget {
+    fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, own: Option<OwnTopic>, names: &mut Names) -> Self {
+        let topic = match sink.target {
+            SinkTarget::Url(url) => return Self::Url(UrlTemplate::new(url, |path| OutboxPlace::new(path, names))),
+            SinkTarget::Topic(topic) => topic,
+        };
+        let cascade = TopicCascade {
+            own,
+            sink: SinkTopic::new(topic, sink.has_tables, names),
+            sink_key: sink.naming.key,
+            column: config.topic_column().map(|name| names.field(name)),
+            default_topic: config.default_topic.clone(),
+            strict: config.strict,
+            names: TopicNames::of_sink(sink.naming),
+        };
+        match sink.naming.exchange {
+            None => Self::Topic(cascade),
+            Some(exchange) => {
+                let exchange = ExchangeTemplate::new(exchange, |path| OutboxPlace::new(path, names));
+                Self::Exchange(cascade, Box::new(exchange))
+            }
+        }
+    }
+
     fn find<'a>(&mut self, fields: &Fields<'a>, facts: ChangeFacts<'a>, names: &Names) -> Result<Arc<str>, Problem> {
         match self {
             Self::Topic(cascade) => cascade.topic(fields, facts, names),
+            Self::Exchange(cascade, exchange) => {
+                let routing_key = cascade.topic(fields, facts, names)?;
+                exchange.before(&routing_key, |place, name| place.text(fields, facts, name))
+            }
             Self::Url(template) => template.url(|place, name| place.text(fields, facts, name)),
         }
     }
@@ -109,10 +141,13 @@ impl<'a> OutboxChange<'a> {
     }
 }
 
-/// Registers the fields that `columns` names. Retry fields apply only to a sink that sends to a URL.
+/// Registers the fields that `columns` names. Retry fields apply only to a sink that retries single events.
 fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
     ColumnSlots {
-        payload: names.field(&config.columns.payload),
+        payload: names.field(match sink.payload {
+            SinkPayload::Field(name) => name,
+            SinkPayload::Usual | SinkPayload::Template(_) => &config.columns.payload,
+        }),
         aggregate_type: names.field(&config.columns.aggregate_type),
         aggregate_id: names.field(&config.columns.aggregate_id),
         event_type: names.field(&config.columns.event_type),
@@ -129,9 +164,9 @@ fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Na
             .trace
             .as_ref()
             .map(|name| TraceColumn::new(names.field(name))),
-        retry: match sink.target {
-            SinkTarget::Url(_) => RetrySlots::new(&config.columns.retry, names),
-            SinkTarget::Topic(_) => RetrySlots::new(&pipeline::RetryColumns::default(), names),
+        retry: match sink.retries {
+            true => RetrySlots::new(&config.columns.retry, names),
+            false => RetrySlots::new(&pipeline::RetryColumns::default(), names),
         },
     }
 }
@@ -178,16 +213,10 @@ impl OutboxProcessor {
             }),
             Some(TopicRule::Template(_)) | None => template.map(OwnTopic::Template),
         };
-        let target = match sink.target {
-            SinkTarget::Url(url) => OutboxTarget::Url(UrlTemplate::new(url, |path| OutboxPlace::new(path, &mut names))),
-            SinkTarget::Topic(topic) => OutboxTarget::Topic(TopicCascade {
-                own,
-                sink: SinkTopic::new(topic, sink.has_tables, &mut names),
-                column: config.topic_column().map(|name| names.field(name)),
-                default_topic: config.default_topic.clone(),
-                strict: config.strict,
-                names: TopicNames::default(),
-            }),
+        let target = OutboxTarget::new(config, sink, own, &mut names);
+        let payload_template = match sink.payload {
+            SinkPayload::Template(template) => Some(Compiled::new(template, |path| OutboxPlace::new(path, &mut names))),
+            SinkPayload::Usual | SinkPayload::Field(_) => None,
         };
         let headers = header_layout(config, additional);
         let idempotency = config
@@ -211,6 +240,7 @@ impl OutboxProcessor {
             keep_empty_key: config.keep_empty_key,
             demanded,
             strict: config.strict,
+            needs_payload: payload_template.is_none(),
         };
         Self {
             id: Arc::from(config.id.as_str()),
@@ -223,6 +253,7 @@ impl OutboxProcessor {
             about,
             audited,
             payload_form,
+            payload_template,
             envelope,
             missing_keys: MissingKeys::default(),
         }
@@ -302,14 +333,19 @@ impl OutboxProcessor {
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
         let outbox = || texts.event(change, payload, timestamp_ms, event);
         let mut beside = Vec::new();
-        let value = match &self.payload_form {
-            Some(form) => {
+        let value = match (&self.payload_template, &self.payload_form) {
+            (Some(template), _) => {
+                let value = Some(sink_payload::render(template, |place| place.find(&fields, facts))?);
+                self.envelope.beside_raw(event, outbox, value.as_ref(), &mut beside)?;
+                value
+            }
+            (None, Some(form)) => {
                 let field = self.layout.names.name(self.layout.columns.payload);
                 let value = form.value(payload, field, &fields)?;
                 self.envelope.beside_raw(event, outbox, value.as_ref(), &mut beside)?;
                 value
             }
-            None => self.envelope.of_outbox(event, outbox(), &mut beside)?,
+            (None, None) => self.envelope.of_outbox(event, outbox(), &mut beside)?,
         };
         let (mut headers, aggregate_id) = self.layout.headers(event, &fields, texts, text)?;
         if !beside.is_empty() {

@@ -123,6 +123,13 @@ impl OutboxPlace {
         }
     }
 
+    pub(super) fn find<'a>(&self, fields: &Fields<'a>, facts: ChangeFacts<'a>) -> PlaceContent<'a> {
+        match (fields.at(&self.path), self.fact.and_then(|fact| facts.find(fact))) {
+            (Field::Missing, Some(text)) => PlaceContent::Constant(text),
+            (field, _) => PlaceContent::Field(field),
+        }
+    }
+
     /// The field's value as text. `name` is the field's name as configured, for errors.
     pub(super) fn text<'a>(
         &self,

@@ -10,17 +10,19 @@ use bytes::Bytes;
 
 use super::envelope::EnvelopeWriter;
 use super::error::{ErrorKind, Outline, Problem, Remedy};
-use super::field::Names;
+use super::exchange::ExchangeTemplate;
+use super::field::{Field, Names};
 use super::ordering::CompiledOrdering;
 use super::place::{PlaceContent, Places, RowPlace};
 use super::template::{Compiled, Rendering};
 use super::topic::TopicNames;
 use super::unknown::{UnknownColumn, UnknownColumns};
 use super::url::UrlTemplate;
-use super::{SinkTarget, SinkWishes};
+use super::{SinkTarget, SinkWishes, sink_payload};
+use crate::config::SinkPayload;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::position::EventPosition;
-use crate::model::record::{About, OrderingKey, OwnRetry, Record};
+use crate::model::record::{About, Header, OrderingKey, OwnRetry, Record};
 use crate::model::row::Table;
 
 /// Builds records from the changes of ordinary tables.
@@ -29,6 +31,7 @@ pub(super) struct TableEvents {
     source_id: String,
     names: Names,
     target: TableTarget,
+    value: TableValue,
     key: Option<Compiled<RowPlace>>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     about: Option<CompiledOrdering<RowPlace>>,
@@ -42,9 +45,22 @@ pub(super) struct TableEvents {
 enum TableTarget {
     Topic {
         template: Option<Compiled<RowPlace>>,
+        /// The sink's key for the template, for messages.
+        key: &'static str,
         names: TopicNames,
+        exchange: Option<ExchangeTemplate<RowPlace>>,
     },
     Url(UrlTemplate<RowPlace>),
+}
+
+/// What a record's value is made of.
+#[derive(Debug)]
+enum TableValue {
+    /// The whole change in the sink's envelope.
+    Change,
+    /// One field, with its name.
+    Field(RowPlace, String),
+    Template(Compiled<RowPlace>),
 }
 
 impl TableEvents {
@@ -54,9 +70,22 @@ impl TableEvents {
         let target = match sink.target {
             SinkTarget::Topic(topic) => TableTarget::Topic {
                 template: topic.map(|template| Compiled::new(template, &mut place)),
-                names: TopicNames::default(),
+                key: sink.naming.key,
+                names: TopicNames::of_sink(sink.naming),
+                exchange: sink
+                    .naming
+                    .exchange
+                    .map(|template| ExchangeTemplate::new(template, &mut place)),
             },
             SinkTarget::Url(url) => TableTarget::Url(UrlTemplate::new(url, &mut place)),
+        };
+        let value = match sink.payload {
+            SinkPayload::Usual => TableValue::Change,
+            SinkPayload::Field(name) => {
+                let path: Vec<String> = name.split('.').map(str::to_owned).collect();
+                TableValue::Field(place(&path), name.clone())
+            }
+            SinkPayload::Template(template) => TableValue::Template(Compiled::new(template, &mut place)),
         };
         let key = sink.key.map(|template| Compiled::new(template, &mut place));
         let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
@@ -67,6 +96,7 @@ impl TableEvents {
         Self {
             source_id: sink.source_id.to_owned(),
             target,
+            value,
             key,
             about,
             audited,
@@ -103,11 +133,33 @@ impl TableEvents {
             about: self.about(event, change, key.as_ref())?,
             topic,
             key,
-            value: Some(self.envelope.of_row(event, change, &mut headers)?),
+            value: self.value(event, change, &mut headers)?,
             headers,
             partition: None,
             timestamp_ms: event.commit_time_us.div_euclid(1000),
         })
+    }
+
+    /// Builds the record's value, and adds the envelope's headers. The table's columns must already have been looked up.
+    fn value(
+        &mut self,
+        event: &ChangeEvent,
+        change: &RowChange,
+        headers: &mut Vec<Header>,
+    ) -> Result<Option<Bytes>, Problem> {
+        let places = Places::of_row(&self.names, &self.source_id, change);
+        match &self.value {
+            TableValue::Change => self.envelope.of_row(event, change, headers).map(Some),
+            TableValue::Template(template) => sink_payload::render(template, |place| places.find(place)).map(Some),
+            TableValue::Field(place, name) => match places.find(place) {
+                PlaceContent::NotLogged | PlaceContent::Field(Field::Missing) => Err(Problem::NoSinkPayload {
+                    key: "payload_field",
+                    field: name.clone(),
+                }),
+                PlaceContent::Field(field) => Ok(field.bytes()),
+                PlaceContent::Constant(text) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
+            },
+        }
     }
 
     /// Builds the record's metadata. The event id is the change's position; a table's change has no event type or
@@ -190,8 +242,13 @@ impl TableEvents {
             }
             found => found.text(name),
         };
-        let (template, names) = match &mut self.target {
-            TableTarget::Topic { template, names } => (template, names),
+        let (template, key, names, exchange) = match &mut self.target {
+            TableTarget::Topic {
+                template,
+                key,
+                names,
+                exchange,
+            } => (template, *key, names, exchange),
             TableTarget::Url(url) => {
                 return url.url(text).map_err(|problem| match problem {
                     Problem::NoUrl { field } => Problem::NoTableUrl { field, remedy },
@@ -200,19 +257,23 @@ impl TableEvents {
             }
         };
         let template = template.as_ref().ok_or_else(|| Problem::NoTableTopic {
-            tried: "the sink has no `topic`".to_owned(),
-            remedy: Remedy::SetTopic,
+            tried: format!("the sink has no `{key}`"),
+            remedy: Remedy::SetTopic(key),
         })?;
         if let Rendering::Lacks(name) = template.render(names.draft(), text)? {
             return Err(Problem::NoTableTopic {
-                tried: format!("the sink's `topic` finds no text in `{name}`"),
+                tried: format!("the sink's `{key}` finds no text in `{name}`"),
                 remedy,
             });
         }
-        names.name().map_err(|fault| Problem::IllegalTopic {
+        let topic = names.name().map_err(|fault| Problem::IllegalTopic {
             origin: format!("the sink's `topic: {}`", template.source()),
             fault,
-        })
+        })?;
+        match exchange {
+            Some(exchange) => exchange.before(&topic, |place, name| places.text(place, name)),
+            None => Ok(topic),
+        }
     }
 
     /// Builds the record's key. The table's columns must already have been looked up.

@@ -56,6 +56,21 @@ impl<F> Compiled<F> {
         Ok(Rendering::Whole)
     }
 
+    /// Appends the template to `out`, and lets `field` write each placeholder.
+    pub(super) fn write(
+        &self,
+        out: &mut Vec<u8>,
+        mut field: impl FnMut(&mut Vec<u8>, &F, &str) -> Result<(), Problem>,
+    ) -> Result<(), Problem> {
+        for piece in &self.pieces {
+            match piece {
+                TemplatePiece::Text(text) => out.extend_from_slice(text.as_bytes()),
+                TemplatePiece::Field { place, name } => field(out, place, name)?,
+            }
+        }
+        Ok(())
+    }
+
     /// The template's placeholders, each with its name as written in the pipeline file.
     pub(super) fn places(&self) -> impl Iterator<Item = (&F, &str)> {
         self.pieces.iter().filter_map(|piece| match piece {

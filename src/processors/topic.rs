@@ -1,4 +1,4 @@
-//! Chooses the topic of an outbox event, and checks the name against Kafka's rules.
+//! Chooses the topic of an outbox event, and checks the name against Kafka's rules if they apply.
 //!
 //! If the processor has a route that does not match, only a topic that the processor itself configures can apply. The
 //! event's default topic field may have another purpose, and the sink's template matches every event. Either would hide
@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::TopicNaming;
 use super::error::{Problem, TopicFault};
 use super::field::{FieldPath, Fields, Names, Slot, named_text};
 use super::place::{ChangeFacts, OutboxPlace, is_fact};
@@ -25,6 +26,8 @@ pub(super) struct TopicCascade {
     pub(super) column: Option<Slot>,
     pub(super) default_topic: Option<String>,
     pub(super) sink: SinkTopic,
+    /// The sink's key for its topic template, for messages.
+    pub(super) sink_key: &'static str,
     /// If true, only the processor's own rule and the event's field may give the topic.
     pub(super) strict: bool,
     pub(super) names: TopicNames,
@@ -155,10 +158,11 @@ impl TopicCascade {
                 .map(|column| format!("the field `{}` holds no topic", columns.name(column)));
             listed([Some(lack.to_string()), second, last].into_iter().flatten().collect())
         };
+        let key = self.sink_key;
         if self.strict {
             let later = match self.own {
-                Some(OwnTopic::Route { .. }) => "`default_topic`",
-                Some(OwnTopic::Template(_)) | None => "`default_topic` and the sink's `topic`",
+                Some(OwnTopic::Route { .. }) => "`default_topic`".to_owned(),
+                Some(OwnTopic::Template(_)) | None => format!("`default_topic` and the sink's `{key}`"),
             };
             return Err(Problem::StrictTopic {
                 tried: tried(None),
@@ -173,19 +177,20 @@ impl TopicCascade {
             return Err(Problem::NotRouted { tried: tried(None) });
         }
         let last = match &self.sink {
-            SinkTopic::None => "the sink has no `topic`".to_owned(),
+            SinkTopic::None => format!("the sink has no `{key}`"),
             SinkTopic::OfTables => {
-                "the sink's `topic` uses no field of the event, so it applies only to the source's `tables`".to_owned()
+                format!("the sink's `{key}` uses no field of the event, so it applies only to the source's `tables`")
             }
             SinkTopic::Template(template) => {
                 match template.render(draft, |place, name| place.text(fields, facts, name))? {
                     Rendering::Whole => return Ok(TopicStep::Sink),
-                    Rendering::Lacks(name) => format!("the sink's `topic` finds no text in `{name}`"),
+                    Rendering::Lacks(name) => format!("the sink's `{key}` finds no text in `{name}`"),
                 }
             }
         };
         Err(Problem::NoTopic {
             tried: tried(Some(last)),
+            key,
         })
     }
 
@@ -220,6 +225,8 @@ fn listed(mut tried: Vec<String>) -> String {
 pub(super) struct TopicNames {
     draft: String,
     last: Option<Arc<str>>,
+    /// Whether every name is allowed here, because the sink checks it.
+    allows_all: bool,
 }
 
 /// Omits the draft, because a refused topic name may contain data from a row.
@@ -232,15 +239,22 @@ impl fmt::Debug for TopicNames {
 }
 
 impl TopicNames {
+    pub(super) fn of_sink(naming: TopicNaming<'_>) -> Self {
+        Self {
+            allows_all: !naming.is_of_kafka,
+            ..Self::default()
+        }
+    }
+
     /// Clears and returns the buffer in which the caller writes a topic name for [`Self::name`].
     pub(super) fn draft(&mut self) -> &mut String {
         self.draft.clear();
         &mut self.draft
     }
 
-    /// Returns the drafted topic name if Kafka allows it.
+    /// Returns the drafted topic name if it is allowed.
     pub(super) fn name(&mut self) -> Result<Arc<str>, TopicFault> {
-        if self.last.as_ref().is_none_or(|last| **last != *self.draft) {
+        if self.last.as_ref().is_none_or(|last| **last != *self.draft) && !self.allows_all {
             check(&self.draft)?;
         }
         Ok(self.text())

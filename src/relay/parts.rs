@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::config;
-use crate::config::{Checkpoint, CheckpointTopic, Pipeline};
+use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::status::PipelineStatus;
 use crate::processors::Chain;
@@ -13,8 +13,6 @@ use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
 use crate::sources::mysql::{AcceptedLog, MysqlSource};
 use crate::sources::postgres::PostgresSource;
 use crate::sources::{CaptureReport, LogChannel, Source, SourceError, SourceOptions};
-use crate::stores::checkpoints::file::FileStore;
-use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
 use crate::stores::sequences::{Sequences, WithSequences};
 
@@ -51,11 +49,10 @@ pub(crate) trait Parts: Send + Sync + 'static {
 
 /// The real parts of a pipeline, as configured in its pipeline file.
 pub(super) struct PipelineParts {
-    name: String,
+    pipeline: Pipeline,
     source: SourceMaker,
     /// For each sink, its settings and the status that it reports to.
     sinks: Vec<(SinkParts, Arc<PipelineStatus>)>,
-    checkpoint: CheckpointPlace,
     /// The stored per-aggregate sequence numbers; `None` if no processor needs them.
     sequences: Option<Arc<Sequences>>,
     state_dir: PathBuf,
@@ -86,13 +83,6 @@ impl SourceMaker {
                 accepted: AcceptedLog::default(),
                 report: CaptureReport::default(),
             },
-        }
-    }
-
-    fn id(&self) -> &str {
-        match self {
-            Self::Postgres { config, .. } => &config.id,
-            Self::Mysql { config, .. } => &config.id,
         }
     }
 
@@ -132,8 +122,7 @@ impl PipelineParts {
         });
         Self {
             sinks: sinks.collect(),
-            checkpoint: CheckpointPlace::new(pipeline),
-            name: pipeline.name.clone(),
+            pipeline: pipeline.clone(),
             source: SourceMaker::new(&pipeline.source),
             sequences: pipeline
                 .keeps_sequences()
@@ -143,51 +132,14 @@ impl PipelineParts {
     }
 }
 
-/// Where the checkpoint is stored, with the settings needed to connect there.
-enum CheckpointPlace {
-    File,
-    Kafka {
-        cluster: Arc<config::Kafka>,
-        topic: CheckpointTopic,
-    },
-}
-
-impl CheckpointPlace {
-    fn new(pipeline: &Pipeline) -> Self {
-        match (&pipeline.checkpoint, pipeline.sink.kafka()) {
-            (Checkpoint::Kafka(topic), Some(kafka)) => Self::Kafka {
-                cluster: Arc::new(kafka.clone()),
-                topic: topic.clone(),
-            },
-            _ => Self::File,
-        }
-    }
-}
-
 impl Parts for PipelineParts {
     type Store = WithSequences<Store>;
     type Sink = AnySink;
 
     fn store(&self) -> Result<Self::Store, CheckpointError> {
-        let mut sequences = self.sequences.clone();
-        let store = match &self.checkpoint {
-            CheckpointPlace::File => Store::File(FileStore::open(&self.state_dir, &self.name, self.source.id())?),
-            CheckpointPlace::Kafka { cluster, topic } => {
-                // Refuse a leftover checkpoint file: ignoring it would silently restart the stream without its
-                // position.
-                FileStore::refuse_leftover(&self.state_dir, &self.name)?;
-                let writer = match cluster.exactly_once {
-                    // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
-                    true => {
-                        sequences = None;
-                        WrittenBy::Sink
-                    }
-                    false => WrittenBy::Own,
-                };
-                let (cluster, topic) = (Arc::clone(cluster), topic.clone());
-                Store::Kafka(KafkaStore::new(cluster, topic, &self.name, self.source.id(), writer))
-            }
-        };
+        let store = Store::open(&self.pipeline, &self.state_dir)?;
+        // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
+        let sequences = self.sequences.clone().filter(|_| !self.pipeline.sink.is_exactly_once());
         Ok(WithSequences { store, sequences })
     }
 
@@ -211,6 +163,6 @@ impl Parts for PipelineParts {
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        self.source.run(&self.name, options, log).await
+        self.source.run(&self.pipeline.name, options, log).await
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::config::{self, Checkpoint, MysqlStart, Pipeline, SinkConfig, Start};
+use crate::config::{self, Checkpoint, MysqlStart, Pipeline, Start};
 use crate::model::position::Position;
 use crate::model::status::PipelineStatus;
 use crate::sinks::{AnySink, SinkError, SinkParts};
@@ -63,9 +63,7 @@ fn without_traces(mut pipeline: Pipeline) -> Pipeline {
     pipeline.checkpoint = Checkpoint::File;
     pipeline.audit = None;
     pipeline.dispatches = None;
-    if let SinkConfig::Kafka(kafka) = &mut pipeline.sink {
-        kafka.exactly_once = false;
-    }
+    pipeline.sink.set_at_least_once();
     if let Some(dead_letter) = &mut pipeline.dead_letter {
         dead_letter.notify = None;
     }

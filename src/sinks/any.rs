@@ -1,4 +1,4 @@
-//! Wraps any type of sink, together with the optional dead letter file, behind one type.
+//! Wraps any type of sink, together with the optional store for dead letters, behind one type.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,29 +6,32 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{self, DeadLetterFile, DeadLetterPlace, Pipeline};
+use crate::config::{self, Pipeline, QueueTarget};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::outgoing::Outgoing;
 use crate::model::status::PipelineStatus;
 use crate::sinks::kafka::parts::kafka_parts;
 
-use super::dead_letter_file::DeadLetterMedium;
-use super::http::{HttpSink, HttpSinkParts};
+use super::dead_letter_store::DeadLetterParts;
+use super::engine::EngineSink;
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopics};
 use super::lines::{FileLines, StdoutLines};
+use super::queues::{self, RedisTransactionParts, RedisTransactions};
 use super::worker::Worker;
-use super::{ExactlyOnce, GivenBack, Sink, SinkError};
+use super::{ExactlyOnce, GivenBack, Sink, SinkError, http};
 
 /// The settings from which a pipeline's sink is created for each session.
 pub(crate) struct SinkParts {
     target: TargetParts,
-    letters: Option<DeadLetterFile>,
+    letters: Option<DeadLetterParts>,
 }
 
 enum TargetParts {
     Kafka(Box<KafkaSinkParts>),
-    Http(HttpSinkParts),
+    Http(Box<config::Http>),
+    Queue(Box<config::QueueConfig>),
+    RedisExactlyOnce(Arc<RedisTransactionParts>),
     File(PathBuf),
     Stdout,
     /// Standard output for `tailpost tail`. The token is cancelled when the reader goes away.
@@ -41,19 +44,19 @@ impl SinkParts {
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Self {
         let target = match &pipeline.sink {
             config::SinkConfig::Kafka(kafka) => TargetParts::Kafka(Box::new(kafka_parts(pipeline, kafka))),
-            config::SinkConfig::Http(http) => TargetParts::Http(HttpSinkParts {
-                config: Arc::new(http.as_ref().clone()),
-            }),
+            config::SinkConfig::Http(http) => TargetParts::Http(http.clone()),
+            config::SinkConfig::Queue(queue) => match &queue.target {
+                QueueTarget::Redis(redis) if redis.exactly_once => {
+                    let (name, source) = (&pipeline.name, pipeline.source.id());
+                    let parts = RedisTransactionParts::new(redis, queue.sending.batch_size, name, source);
+                    TargetParts::RedisExactlyOnce(Arc::new(parts))
+                }
+                _ => TargetParts::Queue(queue.clone()),
+            },
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
         };
-        let letters = pipeline
-            .dead_letter
-            .as_ref()
-            .and_then(|dead_letter| match &dead_letter.place {
-                DeadLetterPlace::File(file) => Some(file.in_folder(state_dir)),
-                DeadLetterPlace::Topic(_) => None,
-            });
+        let letters = DeadLetterParts::new(pipeline, state_dir);
         Self { target, letters }
     }
 
@@ -66,27 +69,18 @@ impl SinkParts {
         }
     }
 
-    /// Settings for replaying events while the pipeline may be running. Transactions are off, because the same
-    /// transactional id would fence the pipeline. There is no dead letter store, and a missing topic fails at once.
+    /// Settings for replaying events while the pipeline may be running. Transactions are off, because they would
+    /// fence the pipeline. There is no dead letter store, and a missing topic fails at once.
     pub(crate) fn for_replay(pipeline: &Pipeline) -> Self {
+        let mut pipeline = pipeline.clone();
+        pipeline.sink.set_at_least_once();
         let target = match &pipeline.sink {
-            config::SinkConfig::Kafka(kafka) => {
-                let kafka = config::Kafka {
-                    exactly_once: false,
-                    ..kafka.clone()
-                };
-                TargetParts::Kafka(Box::new(KafkaSinkParts {
-                    positions: None,
-                    unknown_topics: UnknownTopics::Reject { except: None },
-                    ..kafka_parts(pipeline, &kafka)
-                }))
-            }
-            _ => {
-                return Self {
-                    letters: None,
-                    ..Self::new(pipeline, Path::new(""))
-                };
-            }
+            config::SinkConfig::Kafka(kafka) => TargetParts::Kafka(Box::new(KafkaSinkParts {
+                positions: None,
+                unknown_topics: UnknownTopics::Reject { except: None },
+                ..kafka_parts(&pipeline, kafka)
+            })),
+            _ => Self::new(&pipeline, Path::new("")).target,
         };
         Self { target, letters: None }
     }
@@ -99,35 +93,44 @@ impl SinkParts {
         // Clear the previous sink's error from the status, because the problem may be over.
         status.sink_trouble(None);
         let (of_target, shown) = (acks.clone(), Arc::clone(status));
+        let mut store = self.letters.as_ref().map(DeadLetterParts::open).transpose()?;
         let target = match &self.target {
             TargetParts::Kafka(parts) => {
                 AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
             }
-            TargetParts::Http(parts) => AnyTarget::Http(HttpSink::new(parts, of_target, shown)?),
+            TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
+            TargetParts::Queue(config) => AnyTarget::Engine(queues::start(config, of_target, shown)),
+            // This sink stores its dead letters itself, so that it can do so before each commit.
+            TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(RedisTransactions::new(
+                Arc::clone(parts),
+                store.take(),
+                of_target,
+            ))),
             TargetParts::File(path) => AnyTarget::Thread(Worker::start(FileLines::open(path)?, of_target, shown)),
             TargetParts::Stdout => AnyTarget::Thread(Worker::start(StdoutLines::default(), of_target, shown)),
             TargetParts::Shown(closed) => {
                 AnyTarget::Thread(Worker::start(StdoutLines::cancelling(closed.clone()), of_target, shown))
             }
         };
-        let file = self.letters.as_ref().map(DeadLetterMedium::open).transpose()?;
         Ok(AnySink {
             target,
-            dead_letter_file: file.map(|file| Worker::start(file, acks, Arc::clone(status))),
+            dead_letter_store: store.map(|store| Worker::start(store, acks, Arc::clone(status))),
         })
     }
 }
 
-/// A sink of any type, with its optional dead letter file.
+/// A sink of any type, with its optional store for dead letters.
 pub(crate) struct AnySink {
     target: AnyTarget,
     /// `None` if dead letters go to the sink's own target.
-    dead_letter_file: Option<Worker<DeadLetter>>,
+    dead_letter_store: Option<Worker<DeadLetter>>,
 }
 
 enum AnyTarget {
     Kafka(Box<KafkaSink>),
-    Http(HttpSink),
+    /// A target that answers each request, behind the delivery engine.
+    Engine(EngineSink),
+    RedisExactlyOnce(Box<RedisTransactions>),
     /// A target with blocking writes, behind a writer thread.
     Thread(Worker),
 }
@@ -137,7 +140,8 @@ macro_rules! with_target {
     ($target:expr, $sink:ident => $call:expr) => {
         match $target {
             AnyTarget::Kafka($sink) => $call,
-            AnyTarget::Http($sink) => $call,
+            AnyTarget::Engine($sink) => $call,
+            AnyTarget::RedisExactlyOnce($sink) => $call,
             AnyTarget::Thread($sink) => $call,
         }
     };
@@ -146,9 +150,9 @@ macro_rules! with_target {
 impl Sink for AnySink {
     #[inline]
     fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
-        match (outgoing, &self.dead_letter_file) {
-            (Outgoing::DeadLetter(dead_letter), Some(file)) => {
-                file.give(seq, *dead_letter);
+        match (outgoing, &self.dead_letter_store) {
+            (Outgoing::DeadLetter(dead_letter), Some(store)) => {
+                store.give(seq, *dead_letter);
                 Ok(())
             }
             (outgoing, _) => with_target!(&mut self.target, sink => sink.send(seq, outgoing)),
@@ -180,8 +184,8 @@ impl Sink for AnySink {
     }
 
     async fn close(self, deadline: Instant) -> Result<(), SinkError> {
-        if let Some(file) = self.dead_letter_file {
-            file.stop().await;
+        if let Some(store) = self.dead_letter_store {
+            store.stop().await;
         }
         with_target!(self.target, sink => sink.close(deadline).await)
     }

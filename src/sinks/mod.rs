@@ -2,11 +2,13 @@
 
 mod any;
 mod contract;
-mod dead_letter_file;
+mod dead_letter_store;
+mod engine;
 pub mod http;
 mod json_line;
 pub mod kafka;
 mod lines;
+mod queues;
 mod worker;
 
 use crate::config::{self, Pipeline};
@@ -71,7 +73,7 @@ impl SinkError {
 
 /// Whether the sink can acknowledge a record long before the records that were sent earlier.
 pub(crate) fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
-    matches!(sink, config::SinkConfig::Http(_))
+    sink.ordering().is_some()
 }
 
 /// Runs the checks of `tailpost check` for each sink of the pipeline.
@@ -82,6 +84,7 @@ pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
         findings.extend(match &pipeline.sink {
             config::SinkConfig::Kafka(kafka) => kafka::preflight(kafka, &pipeline, kafka.id == leader).await,
             config::SinkConfig::Http(http) => http::preflight(http).await,
+            config::SinkConfig::Queue(queue) => queues::preflight(queue, &pipeline).await,
             config::SinkConfig::File(file) => vec![lines::preflight(file)],
             config::SinkConfig::Stdout(_) => Vec::new(),
         });

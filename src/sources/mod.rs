@@ -4,6 +4,7 @@
 //! [`LogBatch`]es. It gets back only the saved position, which it may then confirm to the server.
 
 mod capture;
+mod echo;
 mod hosting;
 pub mod mysql;
 pub mod postgres;
@@ -22,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::model::status::{PipelineStatus, SourceView};
+
+use echo::EchoFilter;
 
 pub use crate::clients::tls::TlsSetupError;
 pub use capture::CaptureReport;
@@ -157,6 +160,7 @@ pub struct BatchSender {
     sender: Option<mpsc::Sender<LogBatch>>,
     last: Option<Position>,
     status: Option<Arc<PipelineStatus>>,
+    echo: EchoFilter,
 }
 
 impl BatchSender {
@@ -166,6 +170,7 @@ impl BatchSender {
             sender: Some(sender),
             last: from,
             status: None,
+            echo: EchoFilter::Off,
         }
     }
 
@@ -173,6 +178,13 @@ impl BatchSender {
     pub fn reporting_to(mut self, status: Arc<PipelineStatus>) -> Self {
         self.status = Some(status);
         self
+    }
+
+    /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
+    fn filter_echoes(&mut self, writes_to_source: bool) {
+        if writes_to_source {
+            self.echo = EchoFilter::AfterFirstBatch;
+        }
     }
 
     /// Waits for room in the channel and sends the batch. Cancel safe: `batch` is taken only when there is room.
@@ -189,7 +201,8 @@ impl BatchSender {
         if !may() {
             return;
         }
-        if let (Ok(room), Some(batch)) = (room, batch.take()) {
+        if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
+            self.echo.apply(&mut batch, self.last.as_ref());
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.
             if let Some(status) = &self.status {

@@ -1,6 +1,6 @@
 //! Selects the changes that belong to a pipeline, using the patterns in the pipeline file.
 
-use crate::config::{self, NamePattern, OnUpdate, PrefixPattern};
+use crate::config::{self, NamePattern, OnUpdate, PrefixPattern, StateTable};
 use crate::model::event::{Operation, Selection};
 use crate::model::row::NameCase;
 use crate::model::skip::SkipReason;
@@ -11,6 +11,8 @@ pub(super) struct Selector {
     outbox_tables: Vec<NamePattern>,
     tables: Vec<NamePattern>,
     on_update: OnUpdate,
+    /// The pipeline's own tables, which no pattern selects.
+    state_tables: Vec<StateTable>,
     name_case: NameCase,
 }
 
@@ -22,10 +24,13 @@ impl Selector {
             config.tables.clone(),
         )
         .on_update(config.on_update)
+        .without(&config.state_tables)
     }
 
     pub(super) fn of_mysql(config: &config::Mysql) -> Self {
-        Self::of(Vec::new(), config.outbox.clone(), config.tables.clone()).on_update(config.on_update)
+        Self::of(Vec::new(), config.outbox.clone(), config.tables.clone())
+            .on_update(config.on_update)
+            .without(&config.state_tables)
     }
 
     pub(super) fn of(prefixes: Vec<PrefixPattern>, outbox_tables: Vec<NamePattern>, tables: Vec<NamePattern>) -> Self {
@@ -34,8 +39,14 @@ impl Selector {
             outbox_tables,
             tables,
             on_update: OnUpdate::Skip,
+            state_tables: Vec::new(),
             name_case: NameCase::Sensitive,
         }
+    }
+
+    fn without(self, state_tables: &[StateTable]) -> Self {
+        let state_tables = state_tables.to_vec();
+        Self { state_tables, ..self }
     }
 
     /// Sets how UPDATEs of outbox rows are handled.
@@ -78,7 +89,9 @@ impl Selector {
                 .iter()
                 .any(|pattern| pattern.matches_in(self.name_case, schema, table))
         };
-        if listed(&self.outbox_tables) {
+        if self.state_tables.iter().any(|own| own.matches(schema, table)) {
+            None
+        } else if listed(&self.outbox_tables) {
             Some(Selection::Outbox)
         } else {
             listed(&self.tables).then_some(Selection::Table)

@@ -6,3 +6,4 @@ pub mod dead_letters;
 pub mod disk;
 pub mod line_end;
 pub mod sequences;
+pub(crate) mod shared;

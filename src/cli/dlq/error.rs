@@ -6,6 +6,7 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 
 use crate::clients::otlp::OtlpError;
+use crate::model::delivery::DeliveryError;
 use crate::sinks::SinkError;
 use crate::stores::dead_letters::{DeadLetterId, DeadLetterStoreError, DeadLetterTopicError};
 
@@ -54,6 +55,8 @@ pub(super) enum DlqError {
     Dispatches(#[from] OtlpError),
     #[error(transparent)]
     Store(#[from] DeadLetterStoreError),
+    #[error(transparent)]
+    Shared(DeliveryError),
     #[error(transparent)]
     Topic(#[from] DeadLetterTopicError),
     #[error("cannot delete records of topic `{topic}`")]

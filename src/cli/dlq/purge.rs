@@ -52,13 +52,7 @@ pub(super) async fn run(
     if !confirmed(letters.len(), &stored.place(), arguments)? {
         return Ok(());
     }
-    if let OpenedDeadLetters::File { store, .. } = stored {
-        let row = |listed: &ListedDeadLetter| match listed.id {
-            DeadLetterId::Row(id) => Some(id),
-            DeadLetterId::Record { .. } => None,
-        };
-        store.remove(&letters.iter().filter_map(row).collect::<Vec<_>>())?;
-    }
+    stored.remove(&letters).await?;
     print(format!("{} purged\n", letters.len()).as_bytes())
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clients::schema_registry::SchemaLookups;
-use crate::config::{Pipeline, Processor, SinkConfig, Template, TopicRule};
+use crate::config::{Pipeline, Processor, QueueTarget, SinkConfig, Template, TopicRule};
 use crate::model::error_text::error_chain;
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
@@ -133,6 +133,12 @@ fn route_everything(pipeline: &mut Pipeline) {
     match &mut pipeline.sink {
         SinkConfig::Kafka(kafka) => kafka.topic = Some(anywhere),
         SinkConfig::Http(http) => http.url = anywhere,
+        SinkConfig::Queue(queue) => {
+            if let QueueTarget::Rabbitmq(rabbitmq) = &mut queue.target {
+                rabbitmq.exchange = anywhere.clone();
+            }
+            queue.topic = Some(anywhere);
+        }
         SinkConfig::File(file) => file.lines.topic = anywhere,
         SinkConfig::Stdout(lines) => lines.topic = anywhere,
     }

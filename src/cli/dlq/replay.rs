@@ -15,7 +15,7 @@ use crate::cli::{self, output};
 use crate::config::quantity::{DURATION, parse_duration};
 use crate::config::{Dispatches, Pipeline, SinkConfig};
 use crate::model::calendar::rfc3339;
-use crate::model::record::{Header, Record};
+use crate::model::record::{Header, OrderingKey, Record};
 use crate::model::trace::span::Parent;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, marker};
@@ -40,7 +40,8 @@ pub(super) struct ReplayArguments {
     /// Replay all dead letters of the pipeline.
     #[arg(long)]
     all: bool,
-    /// Send to this topic instead of the original target. For a sink of type http, give a URL.
+    /// Send to this topic instead of the original target. For a sink of type http, give a URL. For
+    /// RabbitMQ, give a routing key or EXCHANGE/ROUTING_KEY.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
     /// For an event that never became a record, send the whole stored message or row, without running the processors.
@@ -148,8 +149,8 @@ pub(super) async fn run(
 }
 
 /// The state of one run of `tailpost dlq replay`.
-struct Replayer<'a> {
-    stored: &'a OpenedDeadLetters<'a>,
+struct Replayer<'a, 'p> {
+    stored: &'a mut OpenedDeadLetters<'p>,
     arguments: &'a ReplayArguments,
     /// For each sink, a copy of the pipeline with only that sink, and a sender to it. The leading sink comes first.
     sinks: Vec<(Pipeline, Sender)>,
@@ -160,10 +161,10 @@ struct Replayer<'a> {
     counts: Counts,
 }
 
-impl<'a> Replayer<'a> {
+impl<'a, 'p> Replayer<'a, 'p> {
     fn new(
         pipeline: &Pipeline,
-        stored: &'a OpenedDeadLetters<'a>,
+        stored: &'a mut OpenedDeadLetters<'p>,
         arguments: &'a ReplayArguments,
     ) -> Result<Self, DlqError> {
         let sinks = pipeline.of_each_sink().map(|pipeline| {
@@ -235,6 +236,12 @@ impl<'a> Replayer<'a> {
             pace.tick().await;
         }
         let now = SystemTime::now();
+        // The stored record has no ordering key, and a FIFO queue needs one for the message's group.
+        if let (Some(about), Some(key)) = (&mut record.about, &record.key)
+            && about.ordering == OrderingKey::Unordered
+        {
+            about.ordering = OrderingKey::Key(key.clone());
+        }
         add_headers(&mut record, letter, &self.arguments.set_header, now);
         let (_, sender) = &mut self.sinks[sink];
         let patience = sender.patience();
@@ -359,7 +366,7 @@ fn entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> Aud
 
 /// Notes in the store how a replay ended. `why` is `None` if the target has the record.
 async fn mark(
-    stored: &OpenedDeadLetters<'_>,
+    stored: &mut OpenedDeadLetters<'_>,
     sender: &mut Sender,
     id: DeadLetterId,
     now: SystemTime,
@@ -370,8 +377,8 @@ async fn mark(
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
     };
-    let (OpenedDeadLetters::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (stored, id) else {
-        return stored.mark(id, now, &outcome);
+    let (OpenedDeadLetters::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&*stored, id) else {
+        return stored.mark(id, now, &outcome).await;
     };
     let unmarked = |why: String| DlqError::Mark {
         id,

@@ -1,22 +1,24 @@
-//! Reads and marks the dead letters of a pipeline, in the file or topic that holds them.
+//! Reads and marks the dead letters of a pipeline, in the store that holds them.
 
 use std::path::Path;
 use std::time::SystemTime;
 
 use crate::config::{DeadLetterPlace, Kafka, Pipeline};
 use crate::stores::dead_letters::{
-    DeadLetterId, DeadLetterStore, FieldNames, ListedDeadLetter, StoredDeadLetter, TopicContents, read_topic,
+    DeadLetterId, DeadLetterStore, FieldNames, ListedDeadLetter, SharedDeadLetters, StoredDeadLetter, TopicContents,
+    read_topic,
 };
 
 use super::error::DlqError;
 use super::filter::FilterArguments;
 
-/// The file or Kafka topic that holds a pipeline's dead letters.
+/// The file, Kafka topic or shared store that holds a pipeline's dead letters.
 pub(super) enum OpenedDeadLetters<'p> {
     File {
         store: DeadLetterStore,
         path: String,
     },
+    Shared(SharedDeadLetters),
     Topic {
         cluster: &'p Kafka,
         name: &'p str,
@@ -35,6 +37,9 @@ impl<'p> OpenedDeadLetters<'p> {
                     path: path.display().to_string(),
                 })
             }
+            (Some(DeadLetterPlace::Shared(place)), _) => {
+                Ok(Self::Shared(SharedDeadLetters::new(place, &pipeline.name)))
+            }
             (Some(DeadLetterPlace::Topic(name)), Some(cluster)) => Ok(Self::Topic {
                 cluster,
                 name,
@@ -46,10 +51,11 @@ impl<'p> OpenedDeadLetters<'p> {
         }
     }
 
-    /// Names the file or topic for messages.
+    /// Names the store for messages.
     pub(super) fn place(&self) -> String {
         match self {
             Self::File { path, .. } => format!("file `{path}`"),
+            Self::Shared(store) => store.place(),
             Self::Topic { name, .. } => format!("Kafka topic `{name}`"),
         }
     }
@@ -84,6 +90,10 @@ impl<'p> OpenedDeadLetters<'p> {
                 })?;
                 Ok(held)
             }
+            Self::Shared(store) => Ok(TopicContents {
+                letters: store.list(wanted).await.map_err(DlqError::Shared)?,
+                ..TopicContents::default()
+            }),
             Self::Topic {
                 cluster,
                 name,
@@ -102,12 +112,29 @@ impl<'p> OpenedDeadLetters<'p> {
         }
     }
 
-    /// Records the outcome of a replay for a dead letter that is kept in a file.
-    pub(super) fn mark(&self, id: DeadLetterId, now: SystemTime, outcome: &str) -> Result<(), DlqError> {
+    /// Records the outcome of a replay for a dead letter that is not kept in a topic.
+    pub(super) async fn mark(&mut self, id: DeadLetterId, now: SystemTime, outcome: &str) -> Result<(), DlqError> {
         match (self, id) {
             (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.mark(id, now, outcome)?),
+            (Self::Shared(store), DeadLetterId::Row(id)) => {
+                store.mark(id, now, outcome).await.map_err(DlqError::Shared)
+            }
             // Dead letters in a topic are marked by a record that is sent through the sink.
             _ => Ok(()),
+        }
+    }
+
+    /// Deletes dead letters that are not kept in a topic.
+    pub(super) async fn remove(&mut self, letters: &[ListedDeadLetter]) -> Result<(), DlqError> {
+        let number = |listed: &ListedDeadLetter| match listed.id {
+            DeadLetterId::Row(id) => Some(id),
+            DeadLetterId::Record { .. } => None,
+        };
+        let ids: Vec<i64> = letters.iter().filter_map(number).collect();
+        match self {
+            Self::File { store, .. } => Ok(store.remove(&ids)?),
+            Self::Shared(store) => store.remove(&ids).await.map_err(DlqError::Shared),
+            Self::Topic { .. } => Ok(()),
         }
     }
 }

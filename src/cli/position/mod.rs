@@ -191,7 +191,7 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
     // Keep the checkpoint file locked until the import ends, so that no running pipeline saves to it meanwhile.
     let mut leftover = match stored.store() {
         CheckpointLocation::File => None,
-        CheckpointLocation::Topic(..) => stored.leftover()?,
+        CheckpointLocation::Topic(..) | CheckpointLocation::Shared(_) => stored.leftover()?,
     };
     if let Some(file) = &mut leftover {
         // The checkpoint file may have advanced since the export.

@@ -23,6 +23,7 @@ fn json_text(stored: &StoredPosition<'_>, position: Option<&Position>) -> Result
     let store = match stored.store() {
         CheckpointLocation::File => json!({"type": "file", "path": stored.file()}),
         CheckpointLocation::Topic(_, topic) => json!({"type": "kafka", "topic": topic.name}),
+        CheckpointLocation::Shared(place) => json!({"type": place.kind(), "place": place.to_string()}),
     };
     let shown = json!({
         "pipeline": stored.pipeline.name,

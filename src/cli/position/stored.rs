@@ -4,11 +4,12 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::config::{Checkpoint, CheckpointTopic, Kafka, Pipeline};
+use crate::config::{Checkpoint, CheckpointTopic, Kafka, Pipeline, SharedPlace};
 use crate::model::error_text::error_chain;
 use crate::model::position::Position;
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
+use crate::stores::checkpoints::shared::SharedStore;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Document, Store};
 
 use super::error::PositionError;
@@ -21,28 +22,31 @@ pub(super) struct StoredPosition<'p> {
     place: CheckpointLocation<'p>,
 }
 
-/// The location of a checkpoint: a file, or a Kafka topic.
+/// The location of a checkpoint: a file, a Kafka topic or a shared store.
 pub(super) enum CheckpointLocation<'p> {
     File,
     Topic(&'p Kafka, CheckpointTopic),
+    Shared(&'p Arc<SharedPlace>),
 }
 
 impl<'p> StoredPosition<'p> {
     pub(super) fn new(pipeline: &'p Pipeline, target: &'p PositionOwner) -> Result<Self, PositionError> {
-        let topic = match (target.store, &pipeline.checkpoint) {
-            (Some(StoreKind::File), _) | (None, Checkpoint::File) => None,
-            (Some(StoreKind::Kafka) | None, Checkpoint::Kafka(topic)) => Some(topic.clone()),
-            (Some(StoreKind::Kafka), Checkpoint::File) => Some(CheckpointTopic::default()),
+        let in_topic = |topic| {
+            Ok(CheckpointLocation::Topic(
+                pipeline.sink.kafka().ok_or(PositionError::NoCluster)?,
+                topic,
+            ))
         };
-        let place = match (topic, pipeline.sink.kafka()) {
-            (None, _) => CheckpointLocation::File,
-            (Some(topic), Some(cluster)) => CheckpointLocation::Topic(cluster, topic),
-            (Some(_), None) => return Err(PositionError::NoCluster),
+        let place: Result<_, PositionError> = match (target.store, &pipeline.checkpoint) {
+            (Some(StoreKind::File), _) | (None, Checkpoint::File) => Ok(CheckpointLocation::File),
+            (None, Checkpoint::Shared(place)) => Ok(CheckpointLocation::Shared(place)),
+            (Some(StoreKind::Kafka) | None, Checkpoint::Kafka(topic)) => in_topic(topic.clone()),
+            (Some(StoreKind::Kafka), Checkpoint::File | Checkpoint::Shared(_)) => in_topic(CheckpointTopic::default()),
         };
         Ok(Self {
             pipeline,
             state_dir: &target.state_dir,
-            place,
+            place: place?,
         })
     }
 
@@ -60,6 +64,7 @@ impl<'p> StoredPosition<'p> {
         match &self.place {
             CheckpointLocation::File => self.file_place(),
             CheckpointLocation::Topic(_, topic) => format!("Kafka topic `{}`", topic.name),
+            CheckpointLocation::Shared(place) => place.to_string(),
         }
     }
 
@@ -78,6 +83,7 @@ impl<'p> StoredPosition<'p> {
         match &self.place {
             CheckpointLocation::File => Ok(FileStore::peek(self.state_dir, name, source)?),
             CheckpointLocation::Topic(cluster, topic) => self.kafka(cluster, topic).peek().await,
+            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, name, source).peek().await?),
         }
     }
 
@@ -86,10 +92,13 @@ impl<'p> StoredPosition<'p> {
         Ok(match &self.place {
             CheckpointLocation::File => Store::File(self.open_file()?),
             CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka(cluster, topic)),
+            CheckpointLocation::Shared(place) => {
+                Store::Shared(SharedStore::new(place, &self.pipeline.name, self.pipeline.source.id()))
+            }
         })
     }
 
-    /// Locks and returns the checkpoint file of a pipeline whose position goes to Kafka. Returns `None` if there is no
+    /// Locks and returns the checkpoint file of a pipeline whose position goes to a server. Returns `None` if there is no
     /// such file.
     pub(super) fn leftover(&self) -> Result<Option<FileStore>, CheckpointError> {
         match self.file().exists() {

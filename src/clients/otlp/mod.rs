@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::pipeline::WITHOUT_OTLP;
 use crate::config::url::parse_url;
-use crate::config::{Pipeline, SinkConfig};
+use crate::config::{AwsService, Pipeline, QueueTarget, SinkConfig};
 use crate::model::trace::tracer::Tracer;
 
 use crate::model::trace::sampling::Sampling;
@@ -142,6 +142,13 @@ impl Exporter {
         let system = match &pipeline.sink {
             SinkConfig::Kafka(_) => "kafka",
             SinkConfig::Http(_) => "http",
+            SinkConfig::Queue(queue) => match &queue.target {
+                QueueTarget::Nats(_) => "nats",
+                QueueTarget::Rabbitmq(_) => "rabbitmq",
+                QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => "aws_sqs",
+                QueueTarget::Aws(_) => "aws.sns",
+                QueueTarget::Redis(_) => "redis",
+            },
             SinkConfig::File(_) => "file",
             SinkConfig::Stdout(_) => "stdout",
         };

@@ -1,5 +1,6 @@
 //! The keys of `spec.checkpoint`.
 
+use super::shared;
 use super::sink::replication_factor;
 use super::template::topic_name;
 use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, fixed, keys, mapping};
@@ -27,15 +28,27 @@ pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
     let config = mapping(CheckpointTopicKeys::section().build())
         .or_defaults()
         .named("config");
+    let mut choices = vec![
+        Choice::new(&["file"], fixed(Checkpoint::File)),
+        Choice::new(&["kafka"], Section::of(config).map(Checkpoint::Kafka)),
+    ];
+    choices.extend(shared::types().map(|shared| {
+        let config = match shared.needs_config {
+            true => mapping(shared.keys).expecting("a mapping with a dsn").required(),
+            false => mapping(shared.keys).or_defaults(),
+        };
+        Choice::new(
+            shared.words,
+            Section::of(config.named("config")).map(Checkpoint::Shared),
+        )
+    }));
     let types = TypeKey {
         what: "checkpoint type",
-        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. `kafka` stores it in a compacted topic \
-                  in the sink's cluster, so that any machine can continue the pipeline. `exactly_once` needs `kafka`. \
-                  See [how to move a checkpoint](delivery.md#moving-a-position).",
-        choices: vec![
-            Choice::new(&["file"], fixed(Checkpoint::File)),
-            Choice::new(&["kafka"], Section::of(config).map(Checkpoint::Kafka)),
-        ],
+        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. With the other types, any machine can \
+                  continue the pipeline: `kafka` uses a compacted topic in the sink's cluster, and the rest are [shared \
+                  stores](shared-stores.md). `exactly_once` needs the type of its sink. See [how to move a \
+                  checkpoint](delivery.md#moving-a-position).",
+        choices,
         unsupported: &[],
         guess: |_| Some("kafka"),
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use secrecy::SecretString;
 
 use super::http_client::headers;
+use super::shared;
 use super::template::fixed_topic;
 use crate::config::key::{
     Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, mapping, secret,
@@ -30,9 +31,8 @@ keys! {
 }
 
 keys! {
-    struct DeadLetterKeys(place: Section<DeadLetterPlace>) {
-        config: DeadLetterConfigKeys =
-            mapping(DeadLetterConfigKeys::section(place)).expecting("a mapping with a topic or a path").required(),
+    struct DeadLetterKeys(config: Key<DeadLetterConfigKeys>) {
+        config: DeadLetterConfigKeys = config,
         /// A webhook that is [notified](dead-letters.md#notifications) of new dead letters.
         notify: Option<Notify> = mapping(NotifyKeys::section().build()).optional(),
     }
@@ -94,8 +94,14 @@ fn policy() -> Key<Option<ErrorPolicy>> {
 }
 
 pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
-    let stored_in = |place| {
-        DeadLetterKeys::section(place).then(|_, _, keys| {
+    // `expected` describes `config`, if that key is required.
+    let stored_in = |place, expected: Option<&str>| {
+        let config = mapping(DeadLetterConfigKeys::section(place));
+        let config = match expected {
+            Some(expected) => config.expecting(expected).required(),
+            None => config.or_defaults(),
+        };
+        DeadLetterKeys::section(config).then(|_, _, keys| {
             let config = keys.config.value?;
             Ok(DeadLetterConfig {
                 place: config.place.value?,
@@ -106,13 +112,23 @@ pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
     };
     let topic = DeadLetterTopicKeys::section().then(|_, _, keys| keys.topic.value.map(DeadLetterPlace::Topic));
     let file = DeadLetterFileKeys::section().build().map(DeadLetterPlace::File);
+    let named = Some("a mapping with a topic or a path");
+    let mut choices = vec![
+        Choice::new(&["kafka"], stored_in(topic, named)),
+        Choice::new(&["sqlite"], stored_in(file, named)),
+    ];
+    choices.extend(shared::types().map(|shared| {
+        let expected = shared.needs_config.then_some("a mapping with a dsn");
+        Choice::new(
+            shared.words,
+            stored_in(shared.keys.map(DeadLetterPlace::Shared), expected),
+        )
+    }));
     let types = TypeKey {
         what: "dead letter type",
-        meaning: "Where dead letters are stored: in a Kafka topic or in a local SQLite file.",
-        choices: vec![
-            Choice::new(&["kafka"], stored_in(topic)),
-            Choice::new(&["sqlite"], stored_in(file)),
-        ],
+        meaning: "Where dead letters are stored: in a Kafka topic, in a local SQLite file, or in a [shared \
+                  store](shared-stores.md).",
+        choices,
         unsupported: &[],
         guess: |_| Some("kafka"),
     };

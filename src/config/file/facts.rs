@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::order::Inspector;
 use crate::config::pattern::OutboxPattern;
-use crate::config::pipeline::OnUpdate;
+use crate::config::pipeline::{OnUpdate, SinkConfig};
 use crate::config::reader::{KeyLocation, Read};
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.
@@ -26,7 +26,7 @@ pub(in crate::config) struct FileFacts {
     pub(super) taken_headers: Vec<(String, &'static str)>,
     /// Keys that have no effect if no sink has topics.
     pub(super) topic_keys: Vec<KeyLocation>,
-    /// Keys that only have an effect on a sink of type `http`.
+    /// Keys that only have an effect on a sink behind the delivery engine.
     pub(super) retry_keys: Vec<KeyLocation>,
     /// Keys that only have an effect on columns of a JSON type.
     pub(super) json_column_keys: Vec<KeyLocation>,
@@ -39,6 +39,10 @@ pub(in crate::config) struct FileFacts {
     pub(super) dead_letter_actions: Vec<KeyLocation>,
     /// The number of items in `spec.sinks`. `None` if that key is missing or is not a list.
     pub(super) sink_count: Option<usize>,
+    /// The sinks for queues, each with its `type`. A shared store can use their servers.
+    pub(super) queue_sinks: Vec<(&'static str, Read<SinkConfig>)>,
+    /// The keys that choose a Kafka partition.
+    pub(super) partition_keys: Vec<KeyLocation>,
     /// The facts about the current sink.
     pub(super) sink: SinkFacts,
     pub(super) transaction_interval: Option<KeyLocation>,

@@ -15,6 +15,7 @@ mod mask;
 mod order;
 mod outbox;
 mod processors;
+mod shared;
 mod sink;
 mod sinks;
 mod source;

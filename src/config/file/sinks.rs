@@ -4,7 +4,7 @@
 use super::sink::{SinkKind, SinkReading, sink};
 use crate::config::document::NodeValue;
 use crate::config::key::{Section, ValueType, integer, keys, list, mapping, words};
-use crate::config::pipeline::{CommitPolicy, SinkConfig};
+use crate::config::pipeline::{CommitPolicy, QueueTarget, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
 /// Maximum number of sinks. Each sink needs its own producer or client, and a share of the memory.
@@ -96,9 +96,10 @@ fn choose_leading(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Sink
         return Err(reader.unexpected(&at, format!("1 to {MOST_SINKS} sinks"), found));
     }
     let waited_for = |sink: &SinkReading| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
+    let commits = |sink: &SinkReading| matches!(sink.facts.exactly_once, Ok(true));
     let leading = sinks
         .iter()
-        .position(|sink| waited_for(sink) && sink.kind == SinkKind::Kafka);
+        .position(|sink| waited_for(sink) && (sink.kind == SinkKind::Kafka || commits(sink)));
     let leading = leading.or_else(|| sinks.iter().position(waited_for)).unwrap_or(0);
     let reading = SinksReading {
         leading: sinks.remove(leading),
@@ -165,7 +166,26 @@ fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
             let message = format!("an earlier sink also writes to {place}: only one sink may write there");
             reader.refuse(&second.at, message);
         }
+        if before.iter().any(|first| share_message_ids(first, second)) {
+            let message = "an earlier sink sends the same message ids to the same servers, and a stream drops a message \
+                           whose id it has seen: give each sink its own `id_prefix` or `stream`";
+            reader.refuse(&second.at, message);
+        }
     }
+}
+
+/// Whether two sinks may send messages with the same id to one JetStream stream.
+fn share_message_ids(first: &SinkReading, second: &SinkReading) -> bool {
+    let targets = [first, second].map(|sink| sink.sink.as_ref().ok().and_then(SinkConfig::queue_target));
+    let [Some(QueueTarget::Nats(first)), Some(QueueTarget::Nats(second))] = targets else {
+        return false;
+    };
+    let are_apart = matches!((&first.stream, &second.stream), (Some(first), Some(second)) if first != second);
+    first.jetstream
+        && second.jetstream
+        && first.servers.addresses == second.servers.addresses
+        && first.id_prefix == second.id_prefix
+        && !are_apart
 }
 
 /// If two sinks write to the same file or both to standard output, describes that destination.
@@ -216,8 +236,8 @@ fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]
 fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     for sink in &sinks.further {
         if matches!(sink.facts.exactly_once, Ok(true)) {
-            let message = "only the first required sink of type `kafka` can have `exactly_once: true`, because the \
-                           checkpoint is stored in that sink's transactions";
+            let message = "only the first required sink of type `kafka` or `redis` can have `exactly_once: true`, \
+                           because the checkpoint is stored in that sink's transactions";
             reader.refuse(&sink.at, message);
         } else {
             for at in &sink.facts.transaction_keys {

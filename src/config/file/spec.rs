@@ -10,8 +10,8 @@ use super::{audit, delivery, envelope, ignored, order, processors, source, trans
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
-    Audit, Checkpoint, CommitPolicy, DeadLetterConfig, Delivery, Dispatches, ErrorPolicies, ErrorPolicy, FurtherSink,
-    Processor, Restart, SinkConfig, SourceConfig,
+    Audit, Checkpoint, CommitPolicy, DeadLetterConfig, DeadLetterPlace, Delivery, Dispatches, ErrorPolicies,
+    ErrorPolicy, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
 };
 use crate::config::reader::{FileReader, KeyLocation, Read};
 
@@ -23,7 +23,7 @@ keys! {
         /// An event passes through them in order, until an outbox processor takes it.
         processors: Vec<Processor> = processors::processors().or_empty(),
         sinks: SinksReading = sinks::section(),
-        /// [What to do](#specerrors) with an event that cannot be delivered.
+        /// [The policies](#specerrors) for an event that cannot be delivered.
         errors: PolicyKeys = errors::policies().or_defaults(),
         /// [Where dead letters are stored](#specdead_letter).
         dead_letter: Option<DeadLetterConfig> = errors::dead_letter().optional(),
@@ -34,7 +34,7 @@ keys! {
         /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
         /// log.
         checkpoint: Option<CheckpointReading> =
-            checkpoint::checkpoint().optional().default_text("`file`, or `kafka` with `exactly_once`"),
+            checkpoint::checkpoint().optional().default_text("`file`, or the sink's type with `exactly_once`"),
         /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
         delivery: Delivery = mapping(delivery::delivery()).or_defaults(),
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
@@ -85,12 +85,7 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
                 check_dead_letter_sinks(reader, sinks, dead_letter, at);
             }
             check_processor_sinks(reader, sinks);
-            transactions::check(
-                reader,
-                &sinks.leading.facts,
-                &keys.checkpoint.value,
-                &keys.delivery.value,
-            )
+            transactions::check(reader, &sinks.leading, &keys.checkpoint.value, &keys.delivery.value)
         }
         Err(reported) => Err(*reported),
     };
@@ -108,6 +103,16 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     let (sink, further_sinks, commit_policy) = whole_sinks(keys.sinks.value?, &errors)?;
     let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
     source.set_outbox_fields(OutboxFields::new(&processors, all_sinks()));
+    if let Ok(Checkpoint::Shared(place)) = &checkpoint {
+        source.add_shared_place(place);
+    }
+    if let Ok(Some(DeadLetterConfig {
+        place: DeadLetterPlace::Shared(place),
+        ..
+    })) = &keys.dead_letter.value
+    {
+        source.add_shared_place(place);
+    }
     if let (Some(at), Ok(Some(Dispatches::Stdout))) = (dispatches_at, &keys.dispatches.value)
         && all_sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
     {
@@ -167,11 +172,15 @@ fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     for sink in sinks.all().filter_map(|reading| reading.sink.as_ref().ok()) {
         envelope::check_headers(reader, sink.envelope(), &headers);
     }
-    if sinks.all().all(|sink| sink.kind != SinkKind::Http) {
+    let retries = |sink: &SinkReading| {
+        matches!(sink.kind, SinkKind::Http | SinkKind::Queue) && !matches!(sink.facts.exactly_once, Ok(true))
+    };
+    if !sinks.all().any(retries) {
         for at in take(&mut reader.facts.retry_keys) {
             reader.refuse_key(
                 &at,
-                "has no effect: only a sink of type `http` retries single events, and the pipeline has no such sink",
+                "has no effect: only a sink of type `http` or a sink for a queue retries single events, and the \
+                 pipeline has no such sink",
             );
         }
     }
@@ -183,6 +192,13 @@ fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
                  instead",
             );
         }
+    } else if sinks
+        .all()
+        .all(|sink| matches!(sink.kind, SinkKind::Http | SinkKind::Queue))
+    {
+        for at in take(&mut reader.facts.partition_keys) {
+            reader.refuse_key(&at, "has no effect: no sink of the pipeline has partitions; remove it");
+        }
     }
 }
 
@@ -193,13 +209,13 @@ fn check_checkpoint_sink(
     checkpoint: &Read<Option<CheckpointReading>>,
 ) {
     if let Ok(Some(written)) = checkpoint
-        && written.checkpoint != Checkpoint::File
+        && matches!(written.checkpoint, Checkpoint::Kafka(_))
         && sinks.leading.kind != SinkKind::Kafka
     {
         reader.refuse(
             &written.type_at,
             "a checkpoint in Kafka needs a required sink of type `kafka`, and the \
-            pipeline has no such sink: write `file`",
+            pipeline has no such sink: write `file`, or the type of a shared store",
         );
     }
 }
@@ -212,9 +228,9 @@ fn check_dead_letter_sinks(
     at: &KeyLocation,
 ) {
     let message = match dead_letter.topic() {
-        None if matches!(sinks.leading.facts.exactly_once, Ok(true)) => {
-            "`exactly_once: true` needs dead letters in the sink's Kafka transactions, so they cannot go to a file: \
-             write `{type: kafka, config: {topic: ...}}`"
+        None if matches!(sinks.leading.facts.exactly_once, Ok(true)) && sinks.leading.kind == SinkKind::Kafka => {
+            "`exactly_once: true` needs dead letters in the sink's Kafka transactions, so they cannot go to a file or a \
+             shared store: write `{type: kafka, config: {topic: ...}}`"
         }
         None => return,
         Some(_) if sinks.are_of_one_cluster() => return,
@@ -254,13 +270,18 @@ fn whole_sinks(
 
 fn whole_sink(reading: SinkReading, errors: &Read<ErrorPolicies>) -> Read<SinkConfig> {
     let mut sink = reading.sink?;
-    if let (SinkConfig::Http(http), Ok(errors)) = (&mut sink, errors)
+    let retry = match &mut sink {
+        SinkConfig::Http(http) => Some(&mut http.retry),
+        SinkConfig::Queue(queue) => Some(&mut queue.sending.retry),
+        SinkConfig::Kafka(_) | SinkConfig::File(_) | SinkConfig::Stdout(_) => None,
+    };
+    if let (Some(retry), Ok(errors)) = (retry, errors)
         && errors.rejected == ErrorPolicy::Halt
         && !reading.facts.sets_max_attempts
     {
         // Retry without limit: a rejected event would halt the pipeline, and a temporary outage of the target is no
         // reason to stop.
-        http.retry.max_attempts = None;
+        retry.max_attempts = None;
     }
     Ok(sink)
 }

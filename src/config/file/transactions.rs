@@ -1,30 +1,55 @@
-//! Checks a sink's Kafka transaction settings against the checkpoint, the delivery settings and the topics in the
+//! Checks a sink's transaction settings against the checkpoint, the delivery settings and the topics in the
 //! pipeline file.
 //!
 //! A check is skipped if a value that it needs was already reported as invalid.
 
+use std::sync::Arc;
+
 use super::checkpoint::CheckpointReading;
 use super::facts::SinkFacts;
-use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery};
+use super::sink::{SinkKind, SinkReading};
+use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery, SharedPlace};
 use crate::config::quantity::show_duration;
 use crate::config::reader::{FileReader, Read};
 
 /// Runs all checks for the leading sink, and returns where the checkpoint is stored.
 pub(super) fn check(
     reader: &mut FileReader<'_>,
-    sink: &SinkFacts,
+    sink: &SinkReading,
     checkpoint: &Read<Option<CheckpointReading>>,
     delivery: &Read<Delivery>,
 ) -> Read<Checkpoint> {
     if let Ok(delivery) = delivery {
-        check_interval(reader, sink, delivery);
+        check_interval(reader, &sink.facts, delivery);
     }
     let written = checkpoint.as_ref().map_err(|reported| *reported)?;
-    let checkpoint = resolve_checkpoint(reader, sink, written.as_ref())?;
+    if sink.kind == SinkKind::Queue && sink.facts.exactly_once? {
+        return checkpoint_in_redis(reader, sink, written.as_ref());
+    }
+    let checkpoint = resolve_checkpoint(reader, &sink.facts, written.as_ref())?;
     if let Checkpoint::Kafka(topic) = &checkpoint {
         check_topics(reader, topic);
     }
     Ok(checkpoint)
+}
+
+/// The checkpoint of a Redis sink with `exactly_once`, which the sink writes itself.
+fn checkpoint_in_redis(
+    reader: &mut FileReader<'_>,
+    sink: &SinkReading,
+    written: Option<&CheckpointReading>,
+) -> Read<Checkpoint> {
+    let sink = sink.sink.as_ref().map_err(|reported| *reported)?;
+    let place = sink.redis().map(|redis| Arc::new(SharedPlace::Redis(redis.clone())));
+    let checkpoint = place.map_or(Checkpoint::File, Checkpoint::Shared);
+    match written {
+        Some(written) if written.checkpoint != checkpoint => {
+            let message = "clashes with the sink's `exactly_once: true`, which stores the checkpoint in Redis together \
+                           with the records: write `redis`, or remove `spec.checkpoint`";
+            Err(reader.refuse(&written.type_at, message))
+        }
+        _ => Ok(checkpoint),
+    }
 }
 
 /// Decides where the checkpoint is stored. The default is Kafka with `exactly_once`, and a file otherwise.
@@ -37,14 +62,20 @@ fn resolve_checkpoint(
     let checkpoint = match (exactly_once, written) {
         (true, None) => Checkpoint::Kafka(CheckpointTopic::default()),
         (false, None) => Checkpoint::File,
-        (true, Some(written)) if written.checkpoint == Checkpoint::File => {
-            let message = "`file` clashes with the sink's `exactly_once: true`, which stores the checkpoint in Kafka \
-                           transactions: write `kafka`, or remove `spec.checkpoint`";
+        (true, Some(written)) if !matches!(written.checkpoint, Checkpoint::Kafka(_)) => {
+            let kind = match &written.checkpoint {
+                Checkpoint::Shared(place) => place.kind(),
+                Checkpoint::File | Checkpoint::Kafka(_) => "file",
+            };
+            let message = format!(
+                "`{kind}` clashes with the sink's `exactly_once: true`, which stores the checkpoint in Kafka \
+                 transactions: write `kafka`, or remove `spec.checkpoint`"
+            );
             return Err(reader.refuse(&written.type_at, message));
         }
         (_, Some(written)) => written.checkpoint.clone(),
     };
-    if !exactly_once && checkpoint == Checkpoint::File {
+    if !matches!(checkpoint, Checkpoint::Kafka(_)) {
         for at in &sink.transaction_keys {
             let message = "has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`: remove it, \
                            or set one of these two";

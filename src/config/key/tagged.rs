@@ -11,11 +11,23 @@ pub(in crate::config) struct Choice<T> {
     /// The value of `type`, and its synonyms.
     words: &'static [&'static str],
     section: Section<T>,
+    /// The remedy, if a DeltaForge file may not have this type.
+    not_for_deltaforge: Option<&'static str>,
 }
 
 impl<T> Choice<T> {
     pub(in crate::config) fn new(words: &'static [&'static str], section: Section<T>) -> Self {
-        Self { words, section }
+        Self {
+            words,
+            section,
+            not_for_deltaforge: None,
+        }
+    }
+
+    /// Refuses this type in a DeltaForge file. Its other keys are then not read, because they are DeltaForge's.
+    pub(in crate::config) fn not_for_deltaforge(mut self, remedy: &'static str) -> Self {
+        self.not_for_deltaforge = Some(remedy);
+        self
     }
 }
 
@@ -82,12 +94,15 @@ impl<T: 'static> TypeKey<T> {
         let (reported, similar) = match written {
             Err(reported) => (reported, None),
             Ok((field, text)) => {
-                if let Some(choice) = self.choice(&text.value) {
-                    return choice.section.read_to_end(reader, mapping);
-                }
-                if self.unsupported.contains(&text.value.as_str()) {
+                let remedy = match self.choice(&text.value) {
+                    Some(choice) => match choice.not_for_deltaforge.filter(|_| reader.is_deltaforge()) {
+                        None => return choice.section.read_to_end(reader, mapping),
+                        remedy => remedy.map(str::to_owned),
+                    },
+                    None => (self.unsupported.contains(&text.value.as_str())).then(|| format!("expected {expected}")),
+                };
+                if remedy.is_some() {
                     let what = format!("{} {}", self.what, text.found());
-                    let remedy = Some(format!("expected {expected}"));
                     return Err(reader.report(&field, FileProblem::NotSupported { what, remedy }));
                 }
                 let reported = reader.unknown_word(&field, &text, self.words());

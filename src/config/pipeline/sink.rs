@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::{Envelope, Restart, Ssl};
+use super::{Envelope, QueueConfig, QueueTarget, RedisConfig, Restart, Ssl};
 use crate::config::template::Template;
 
 /// A sink other than the leading sink, [`Pipeline::sink`](super::Pipeline::sink).
@@ -31,6 +31,7 @@ pub enum CommitPolicy {
 pub enum SinkConfig {
     Kafka(Kafka),
     Http(Box<Http>),
+    Queue(Box<QueueConfig>),
     File(File),
     Stdout(Stdout),
 }
@@ -41,6 +42,7 @@ impl SinkConfig {
         match self {
             Self::Kafka(kafka) => &kafka.id,
             Self::Http(http) => &http.id,
+            Self::Queue(queue) => &queue.id,
             Self::File(file) => &file.lines.id,
             Self::Stdout(lines) => &lines.id,
         }
@@ -49,13 +51,68 @@ impl SinkConfig {
     pub fn kafka(&self) -> Option<&Kafka> {
         match self {
             Self::Kafka(kafka) => Some(kafka),
-            Self::Http(_) | Self::File(_) | Self::Stdout(_) => None,
+            Self::Http(_) | Self::Queue(_) | Self::File(_) | Self::Stdout(_) => None,
+        }
+    }
+
+    pub fn queue_target(&self) -> Option<&QueueTarget> {
+        match self {
+            Self::Queue(queue) => Some(&queue.target),
+            Self::Kafka(_) | Self::Http(_) | Self::File(_) | Self::Stdout(_) => None,
+        }
+    }
+
+    pub fn redis(&self) -> Option<&RedisConfig> {
+        match self.queue_target()? {
+            QueueTarget::Redis(redis) => Some(redis),
+            QueueTarget::Nats(_) | QueueTarget::Rabbitmq(_) | QueueTarget::Aws(_) => None,
         }
     }
 
     /// Whether the sink commits records and the position together, in one transaction.
     pub fn is_exactly_once(&self) -> bool {
-        self.kafka().is_some_and(|kafka| kafka.exactly_once)
+        self.kafka().is_some_and(|kafka| kafka.exactly_once) || self.redis().is_some_and(|redis| redis.exactly_once)
+    }
+
+    /// Switches `exactly_once` off, for a command that must not shut out the running pipeline.
+    pub fn set_at_least_once(&mut self) {
+        match self {
+            Self::Kafka(kafka) => kafka.exactly_once = false,
+            Self::Queue(queue) => {
+                if let QueueTarget::Redis(redis) = &mut queue.target {
+                    redis.exactly_once = false;
+                }
+            }
+            Self::Http(_) | Self::File(_) | Self::Stdout(_) => {}
+        }
+    }
+
+    /// Returns the template for events that have no topic of their own.
+    pub fn topic(&self) -> Option<&Template> {
+        match self {
+            Self::Kafka(kafka) => kafka.topic.as_ref(),
+            Self::Http(_) => None,
+            Self::Queue(queue) => queue.topic.as_ref(),
+            Self::File(File { lines, .. }) | Self::Stdout(lines) => Some(&lines.topic),
+        }
+    }
+
+    /// Which events the delivery engine keeps in order; `None` if the sink does not use the engine.
+    pub fn ordering(&self) -> Option<&Ordering> {
+        match self {
+            Self::Http(http) => Some(&http.ordering),
+            Self::Queue(queue) if !self.is_exactly_once() => Some(&queue.sending.ordering),
+            Self::Queue(_) | Self::Kafka(_) | Self::File(_) | Self::Stdout(_) => None,
+        }
+    }
+
+    pub fn payload(&self) -> &SinkPayload {
+        match self {
+            Self::Kafka(kafka) => &kafka.payload,
+            Self::Http(http) => &http.payload,
+            Self::Queue(queue) => &queue.payload,
+            Self::File(File { lines, .. }) | Self::Stdout(lines) => &lines.payload,
+        }
     }
 
     /// Returns the key template for records that have no key of their own.
@@ -63,6 +120,7 @@ impl SinkConfig {
         match self {
             Self::Kafka(kafka) => kafka.key.as_ref(),
             Self::Http(http) => http.key.as_ref(),
+            Self::Queue(queue) => queue.key.as_ref(),
             Self::File(file) => file.lines.key.as_ref(),
             Self::Stdout(lines) => lines.key.as_ref(),
         }
@@ -72,10 +130,23 @@ impl SinkConfig {
         match self {
             Self::Kafka(kafka) => &kafka.envelope,
             Self::Http(http) => &http.envelope,
+            Self::Queue(queue) => &queue.envelope,
             Self::File(file) => &file.lines.envelope,
             Self::Stdout(lines) => &lines.envelope,
         }
     }
+}
+
+/// Where one sink takes its records' values from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum SinkPayload {
+    /// The payload that the outbox processor names, or the whole change of an ordinary table.
+    #[default]
+    Usual,
+    /// This field takes the place of the payload.
+    Field(String),
+    /// The value is this template, without an envelope.
+    Template(Template),
 }
 
 /// A sink of type `kafka`.
@@ -90,6 +161,7 @@ pub struct Kafka {
     /// The key template for records that have no key of their own.
     pub key: Option<Template>,
     pub envelope: Envelope,
+    pub payload: SinkPayload,
     /// Whether records and the checkpoint are written in one Kafka transaction.
     pub exactly_once: bool,
     /// The id with which Kafka fences older instances that write records or the checkpoint. The default is `tailpost-`
@@ -132,6 +204,7 @@ pub struct Http {
     /// The key template for records that have no key of their own.
     pub key: Option<Template>,
     pub envelope: Envelope,
+    pub payload: SinkPayload,
     pub method: Method,
     /// Headers to send with each request, in the order of the file. Values can be secrets.
     pub headers: Vec<(String, SecretString)>,
@@ -216,7 +289,7 @@ impl StatusSet {
     }
 }
 
-/// Defines which events an HTTP sink delivers in commit order.
+/// Defines which events the delivery engine delivers in commit order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ordering {
     /// Keep the order among events with the same record key. Events without a key are unordered.
@@ -252,6 +325,7 @@ pub struct Stdout {
     /// The key template for records that have no key of their own.
     pub key: Option<Template>,
     pub envelope: Envelope,
+    pub payload: SinkPayload,
 }
 
 /// A sink of type `file`, which appends one line of JSON per event. The line is synced to disk before the event counts

@@ -69,8 +69,8 @@ fn a_place_for_dead_letters_follows_its_rules() {
         ),
         ("{type: kafka, config: {topic: a, brokers: x}}", "brokers: unknown key"),
         (
-            "{type: redis, config: {topic: a}}",
-            "type: expected `kafka` or `sqlite`, found `redis`",
+            "{type: etcd, config: {topic: a}}",
+            "type: expected `kafka`, `sqlite`, `postgres`, `mysql`, `mariadb`, `redis` or `nats`, found `etcd`",
         ),
         (
             "{type: sqlite, config: {}}",

@@ -12,6 +12,7 @@ mod mask;
 mod mysql;
 mod outbox;
 mod properties;
+mod queues;
 mod rules;
 mod secrets;
 mod several_sinks;

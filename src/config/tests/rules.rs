@@ -367,7 +367,7 @@ fn values_out_of_their_rules_are_refused() {
             "expected `halt`, `dead_letter` or `skip`",
         ),
         (spec_with("checkpoint: {}"), "checkpoint.type: missing key"),
-        (spec_with("checkpoint: {type: redis}"), "expected `file` or `kafka`"),
+        (spec_with("checkpoint: {type: etcd}"), "expected `file`, `kafka`, "),
         (processor_with("additional_headers: {'': a}"), "expected a header name"),
         (
             processor_with("additional_headers: {a: ''}"),
@@ -417,8 +417,8 @@ fn a_source_with_nothing_to_publish_is_refused() {
 fn sinks_and_processors_of_others_are_refused_by_name() {
     for (text, expected) in [
         (
-            with("type: kafka", "type: redis"),
-            "sink type `redis` is not supported; expected `kafka`",
+            with("type: kafka", "type: s3"),
+            "sink type `s3` is not supported; expected `kafka`",
         ),
         (
             with("- type: outbox", "- type: javascript"),

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::pipeline::CommitPolicy;
 
 /// A file with these sinks, each by its type and keys.
-fn file(sinks: &[(&str, &str)], more: &str) -> String {
+pub(super) fn file(sinks: &[(&str, &str)], more: &str) -> String {
     let sinks: String = sinks
         .iter()
         .map(|(kind, keys)| {
@@ -142,7 +142,7 @@ fn what_would_lose_events_or_mean_nothing_is_refused() {
         (
             &[kafka, ("kafka", "id: l, exactly_once: true, required: false")],
             "",
-            "spec.sinks[1]: only the first required sink of type `kafka` can have `exactly_once: true`",
+            "spec.sinks[1]: only the first required sink of type `kafka` or `redis` can have `exactly_once: true`",
         ),
         (
             &[kafka, ("http", "id: b")],

@@ -22,6 +22,7 @@ mod known;
 mod names;
 mod others;
 mod placed;
+mod queues;
 mod router;
 mod settings;
 mod sink;
@@ -194,7 +195,11 @@ fn pipeline(
     for other in others {
         others::report_transform(work, other);
     }
-    let sink = sink::sink(work, work.has_ordinary.then_some((&prefix.given, database)));
+    let ordinary = work.has_ordinary.then_some((&prefix.given, database));
+    let sink = match queues::sink(work, &mut processors, ordinary) {
+        Some(queue) => queue,
+        None => sink::sink(work, ordinary),
+    };
     report_general_options(work);
     let mut spec = YamlMapping::default();
     spec.set("source", YamlNode::Mapping(source), "");

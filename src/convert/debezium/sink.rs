@@ -9,7 +9,7 @@ use super::settings::GivenOption;
 use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
-const PATH: &str = "spec.sinks[].config";
+pub(super) const PATH: &str = "spec.sinks[].config";
 const CONF: &str = "spec.sinks[].config.client_conf";
 
 /// Maps properties of the Java producer to their names in librdkafka.
@@ -72,7 +72,7 @@ pub(super) fn sink(work: &mut ConversionState, ordinary: Option<(&GivenOption, C
     config.set("id", YamlNode::text("kafka"), "");
     set_brokers(work, &mut config);
     if let Some((prefix, database)) = ordinary {
-        set_tables(work, &mut config, prefix, database);
+        set_tables(work, &mut config, "topic", prefix, database);
     }
     set_exactly_once(work, &mut config);
     set_topics(work, &mut config);
@@ -121,8 +121,15 @@ fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
     }
 }
 
-/// Sets the topic and envelope for changes of ordinary tables, to match Debezium's format without schemas.
-fn set_tables(work: &mut ConversionState, config: &mut YamlMapping, prefix: &GivenOption, database: ConnectorDatabase) {
+/// Sets the topic and envelope for changes of ordinary tables, to match Debezium's format without schemas. `key`
+/// is the sink's key for the topic.
+pub(super) fn set_tables(
+    work: &mut ConversionState,
+    config: &mut YamlMapping,
+    key: &str,
+    prefix: &GivenOption,
+    database: ConnectorDatabase,
+) {
     let schema = match database {
         ConnectorDatabase::Postgres => "${source.schema}",
         ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => "${source.db}",
@@ -130,11 +137,11 @@ fn set_tables(work: &mut ConversionState, config: &mut YamlMapping, prefix: &Giv
     let delimiter = work.settings.get("topic.delimiter");
     let delimiter = delimiter.map_or(".", |given| &given.value).replace('$', "$$");
     let prefix = work.template(prefix, |text| text.replace('$', "$$"));
-    config.set(
-        "topic",
-        YamlNode::text(format!("{prefix}{delimiter}{schema}{delimiter}${{source.table}}")),
-        "topics of non-outbox tables",
-    );
+    // A queue's sink may already send everything to one place.
+    if !config.has(key) {
+        let topic = format!("{prefix}{delimiter}{schema}{delimiter}${{source.table}}");
+        config.set(key, YamlNode::text(topic), "topics of non-outbox tables");
+    }
     let mut envelope = YamlMapping::default();
     envelope.set("type", YamlNode::text("debezium"), "");
     envelope.set("schema", YamlNode::text("omit"), "");
@@ -347,12 +354,15 @@ fn set_cloud_key(work: &mut ConversionState, conf: &mut YamlMapping) {
     work.place(conf, CONF, "sasl.password", YamlNode::text(password), &secret.option);
 }
 
-/// Checks Debezium Server's sink type. Debezium Server has many sinks, but only Kafka is converted.
+/// Checks Debezium Server's sink type, which is not that of a queue.
 fn take_sink_type(work: &mut ConversionState) {
     if let Some(given) = work.take("sink.type") {
         match given.is("kafka") {
             true => work.taken(&given.option, "spec.sinks[].type"),
-            false => work.not_possible(&given.option, "only a sink of type `kafka` can be converted"),
+            false => work.not_possible(
+                &given.option,
+                "only a sink of type `kafka`, `nats-jetstream`, `rabbitmq`, `sqs`, `sns` or `redis` can be converted",
+            ),
         }
     } else if work.platform == Platform::Server {
         work.not_possible(

@@ -7,9 +7,9 @@
 use crate::config::{self, Environment, Violation};
 use crate::convert::report::{ConversionReport, OptionFate};
 
-/// Sample values for environment variables: a number, a host with a port, and a name. Every key accepts at least one of
-/// them.
-const VALUES: [&str; 3] = ["1", "a:1", "a"];
+/// Sample values for environment variables: a number, a host with a port, a name, an AWS account and some URLs. Every
+/// key accepts at least one of them.
+const VALUES: [&str; 6] = ["1", "a:1", "a", "123456789012", "nats://a", "http://a"];
 
 /// A fake environment in which every variable has the same value.
 struct Every(&'static str);

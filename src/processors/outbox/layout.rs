@@ -34,6 +34,8 @@ pub(super) struct Layout {
     /// The additional fields that an event must have, each with a description of its use for the error message.
     pub(super) demanded: Vec<(String, Slot)>,
     pub(super) strict: bool,
+    /// Whether an event must have the payload's field.
+    pub(super) needs_payload: bool,
 }
 
 #[derive(Debug)]
@@ -132,7 +134,7 @@ impl Layout {
             (None, OutboxChange::Insert(_)) => return Err(Problem::NoNewRow),
         };
         match fields.field(self.columns.payload) {
-            Field::Missing => Err(Problem::NoPayload {
+            Field::Missing if self.needs_payload => Err(Problem::NoPayload {
                 field: self.names.name(self.columns.payload).to_owned(),
             }),
             payload => Ok((fields, payload)),

@@ -1,87 +1,30 @@
 //! Interprets the HTTP target's response: accept, retry, refuse the events, or halt.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use reqwest::header::{HeaderMap, LOCATION};
 
 use crate::clients::http::retry_after;
 use crate::config;
+use crate::model::delivery::RecordFault;
+use crate::sinks::engine::{AnswerVerdict, Failed, shown_text};
 
-/// Maximum number of bytes of a response body to show in an error.
-const MAX_SHOWN: usize = 300;
-
-/// The meaning of an HTTP attempt's result for the events in the request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum AnswerVerdict {
-    /// The target has accepted the events.
-    Accepted,
-    /// The request should be retried. If there was no response, the target may have processed it anyway.
-    Later {
-        why: String,
-        /// The target's response text, which may contain event data.
-        said: String,
-        /// The delay that the target asked for in `Retry-After`.
-        after: Option<Duration>,
-        how: Failed,
-    },
-    /// The target will never accept this request.
-    Refused { why: String, said: String },
-    /// The target refuses all requests, whatever the event, and an operator must act.
-    Forbidden { why: String },
-}
-
-impl AnswerVerdict {
-    /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
-    /// running.
-    pub(super) fn of_possible_repeat(self, host: &str, headers: &HeaderMap, now: SystemTime) -> Self {
-        match self {
-            Self::Refused { said, .. } => Self::Later {
-                why: format!("{host} answers 409: an earlier request for this event may still be running"),
-                said,
-                after: retry_after(headers, now),
-                how: Failed::Answered,
-            },
-            verdict => verdict,
-        }
-    }
-}
-
-/// How an attempt failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failed {
-    /// No connection could be made. Nothing was sent, so the event is not the cause.
-    Unreached,
-    /// The target did not respond in time.
-    TimedOut,
-    /// The connection broke before the response was complete.
-    Cut,
-    Answered,
-    /// A gateway reports that the target behind it is unavailable (502 or 504).
-    Away,
-    /// The target asks for a pause (429 or 503).
-    Overloaded,
-}
-
-impl Failed {
-    /// Whether the event may have caused the failure. Only such attempts count towards `retry.max_attempts`.
-    pub(super) fn counts(self) -> bool {
-        matches!(self, Self::TimedOut | Self::Cut | Self::Answered)
-    }
-
-    /// The advice to show to the operator while the request is retried.
-    pub(super) fn remedy(self) -> &'static str {
-        match self {
-            Self::Unreached => "expected a connection: start the target, or correct `url` of the sink",
-            Self::Away | Self::Overloaded => {
-                "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
-            }
-            Self::TimedOut => {
-                "expected an answer in that time: find out why the target is slow, or raise `retry.attempt_timeout`"
-            }
-            Self::Cut | Self::Answered => {
-                "expected a complete answer with a status in `success`: check the target; the request is retried"
-            }
-        }
+/// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
+/// running.
+pub(super) fn of_possible_repeat(
+    verdict: AnswerVerdict,
+    host: &str,
+    headers: &HeaderMap,
+    now: SystemTime,
+) -> AnswerVerdict {
+    match verdict {
+        AnswerVerdict::Refused { said, .. } => AnswerVerdict::Later {
+            why: format!("{host} answers 409: an earlier request for this event may still be running"),
+            said,
+            after: retry_after(headers, now),
+            how: Failed::Answered,
+        },
+        verdict => verdict,
     }
 }
 
@@ -140,30 +83,25 @@ impl Rules {
             let said = format!("location: {}", shown_text(location.as_bytes()));
             let why =
                 format!("{answer}: redirects are not followed; set `url` to the address that the redirect points to");
-            return AnswerVerdict::Refused { why, said };
+            return AnswerVerdict::Refused {
+                why,
+                said,
+                fault: RecordFault::Refused,
+            };
         }
         AnswerVerdict::Refused {
             why: format!(
                 "{answer}: the event is refused, because this status is neither in `success` nor in `retry_on`"
             ),
             said,
+            fault: RecordFault::Refused,
         }
-    }
-}
-
-/// Shortens a response text and puts it on one line, for an error message.
-fn shown_text(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_SHOWN)]);
-    let text = text.trim().replace(|c: char| c.is_control(), " ");
-    match bytes.len() > MAX_SHOWN {
-        true => format!("{text}…"),
-        false => text,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::UNIX_EPOCH;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use reqwest::header::{HeaderValue, RETRY_AFTER};
 
@@ -199,7 +137,7 @@ mod tests {
         ));
         assert!(matches!(verdict(401, &[], b""), AnswerVerdict::Forbidden { .. }));
         let refused = |status, headers: &[_], body: &[u8]| match verdict(status, headers, body) {
-            AnswerVerdict::Refused { why, said } => (why, said),
+            AnswerVerdict::Refused { why, said, .. } => (why, said),
             other => panic!("{other:?}"),
         };
         let why =

@@ -16,9 +16,8 @@ use sha2::Sha256;
 
 use crate::config::{self, BatchForm, Body, HttpAuth, RESERVED_HEADERS};
 use crate::model::record::{Header, Record};
+use crate::sinks::engine::QueuedRecord;
 use crate::sinks::json_line;
-
-use super::ordering_queues::QueuedRecord;
 
 /// The settings that are used to build every request.
 #[derive(Debug)]

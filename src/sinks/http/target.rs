@@ -1,16 +1,17 @@
 //! Makes one delivery attempt: builds the HTTP request, sends it and reads the response.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use reqwest::{Client, Url};
-use tokio::time::timeout;
 
 use crate::config::Method;
+use crate::model::delivery::RecordFault;
 use crate::model::error_text::error_chain;
+use crate::model::record::Record;
+use crate::sinks::engine::{AnswerVerdict, Failed, Job, SLOW_TARGET, TargetClient, Verdicts};
 
-use super::answer::{AnswerVerdict, Failed, Rules};
-use super::ordering_queues::Job;
+use super::answer::{Rules, of_possible_repeat};
 use super::request::{NotBatchable, RequestMaker};
 
 /// Maximum number of response bytes to read. A longer response closes its connection.
@@ -25,18 +26,44 @@ pub(super) struct HttpTarget {
     pub(super) method: Method,
     pub(super) requests: RequestMaker,
     pub(super) rules: Rules,
-    pub(super) attempt_timeout: Duration,
 }
 
 fn refused(why: String) -> AnswerVerdict {
-    AnswerVerdict::Refused {
-        why,
-        said: String::new(),
+    AnswerVerdict::refused(RecordFault::Refused, why)
+}
+
+impl TargetClient for HttpTarget {
+    const CAN_FAIL_ON_AN_EVENT: bool = true;
+
+    async fn attempt(&self, job: &Job) -> Verdicts {
+        Verdicts::All(self.request(job).await)
+    }
+
+    fn name(&self, job: &Job) -> String {
+        let url = job.records().next().and_then(|record| Url::parse(&record.topic).ok());
+        url.map(|url| url.origin().ascii_serialization()).unwrap_or_default()
+    }
+
+    fn bytes_of(&self, record: &Record) -> u64 {
+        record.value.as_ref().map_or(0, |value| value.len() as u64)
+    }
+
+    fn remedy(how: Failed) -> Option<&'static str> {
+        Some(match how {
+            Failed::Unreached => "expected a connection: start the target, or correct `url` of the sink",
+            Failed::Away | Failed::Busy | Failed::Overloaded => {
+                "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
+            }
+            Failed::TimedOut => SLOW_TARGET,
+            Failed::Cut | Failed::Answered | Failed::Missing => {
+                "expected a complete answer with a status in `success`: check the target; the request is retried"
+            }
+        })
     }
 }
 
 impl HttpTarget {
-    pub(super) async fn attempt(&self, job: &Job) -> AnswerVerdict {
+    async fn request(&self, job: &Job) -> AnswerVerdict {
         let Some(url) = job.items.first().map(|item| &item.record.topic) else {
             return AnswerVerdict::Accepted;
         };
@@ -63,30 +90,18 @@ impl HttpTarget {
                 "the record has {count} headers, expected at most {MAX_HEADERS} for one request"
             ));
         }
-        match timeout(self.attempt_timeout, self.send(job, url, &host, body)).await {
-            Ok(Ok(verdict)) => verdict,
+        match self.send(job, url, &host, body).await {
+            Ok(verdict) => verdict,
             // The request could not be built, for example because its URL is too long.
-            Ok(Err(error)) if error.is_builder() => refused(error_chain(&error.without_url())),
-            Ok(Err(error)) => AnswerVerdict::Later {
-                how: match (error.is_connect(), error.is_timeout()) {
+            Err(error) if error.is_builder() => refused(error_chain(&error.without_url())),
+            Err(error) => {
+                let how = match (error.is_connect(), error.is_timeout()) {
                     (true, _) => Failed::Unreached,
                     (false, true) => Failed::TimedOut,
                     (false, false) => Failed::Cut,
-                },
-                why: format!("{host}: {}", error_chain(&error.without_url())),
-                said: String::new(),
-                after: None,
-            },
-            Err(_) => AnswerVerdict::Later {
-                why: format!(
-                    "{host} did not answer within {:?} (`retry.attempt_timeout`); it may have processed the request \
-                     anyway",
-                    self.attempt_timeout
-                ),
-                said: String::new(),
-                after: None,
-                how: Failed::TimedOut,
-            },
+                };
+                AnswerVerdict::later(how, format!("{host}: {}", error_chain(&error.without_url())))
+            }
         }
     }
 
@@ -96,7 +111,7 @@ impl HttpTarget {
         let headers = self.requests.headers(&job.items, &body, seconds);
         // The Idempotency-Key draft specifies a 409 while an earlier request is running. That request may date from
         // before a restart.
-        let may_still_run = job.trouble.is_some() || headers.contains_key("idempotency-key");
+        let may_still_run = job.is_retry() || headers.contains_key("idempotency-key");
         let method = match self.method {
             Method::Post => reqwest::Method::POST,
             Method::Put => reqwest::Method::PUT,
@@ -122,7 +137,7 @@ impl HttpTarget {
         let (status, headers) = (answer.status().as_u16(), answer.headers());
         let verdict = self.rules.verdict(host, status, headers, &said, now);
         Ok(match (status, may_still_run) {
-            (409, true) => verdict.of_possible_repeat(host, headers, now),
+            (409, true) => of_possible_repeat(verdict, host, headers, now),
             _ => verdict,
         })
     }

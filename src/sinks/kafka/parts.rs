@@ -18,7 +18,7 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
                 pipeline: pipeline.name.clone(),
                 source: pipeline.source.id().to_owned(),
             }),
-            Checkpoint::Kafka(_) | Checkpoint::File => None,
+            Checkpoint::Kafka(_) | Checkpoint::File | Checkpoint::Shared(_) => None,
         },
         unknown_topics: unknown_topics(pipeline),
         names_partitions: pipeline.processors.iter().any(names_partitions),

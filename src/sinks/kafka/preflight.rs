@@ -73,7 +73,7 @@ fn look(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Resu
         findings.extend(transaction_limit(&admin, kafka, broker));
     }
     let request_limit = request_limit::read(&admin, kafka, broker);
-    let named = named_topics(kafka, pipeline);
+    let named = named_topics(pipeline);
     for name in &named {
         let Some(topic) = metadata.topics().iter().find(|topic| topic.name() == name) else {
             findings.push(missing_topic(&admin, kafka, name));
@@ -157,25 +157,10 @@ fn transaction_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Optio
     })
 }
 
-/// The topics that the pipeline file names literally. Templates with fields are left out, because they depend on the
-/// event.
-fn named_topics(kafka: &config::Kafka, pipeline: &config::Pipeline) -> Vec<String> {
-    let constant = |template: Option<&config::Template>| {
-        template
-            .filter(|template| template.is_constant())
-            .map(ToString::to_string)
-    };
-    let mut names: Vec<String> = constant(kafka.topic.as_ref()).into_iter().collect();
+/// The topics that the pipeline file names literally, for events or for dead letters.
+fn named_topics(pipeline: &config::Pipeline) -> Vec<String> {
     let dead_letter = pipeline.dead_letter.as_ref();
+    let mut names = pipeline.named_topics();
     names.extend(dead_letter.and_then(|dead_letter| dead_letter.topic().map(str::to_owned)));
-    for processor in &pipeline.processors {
-        let config::Processor::Outbox(outbox) = processor else {
-            continue;
-        };
-        names.extend(constant(outbox.topic.as_ref().and_then(config::TopicRule::template)));
-        names.extend(outbox.default_topic.clone());
-    }
-    names.sort();
-    names.dedup();
-    names
+    names.into_iter().collect()
 }

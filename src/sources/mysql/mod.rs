@@ -253,6 +253,7 @@ impl MysqlSource {
 
 impl Source for MysqlSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+        log.batches.filter_echoes(!self.config.state_tables.is_empty());
         let result = match self.stream(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
             Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))

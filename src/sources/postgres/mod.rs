@@ -180,6 +180,7 @@ impl PostgresSource {
 
 impl Source for PostgresSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+        log.batches.filter_echoes(!self.config.state_tables.is_empty());
         self.stream(log).await
     }
 }

@@ -75,6 +75,11 @@ impl Document {
         Ok(serde_json::from_slice(text)?)
     }
 
+    /// Formats the checkpoint as JSON on one line.
+    pub(crate) fn to_line(&self) -> String {
+        serde_json::to_string(self).expect("every position can be written as JSON")
+    }
+
     /// Formats the checkpoint as indented JSON, for files and for people.
     ///
     /// # Errors

@@ -37,8 +37,8 @@ pub enum FileStoreError {
         found: String,
         expected: String,
     },
-    #[error("this pipeline keeps its checkpoint in Kafka, but it has a checkpoint file at `{}`: move the checkpoint to \
-         Kafka with `tailpost position export` and `import`, or remove the file to start without it", path.display())]
+    #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`: move the checkpoint to \
+         the server with `tailpost position export` and `import`, or remove the file to start without it", path.display())]
     Leftover { path: PathBuf },
     #[error("cannot save checkpoint `{}`, expected a writable folder: make room on its disk, or grant write permission", path.display())]
     Save { path: PathBuf, source: io::Error },
@@ -114,7 +114,7 @@ impl FileStore {
         })
     }
 
-    /// Checks that a pipeline with its checkpoint in Kafka has no checkpoint file left from earlier runs. The pipeline
+    /// Checks that a pipeline with its checkpoint on a server has no checkpoint file left from earlier runs. The pipeline
     /// would ignore the position in that file, and start from scratch.
     ///
     /// # Errors

@@ -5,9 +5,11 @@
 mod document;
 pub mod file;
 pub mod kafka;
+pub mod shared;
 
 use std::future::Future;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::config::{Checkpoint, Pipeline};
 use crate::model::finding::Finding;
@@ -16,11 +18,13 @@ use crate::stores::audit::AuditLogError;
 use crate::stores::disk::{DiskPlace, Needs};
 
 use file::FileStore;
-use kafka::KafkaStore;
+use kafka::{KafkaStore, WrittenBy};
+use shared::SharedStore;
 
 pub use document::{Document, DocumentError};
 pub use file::FileStoreError;
 pub use kafka::KafkaStoreError;
+pub use shared::SharedStoreError;
 
 /// Durable storage for one pipeline's checkpoint.
 pub trait CheckpointStore: Send + 'static {
@@ -65,7 +69,7 @@ pub(crate) fn is_first_start(pipeline: &Pipeline, state_dir: &Path) -> Option<bo
     is_here.then(|| !FileStore::path_in(state_dir, &pipeline.name).exists())
 }
 
-/// Reads the position from the checkpoint file. Returns `None` if the checkpoint is in Kafka, or the file is missing or
+/// Reads the position from the checkpoint file. Returns `None` if the checkpoint is on a server, or the file is missing or
 /// unreadable.
 ///
 /// # Errors
@@ -116,6 +120,8 @@ pub enum CheckpointError {
     #[error(transparent)]
     Kafka(#[from] KafkaStoreError),
     #[error(transparent)]
+    Shared(#[from] SharedStoreError),
+    #[error(transparent)]
     Audit(#[from] AuditLogError),
 }
 
@@ -125,6 +131,7 @@ impl CheckpointError {
         match self {
             Self::File(error) => error.can_heal(),
             Self::Kafka(error) => error.can_heal(),
+            Self::Shared(error) => error.can_heal(),
             Self::Audit(_) => true,
         }
     }
@@ -134,6 +141,10 @@ impl CheckpointError {
         match self {
             Self::File(error) => error.is_of_content(),
             Self::Kafka(error) => matches!(error, KafkaStoreError::Damaged { .. } | KafkaStoreError::Version { .. }),
+            Self::Shared(error) => matches!(
+                error,
+                SharedStoreError::Unreadable { .. } | SharedStoreError::Foreign { .. }
+            ),
             Self::Audit(_) => false,
         }
     }
@@ -144,6 +155,7 @@ impl CheckpointError {
         match self {
             Self::File(_) | Self::Audit(_) => false,
             Self::Kafka(error) => matches!(error, KafkaStoreError::Fenced { .. }),
+            Self::Shared(error) => matches!(error, SharedStoreError::Fenced { .. }),
         }
     }
 }
@@ -153,9 +165,40 @@ impl CheckpointError {
 pub enum Store {
     File(FileStore),
     Kafka(KafkaStore),
+    Shared(SharedStore),
 }
 
 impl Store {
+    /// Opens the store in which a running pipeline keeps its checkpoint.
+    ///
+    /// # Errors
+    /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
+    pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
+        let (name, source, by_sink) = (&pipeline.name, pipeline.source.id(), pipeline.sink.is_exactly_once());
+        let store = match (&pipeline.checkpoint, pipeline.sink.kafka()) {
+            (Checkpoint::Kafka(topic), Some(cluster)) => {
+                let writer = if by_sink { WrittenBy::Sink } else { WrittenBy::Own };
+                Self::Kafka(KafkaStore::new(
+                    Arc::new(cluster.clone()),
+                    topic.clone(),
+                    name,
+                    source,
+                    writer,
+                ))
+            }
+            (Checkpoint::Shared(place), _) if by_sink => {
+                Self::Shared(SharedStore::new(place, name, source).written_by_sink())
+            }
+            (Checkpoint::Shared(place), _) => Self::Shared(SharedStore::new(place, name, source)),
+            (Checkpoint::File | Checkpoint::Kafka(_), _) => {
+                return Ok(Self::File(FileStore::open(state_dir, name, source)?));
+            }
+        };
+        // Ignoring a leftover file would silently restart the stream without its position.
+        FileStore::refuse_leftover(state_dir, name)?;
+        Ok(store)
+    }
+
     /// Saves a position that an operator set by hand, accepting that earlier events may be missing. The instance that
     /// resumes from this position reports the gap.
     ///
@@ -165,6 +208,7 @@ impl Store {
         match self {
             Self::File(store) => Ok(store.set(position).await?),
             Self::Kafka(store) => Ok(store.set(position).await?),
+            Self::Shared(store) => Ok(store.set(position).await?),
         }
     }
 }
@@ -174,6 +218,7 @@ impl CheckpointStore for Store {
         match self {
             Self::File(store) => store.is_shared(),
             Self::Kafka(store) => store.is_shared(),
+            Self::Shared(store) => store.is_shared(),
         }
     }
 
@@ -181,6 +226,7 @@ impl CheckpointStore for Store {
         match self {
             Self::File(store) => store.load().await,
             Self::Kafka(store) => store.load().await,
+            Self::Shared(store) => store.load().await,
         }
     }
 
@@ -188,6 +234,7 @@ impl CheckpointStore for Store {
         match self {
             Self::File(store) => store.save(position).await,
             Self::Kafka(store) => store.save(position).await,
+            Self::Shared(store) => store.save(position).await,
         }
     }
 
@@ -195,6 +242,7 @@ impl CheckpointStore for Store {
         match self {
             Self::File(store) => store.gap_accepted(),
             Self::Kafka(store) => store.gap_accepted(),
+            Self::Shared(store) => store.gap_accepted(),
         }
     }
 }

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::topic::{self, Meaning};
-use super::{DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, FieldNames};
-use crate::config::{self, DeadLetterPlace, Pipeline};
+use super::{DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, FieldNames, SharedDeadLetters};
+use crate::config::{self, DeadLetterPlace, Pipeline, SharedPlace};
+use crate::model::delivery::DeliveryError;
 use crate::model::status::DeadLetterCounts;
+use crate::stores::shared;
 
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
 const MOST_IN_TOPIC: usize = 1_000_000;
@@ -17,6 +20,8 @@ pub(crate) enum CensusError {
     File(#[from] DeadLetterStoreError),
     #[error(transparent)]
     Topic(#[from] DeadLetterTopicError),
+    #[error(transparent)]
+    Shared(#[from] DeliveryError),
 }
 
 /// Counts a pipeline's stored dead letters. For a Kafka topic, it remembers earlier records, so that each count reads
@@ -31,6 +36,7 @@ pub(crate) struct DeadLetterCensus {
 enum CountedPlace {
     File(PathBuf),
     Topic(Box<CountedTopic>),
+    Shared(Arc<SharedPlace>),
 }
 
 #[derive(Debug)]
@@ -44,10 +50,11 @@ struct CountedTopic {
 }
 
 impl DeadLetterCensus {
-    /// Returns `None` if the pipeline has no file or topic for dead letters.
+    /// Returns `None` if the pipeline has no store for dead letters.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let place = match &pipeline.dead_letter.as_ref()?.place {
             DeadLetterPlace::File(file) => CountedPlace::File(file.in_folder(state_dir).path),
+            DeadLetterPlace::Shared(place) => CountedPlace::Shared(Arc::clone(place)),
             DeadLetterPlace::Topic(name) => CountedPlace::Topic(Box::new(CountedTopic {
                 kafka: pipeline.sink.kafka()?.clone(),
                 name: name.clone(),
@@ -59,15 +66,18 @@ impl DeadLetterCensus {
         Some(Self { pipeline, place })
     }
 
-    /// Whether the dead letters are in Kafka, so that each count opens connections to the brokers.
+    /// Whether the dead letters are on a server, so that each count opens connections.
     pub(crate) fn is_remote(&self) -> bool {
-        matches!(self.place, CountedPlace::Topic(_))
+        !matches!(self.place, CountedPlace::File(_))
     }
 
     /// Counts the stored dead letters, with blocking I/O. A file or topic that does not exist yet counts as empty.
     pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, CensusError> {
         match &mut self.place {
             CountedPlace::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
+            CountedPlace::Shared(place) => Ok(shared::blocking(async {
+                SharedDeadLetters::new(place, &self.pipeline).count().await
+            })?),
             CountedPlace::Topic(topic) => Ok(topic.count(&self.pipeline)?),
         }
     }

@@ -1,7 +1,8 @@
-//! Dead letters as an operator sees them, whether they are stored in an SQLite file or in a Kafka topic.
+//! Dead letters as an operator sees them, whether they are stored in an SQLite file, a Kafka topic or a shared store.
 
 mod census;
 pub(crate) mod notifier;
+mod shared;
 mod store;
 mod topic;
 
@@ -20,6 +21,7 @@ use crate::model::record::{About, Header, OrderingKey, Record};
 use crate::stores::disk::DiskPlace;
 
 pub(crate) use census::DeadLetterCensus;
+pub(crate) use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
 pub(crate) use topic::{DeadLetterTopicError, FieldNames, TopicContents, marker, read as read_topic};
 
@@ -36,10 +38,10 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
 /// The replay outcome of a dead letter that its target has acknowledged.
 pub const PUBLISHED: &str = "published";
 
-/// Identifies a dead letter within its SQLite file or Kafka topic.
+/// Identifies a dead letter within its store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DeadLetterId {
-    /// The row id of a dead letter in an SQLite file.
+    /// The number of a dead letter in an SQLite file or a shared store.
     Row(i64),
     /// The partition and offset of a dead letter in a Kafka topic.
     Record { partition: i32, offset: i64 },

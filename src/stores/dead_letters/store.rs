@@ -385,45 +385,65 @@ fn kept(row: &Row<'_>) -> rusqlite::Result<DeadLetterRow> {
     })
 }
 
-/// A record header as stored in the dead-letter file: a UTF-8 value as text, any other value as base64.
-#[derive(Serialize, Deserialize)]
-struct StoredHeader {
-    name: String,
+/// Bytes as JSON: UTF-8 as `text`, anything else as `base64`, and null as neither.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredBytes {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     text: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
 }
 
+impl StoredBytes {
+    pub(super) fn new(bytes: Option<&[u8]>) -> Self {
+        let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
+        Self {
+            base64: bytes.filter(|_| text.is_none()).map(|bytes| STANDARD.encode(bytes)),
+            text: text.map(str::to_owned),
+        }
+    }
+
+    pub(super) fn into_bytes(self) -> Option<Bytes> {
+        let decoded = || self.base64.and_then(|base64| STANDARD.decode(base64).ok());
+        self.text.map(String::into_bytes).or_else(decoded).map(Bytes::from)
+    }
+}
+
+/// A record header as it is stored with a dead letter.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredHeader {
+    name: String,
+    #[serde(flatten)]
+    value: StoredBytes,
+}
+
+impl From<&Header> for StoredHeader {
+    fn from(header: &Header) -> Self {
+        Self {
+            name: header.name.to_string(),
+            value: StoredBytes::new(header.value.as_deref()),
+        }
+    }
+}
+
+impl From<StoredHeader> for Header {
+    fn from(stored: StoredHeader) -> Self {
+        Self {
+            name: Arc::from(stored.name),
+            value: stored.value.into_bytes(),
+        }
+    }
+}
+
 fn headers_text(headers: &[Header]) -> String {
-    let stored: Vec<_> = headers
-        .iter()
-        .map(|header| {
-            let text = header.value.as_deref().map(std::str::from_utf8);
-            StoredHeader {
-                name: header.name.to_string(),
-                text: text.and_then(Result::ok).map(str::to_owned),
-                base64: match text {
-                    Some(Err(_)) => header.value.as_ref().map(|value| STANDARD.encode(value)),
-                    Some(Ok(_)) | None => None,
-                },
-            }
-        })
-        .collect();
+    let stored: Vec<_> = headers.iter().map(StoredHeader::from).collect();
     // Serializing plain strings to JSON cannot fail.
     serde_json::to_string(&stored).unwrap_or_default()
 }
 
 fn headers_of(text: &str) -> Vec<Header> {
     let stored: Vec<StoredHeader> = serde_json::from_str(text).unwrap_or_default();
-    let header = |stored: StoredHeader| Header {
-        name: Arc::from(stored.name),
-        value: stored.text.map(Bytes::from).or_else(|| {
-            let decoded = stored.base64.and_then(|base64| STANDARD.decode(base64).ok());
-            decoded.map(Bytes::from)
-        }),
-    };
-    stored.into_iter().map(header).collect()
+    stored.into_iter().map(Header::from).collect()
 }
 
 fn notes_text(notes: &[(String, String)]) -> String {

@@ -40,8 +40,7 @@ keys! {
 
 keys! {
     struct RetryColumnKeys -> RetryColumns {
-        /// The field that [overrides](#retry-settings-of-an-event) `retry.max_attempts` of an `http` sink for its
-        /// event.
+        /// The field that [overrides](#retry-settings-of-an-event) the sink's `retry.max_attempts` for its event.
         max_attempts: Option<String> = filled().optional(),
         /// The field that overrides `retry.base_delay` for its event, in milliseconds.
         base_delay_ms: Option<String> = filled().optional(),
@@ -74,6 +73,7 @@ pub(super) fn columns() -> ValueType<Columns> {
         facts
             .topic_keys
             .extend(keys.topic.at().into_iter().chain(keys.partition.at()).cloned());
+        facts.partition_keys.extend(keys.partition.at().cloned());
         facts.retry_keys.extend_from_slice(&keys.retry.locations);
         if keys.trace.is_set() {
             reserve_trace_headers(facts);

@@ -8,15 +8,12 @@ use secrecy::SecretString;
 use serde_json::{Value, json};
 
 use crate::config::document::NodeValue;
-use crate::config::file::delivery::backoff;
 use crate::config::file::http_client::{USE_AUTH, auth, headers, tls};
 use crate::config::file::template::change_template;
-use crate::config::key::{
-    DAY, HOUR, Key, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, like, list, mapping, parsed,
-    secret, size, words,
-};
+use crate::config::key::{Key, Section, ValueType, integer, keys, like, list, mapping, parsed, secret, size, words};
 use crate::config::pipeline::{
-    BatchForm, Body, Envelope, Http, HttpAuth, HttpBatch, Method, Ordering, Restart, Retry, SinkConfig, Ssl, StatusSet,
+    BatchForm, Body, Envelope, Http, HttpAuth, HttpBatch, Method, Ordering, Retry, SinkConfig, SinkPayload, Ssl,
+    StatusSet,
 };
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe;
@@ -30,6 +27,7 @@ keys! {
         url: Template = change_template().expecting(URL).then(check_url).required(),
         key: Option<Template> = super::record_key(),
         envelope: Envelope = super::envelope(),
+        payload: SinkPayload = super::payload(),
         /// The HTTP method of each request.
         method: Method =
             words([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
@@ -44,8 +42,7 @@ keys! {
         batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
         concurrency: usize = integer(1..=1000).default(8),
-        /// How long it may take to connect to the target.
-        connect_timeout: Duration = duration(MILLISECOND..=HOUR).default("10s"),
+        connect_timeout: Duration = super::sending::connect_timeout(),
         /// The statuses that acknowledge an event.
         success: StatusSet = statuses().default(["2xx"]),
         /// The statuses that cause a retry.
@@ -57,9 +54,8 @@ keys! {
         /// combined with `batch`.
         signature: Vec<SecretString> =
             mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
-        ordering: Ordering = OrderingKeys::section().then(resolve_ordering),
-        /// [How often and when](#http) a failed delivery is retried.
-        retry: Retry = mapping(retry()).or_defaults(),
+        ordering: Ordering = super::sending::ordering(),
+        retry: Retry = super::sending::retry(),
     }
 }
 
@@ -85,34 +81,6 @@ keys! {
             .required(),
     }
 }
-
-keys! {
-    struct OrderingKeys {
-        /// [Which events stay in order](#http): events with the same record key (`key`), all events (`source`), or no
-        /// events (`none`).
-        ordering: Ordering =
-            words([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
-        /// Orders events by this text instead of the record's key. Needs `ordering: key`.
-        ordering_key: Option<Template> = change_template().optional(),
-    }
-}
-
-keys! {
-    struct RetryKeys -> Retry {
-        /// The number of attempts after which an event is [`rejected`](#specerrors).
-        max_attempts: Option<u32> = attempts()
-            .default(MAX_ATTEMPTS)
-            .default_text(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
-        /// An attempt that takes longer than this is abandoned, and the event is sent again.
-        attempt_timeout: Duration = duration(MILLISECOND..=HOUR).default("30s"),
-        /// An event that the target has not accepted within this time is [`rejected`](#specerrors), even if the target
-        /// is only unavailable.
-        give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().default_text("no limit"),
-        delays: Restart = backoff("1s", "1m", [0.75, 1.25]),
-    }
-}
-
-const MAX_ATTEMPTS: u32 = 5;
 
 pub(super) fn section() -> Section<SinkConfig> {
     HttpKeys::section()
@@ -221,38 +189,4 @@ fn signing_secret() -> ValueType<SecretString> {
         }
         Ok(SecretString::from(secret))
     })
-}
-
-fn resolve_ordering(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: OrderingKeys) -> Read<Ordering> {
-    let ordering = keys.ordering.value?;
-    keys.ordering_key.allow_if(
-        ordering == Ordering::Key,
-        reader,
-        "has no effect without `ordering: key`",
-    );
-    Ok(keys.ordering_key.value?.map_or(ordering, Ordering::Template))
-}
-
-fn retry() -> Section<Retry> {
-    RetryKeys::section()
-        .check(|reader, _, keys| reader.facts.sink.sets_max_attempts = keys.max_attempts.is_set())
-        .build()
-}
-
-/// A number of attempts, or `None` for `unlimited`.
-fn attempts() -> ValueType<Option<u32>> {
-    const ATTEMPTS: &str = "a whole number, 1 or more, or `unlimited`";
-    let unlimited = words([("unlimited", None)]).wrap(|reader, field, word| match &field.node.value {
-        NodeValue::Text(text) if text == "unlimited" => word.read(reader, field),
-        value => Err(reader.unexpected(field, ATTEMPTS, describe(value))),
-    });
-    // A placeholder can only stand for a number.
-    let is_word = |value: &NodeValue| matches!(value, NodeValue::Text(text) if !text.contains('$'));
-    integer(1..=1_000_000).map(Some).or(unlimited, is_word)
-}
-
-impl Default for Retry {
-    fn default() -> Self {
-        retry().defaults()
-    }
 }

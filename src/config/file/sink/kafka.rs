@@ -7,7 +7,7 @@ use crate::config::error::FileProblem;
 use crate::config::file::ignored;
 use crate::config::file::template::{change_topic, record_topic};
 use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
-use crate::config::pipeline::{CreateTopics, Envelope, Kafka, OnFenced, SinkConfig};
+use crate::config::pipeline::{CreateTopics, Envelope, Kafka, OnFenced, SinkConfig, SinkPayload};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::template::Template;
 
@@ -19,6 +19,7 @@ keys! {
         topic: Option<Template> = change_topic().then(record_topic).optional().meaning(super::TOPIC),
         key: Option<Template> = super::record_key(),
         envelope: Envelope = super::envelope(),
+        payload: SinkPayload = super::payload(),
         /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
         /// whether a topic is created.
         create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().build()).optional(),

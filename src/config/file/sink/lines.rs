@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::config::file::template::change_topic;
 use crate::config::key::{Section, file_path, keys};
-use crate::config::pipeline::{Envelope, File, SinkConfig, Stdout};
+use crate::config::pipeline::{Envelope, File, SinkConfig, SinkPayload, Stdout};
 use crate::config::template::Template;
 
 keys! {
@@ -13,6 +13,7 @@ keys! {
         topic: Template = change_topic().default("events").meaning(super::TOPIC),
         key: Option<Template> = super::record_key(),
         envelope: Envelope = super::envelope(),
+        payload: SinkPayload = super::payload(),
     }
 }
 

@@ -1,9 +1,15 @@
 //! One entry of `spec.sinks`: the list of sink types, and the keys that they share.
 
+mod aws;
 mod client_conf;
 mod http;
 mod kafka;
 mod lines;
+mod nats;
+mod queue;
+mod rabbitmq;
+mod redis;
+mod sending;
 
 pub(super) use kafka::replication_factor;
 
@@ -11,7 +17,7 @@ use super::config;
 use super::facts::SinkFacts;
 use super::template::change_template;
 use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
-use crate::config::pipeline::{Envelope, SinkConfig};
+use crate::config::pipeline::{Envelope, SinkConfig, SinkPayload};
 use crate::config::reader::{KeyLocation, Read};
 use crate::config::template::Template;
 
@@ -20,6 +26,11 @@ fn sink_types() -> Vec<Choice<SinkReading>> {
     vec![
         sink_type(&["kafka"], SinkKind::Kafka, kafka::section()),
         sink_type(&["http"], SinkKind::Http, http::section()),
+        sink_type(&["nats"], SinkKind::Queue, nats::section()),
+        sink_type(&["rabbitmq"], SinkKind::Queue, rabbitmq::section()),
+        sink_type(&["sqs"], SinkKind::Queue, aws::sqs()),
+        sink_type(&["sns"], SinkKind::Queue, aws::sns()),
+        sink_type(&["redis"], SinkKind::Queue, redis::section()),
         sink_type(&["file"], SinkKind::Lines, lines::file()),
         sink_type(&["stdout"], SinkKind::Lines, lines::stdout()),
     ]
@@ -32,6 +43,8 @@ pub(super) enum SinkKind {
     Kafka,
     /// An HTTP sink, which has no topics.
     Http,
+    /// A sink for a queue, which has topics and retries single events.
+    Queue,
     /// A `file` or `stdout` sink, which writes the topic into each line.
     Lines,
 }
@@ -66,6 +79,28 @@ fn envelope() -> Key<Envelope> {
     super::envelope::envelope().default("native").meaning(meaning)
 }
 
+keys! {
+    struct PayloadKeys {
+        /// The field that [this sink sends](#a-payload-for-each-sink) instead of the usual payload.
+        payload_field: Option<String> = filled().optional(),
+        /// A template for [this sink's record values](#a-payload-for-each-sink). It replaces the payload and the
+        /// envelope.
+        payload_template: Option<Template> = change_template().optional(),
+    }
+}
+
+/// The keys `payload_field` and `payload_template`, which each sink type must declare.
+fn payload() -> Section<SinkPayload> {
+    PayloadKeys::section().then(|reader, _, mut keys| {
+        let message = "clashes with `payload_field`: set only one of the two";
+        keys.payload_template
+            .allow_if(!keys.payload_field.is_set(), reader, message);
+        let (field, template) = (keys.payload_field.value?, keys.payload_template.value?);
+        let payload = field.map(SinkPayload::Field).or(template.map(SinkPayload::Template));
+        Ok(payload.unwrap_or_default())
+    })
+}
+
 /// The text of the key `topic`, for the sink types that have topics.
 const TOPIC: &str = "The topic for changes of ordinary tables, and for outbox events that have no topic of their own.";
 
@@ -91,7 +126,7 @@ pub(super) fn sink() -> ValueType<SinkReading> {
         what: "sink type",
         meaning: "The kind of target that records are sent to.",
         choices: sink_types(),
-        unsupported: &["redis", "nats", "s3", "clickhouse", "elasticsearch"],
+        unsupported: &["s3", "clickhouse", "elasticsearch"],
         guess: |_| Some("kafka"),
     };
     types.mapping()
@@ -100,13 +135,23 @@ pub(super) fn sink() -> ValueType<SinkReading> {
 fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> Choice<SinkReading> {
     let entry =
         config(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(move |reader, entry, keys| {
+            let sink = keys.sink.value;
+            if kind == SinkKind::Queue {
+                reader.facts.queue_sinks.push((words[0], sink.clone()));
+            }
             Ok(SinkReading {
-                sink: keys.sink.value,
+                sink,
                 kind,
                 facts: std::mem::take(&mut reader.facts.sink),
                 at: entry.at.clone(),
                 required: keys.required,
             })
         });
-    Choice::new(words, entry)
+    let choice = Choice::new(words, entry);
+    match kind {
+        SinkKind::Queue => choice.not_for_deltaforge(
+            "tailpost's keys and messages differ from DeltaForge's: change the file to `apiVersion: tailpost/v1`",
+        ),
+        _ => choice,
+    }
 }

@@ -3,6 +3,9 @@
 mod mysql;
 mod postgres;
 
+pub(super) use mysql::dsn as mysql_dsn;
+pub(super) use postgres::dsn as postgres_dsn;
+
 use super::{IGNORED, config};
 use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;

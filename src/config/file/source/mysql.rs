@@ -6,16 +6,16 @@ use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
-    Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
+    Key, Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
 };
 use crate::config::pattern::NamePattern;
-use crate::config::pipeline::{GtidStart, Mysql, MysqlStart, OnUpdate, SourceConfig};
+use crate::config::pipeline::{GtidStart, Mysql, MysqlStart, OnUpdate, SourceConfig, StateTable};
 use crate::config::reader::{FileField, FileReader, Read};
 
 keys! {
     struct MysqlKeys -> Mysql {
         id: String = super::id(),
-        dsn: MysqlDsn = super::dsn(DSN, MysqlDsn::parse),
+        dsn: MysqlDsn = dsn(),
         outbox: Vec<NamePattern> = outbox().or_defaults(),
         tables: Vec<NamePattern> = super::tables(),
         start: MysqlStart = super::start(start),
@@ -32,6 +32,7 @@ keys! {
         // The next two fields are set later, after the processors are read.
         on_update: OnUpdate = fixed(OnUpdate::default()),
         outbox_fields: OutboxFields = fixed(OutboxFields::default()),
+        state_tables: Vec<StateTable> = fixed(Vec::new()),
     }
 }
 
@@ -47,6 +48,10 @@ keys! {
         /// The offset in `file` at which a binlog event begins. The default is the file's first event.
         pos: u64 = integer(4..=u32::MAX.into()).default(4),
     }
+}
+
+pub(in crate::config::file) fn dsn() -> Key<MysqlDsn> {
+    super::dsn(DSN, MysqlDsn::parse)
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";

@@ -4,16 +4,16 @@ use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
+    Key, Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
 };
 use crate::config::pattern::{NamePattern, PrefixPattern};
-use crate::config::pipeline::{OnUpdate, OutboxSelection, Postgres, SourceConfig, Start};
+use crate::config::pipeline::{OnUpdate, OutboxSelection, Postgres, SourceConfig, Start, StateTable};
 use crate::model::position::Lsn;
 
 keys! {
     struct PostgresKeys -> Postgres {
         id: String = super::id(),
-        dsn: PostgresDsn = super::dsn(DSN, PostgresDsn::parse),
+        dsn: PostgresDsn = dsn(),
         outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_defaults(),
         tables: Vec<NamePattern> = super::tables(),
         start: Start = super::start(start),
@@ -35,6 +35,7 @@ keys! {
         // The next two fields are set later, after the processors are read.
         on_update: OnUpdate = fixed(OnUpdate::default()),
         outbox_fields: OutboxFields = fixed(OutboxFields::default()),
+        state_tables: Vec<StateTable> = fixed(Vec::new()),
     }
 }
 
@@ -51,6 +52,10 @@ keys! {
         /// Start after this position in the WAL, such as `16/B374D848`.
         lsn: Option<Lsn> = lsn().optional(),
     }
+}
+
+pub(in crate::config::file) fn dsn() -> Key<PostgresDsn> {
+    super::dsn(DSN, PostgresDsn::parse)
 }
 
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";

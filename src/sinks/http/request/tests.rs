@@ -14,9 +14,9 @@ fn requests(body: Body, batch: Option<BatchForm>) -> RequestMaker {
 }
 
 fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)]) -> QueuedRecord {
-    QueuedRecord {
-        seq: Seq(0),
-        record: Record {
+    QueuedRecord::new(
+        Seq(0),
+        Record {
             topic: Arc::from("http://h/in"),
             partition: None,
             key: Some(Bytes::from_static(b"7")),
@@ -39,10 +39,7 @@ fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)])
                 retry: Default::default(),
             })),
         },
-        alone: false,
-        attempts: 0,
-        received: tokio::time::Instant::now(),
-    }
+    )
 }
 
 fn body(requests: &RequestMaker, values: &[&'static [u8]]) -> Result<String, NotBatchable> {

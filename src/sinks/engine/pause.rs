@@ -1,4 +1,4 @@
-//! Pauses all requests to an HTTP target that reports overload.
+//! Pauses all requests to a target that reports overload.
 
 use std::time::Duration;
 

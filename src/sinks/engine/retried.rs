@@ -1,4 +1,4 @@
-//! Tracks the HTTP requests that are being retried. The status shows the request with the most attempts.
+//! Tracks the requests that are being retried. The status shows the request with the most attempts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

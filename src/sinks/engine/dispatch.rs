@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::clients::backoff::delay;
 use crate::config::Retry;
@@ -17,12 +17,11 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::status::PipelineStatus;
 use crate::model::timer::until;
 
-use super::answer::{AnswerVerdict, Failed};
-use super::hold::TargetPause;
 use super::ordering_queues::{Job, OrderingQueues, QueuedRecord};
-use super::schedule;
-use super::target::HttpTarget;
-use super::troubled::{RetriedJob, RetriedJobs};
+use super::pause::TargetPause;
+use super::retried::{RetriedJob, RetriedJobs};
+use super::verdict::{AnswerVerdict, Failed, Verdicts};
+use super::{EngineSettings, TargetClient, schedule};
 
 /// If attempts are unlimited, a failing batch is split into single events after this many attempts.
 const BATCH_ATTEMPTS: u32 = 5;
@@ -39,38 +38,62 @@ pub(super) enum DispatchCommand {
 
 /// A refused request, and its events that are not settled yet.
 #[derive(Debug)]
-pub(super) struct RefusedJob {
+struct RefusedJob {
     job: Job,
     open: Vec<Seq>,
 }
 
-/// The task that sends and retries the HTTP sink's requests.
-pub(super) struct Dispatcher {
-    pub(super) target: Arc<HttpTarget>,
-    pub(super) queues: OrderingQueues,
-    pub(super) retry: Retry,
-    pub(super) concurrency: usize,
-    pub(super) acks: Acks,
-    pub(super) status: Arc<PipelineStatus>,
-    pub(super) under_way: JoinSet<(Job, AnswerVerdict)>,
+/// The task that sends and retries a sink's requests.
+pub(super) struct Dispatcher<C> {
+    target: Arc<C>,
+    queues: OrderingQueues,
+    retry: Retry,
+    concurrency: usize,
+    acks: Acks,
+    status: Arc<PipelineStatus>,
+    under_way: JoinSet<(Job, Verdicts)>,
     /// Jobs that wait for a retry, by due time. The number in the key separates jobs with the same time.
-    pub(super) waiting: BTreeMap<(Instant, u64), Job>,
-    pub(super) number: u64,
+    waiting: BTreeMap<(Instant, u64), Job>,
+    number: u64,
     /// Refused jobs keep their ordering queues blocked until settled. If such an event is delivered again, no later
     /// event with its key may have overtaken it.
-    pub(super) refused: Vec<RefusedJob>,
+    refused: Vec<RefusedJob>,
     /// Records that an operator gave up. Each is refused only when its turn comes, to keep the order of its key.
-    pub(super) withdrawn: BTreeSet<Seq>,
-    pub(super) troubled: RetriedJobs,
-    pub(super) hold: TargetPause,
+    withdrawn: BTreeSet<Seq>,
+    troubled: RetriedJobs,
+    hold: TargetPause,
 }
 
 /// The dispatcher must stop, because the sink was dropped or a fatal error was reported.
 struct DispatchEnd;
 
-impl Dispatcher {
-    /// Runs until the sink is dropped or the target answers with a status in `halt_on`.
+impl<C: TargetClient> Dispatcher<C> {
+    pub(super) fn new(client: C, settings: EngineSettings, acks: Acks, status: Arc<PipelineStatus>) -> Self {
+        Self {
+            target: Arc::new(client),
+            queues: OrderingQueues::new(settings.limits),
+            retry: settings.retry,
+            concurrency: settings.concurrency,
+            acks,
+            status,
+            under_way: JoinSet::new(),
+            waiting: BTreeMap::new(),
+            number: 0,
+            refused: Vec::new(),
+            withdrawn: BTreeSet::new(),
+            troubled: RetriedJobs::default(),
+            hold: TargetPause::default(),
+        }
+    }
+
+    /// Runs until the sink is dropped or the target denies access.
     pub(super) async fn run(mut self, mut given: mpsc::UnboundedReceiver<DispatchCommand>) {
+        match timeout(self.retry.attempt_timeout, Box::pin(self.target.connect())).await {
+            Ok(Err(error)) if error.kind == DeliveryErrorKind::Refused => return self.acks.broken(error),
+            Ok(Err(error)) => tracing::warn!(%error, "the sink is not connected; it tries again with the first event"),
+            // After a timeout, the first attempt tells what is wrong.
+            Ok(Ok(())) | Err(_) => {}
+        }
         while self.step(&mut given).await.is_ok() {}
     }
 
@@ -97,9 +120,10 @@ impl Dispatcher {
                 }
             }
             Some(ended) = self.under_way.join_next() => match ended {
-                Ok((job, verdict)) => self.settle(job, verdict)?,
+                Ok((job, Verdicts::All(verdict))) => self.settle(job, verdict)?,
+                Ok((job, Verdicts::Each(verdicts))) => self.settle_each(job, verdicts)?,
                 Err(error) => {
-                    let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of an HTTP request failed: {error}"));
+                    let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
                     self.acks.broken(DeliveryError { kind, text });
                     return Err(DispatchEnd);
                 }
@@ -111,7 +135,10 @@ impl Dispatcher {
 
     fn take(&mut self, given: DispatchCommand) {
         let seq = match given {
-            DispatchCommand::Item(item) => return self.queues.push(item),
+            DispatchCommand::Item(mut item) => {
+                item.bytes = self.target.bytes_of(&item.record);
+                return self.queues.push(item);
+            }
             DispatchCommand::Withdrawn(seq) => return self.withdraw(seq),
             DispatchCommand::Released(seq) => seq,
         };
@@ -134,7 +161,7 @@ impl Dispatcher {
     }
 
     fn is_withdrawn(&self, job: &Job) -> bool {
-        job.items.iter().any(|item| self.withdrawn.contains(&item.seq))
+        !self.withdrawn.is_empty() && job.items.iter().any(|item| self.withdrawn.contains(&item.seq))
     }
 
     fn give_up_withdrawn(&mut self, job: Job) {
@@ -164,11 +191,8 @@ impl Dispatcher {
                 continue;
             }
             job.attempts += 1;
-            let target = Arc::clone(&self.target);
-            self.under_way.spawn(async move {
-                let verdict = target.attempt(&job).await;
-                (job, verdict)
-            });
+            let attempt = attempt(Arc::clone(&self.target), job, self.retry.attempt_timeout);
+            self.under_way.spawn(attempt);
         }
     }
 
@@ -224,6 +248,27 @@ impl Dispatcher {
         self.waiting.insert((moment, self.number), job);
     }
 
+    /// Settles a job whose records have verdicts of their own.
+    fn settle_each(&mut self, mut job: Job, verdicts: Vec<AnswerVerdict>) -> Result<(), DispatchEnd> {
+        assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
+        if let Some(first) = verdicts.first()
+            && (first.is_shared() || verdicts.len() == 1)
+            && verdicts.iter().all(|verdict| verdict == first)
+        {
+            return self.settle(job, first.clone());
+        }
+        // Keep the old failure in the status until the parts have added theirs, so that it is not logged again.
+        let mut whole = Job {
+            trouble: job.trouble.take(),
+            ..Job::default()
+        };
+        for (verdict, part) in self.queues.divide(job, verdicts, AnswerVerdict::is_shared) {
+            self.settle(part, verdict)?;
+        }
+        self.calm_down(&mut whole);
+        Ok(())
+    }
+
     fn settle(&mut self, mut job: Job, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
         if verdict != AnswerVerdict::Accepted {
             self.status.count(|totals| totals.failed += job.items.len() as u64);
@@ -244,7 +289,8 @@ impl Dispatcher {
                 self.queues.done(job);
             }
             AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.split(job),
-            AnswerVerdict::Refused { why, said } => self.refuse(job, why, said, RecordFault::Refused),
+            AnswerVerdict::Refused { why, said, fault } => self.refuse(job, why, said, fault),
+            AnswerVerdict::Suspect => self.queues.split(job),
             AnswerVerdict::Forbidden { why } => {
                 let (kind, text) = (DeliveryErrorKind::Refused, why);
                 self.acks.broken(DeliveryError { kind, text });
@@ -275,8 +321,7 @@ impl Dispatcher {
         let retry = schedule::settings(&self.retry, &job);
         let (attempts, most) = (job.attempts, retry.max_attempts);
         let is_batch = job.items.len() > 1;
-        // A 502 or 504 counts against a batch, because its size may be the cause and splitting it loses no event.
-        job.reached += u32::from(how.counts() || (is_batch && how == Failed::Away));
+        job.reached += u32::from(how.counts(C::CAN_FAIL_ON_AN_EVENT) || (is_batch && how.counts_for_a_batch()));
         // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
         // ever.
         let is_enough = most
@@ -284,13 +329,9 @@ impl Dispatcher {
             .is_some_and(|most| job.reached >= most);
         if is_enough {
             self.calm_down(&mut job);
-            let fault = match how {
-                Failed::TimedOut => RecordFault::TimedOut,
-                _ => RecordFault::Exhausted,
-            };
             return match is_batch {
                 true => self.queues.split(job),
-                false => self.refuse(job, format!("{why}; it was tried {attempts} times"), said, fault),
+                false => self.refuse(job, format!("{why}; it was tried {attempts} times"), said, how.fault()),
             };
         }
         job.items
@@ -300,7 +341,10 @@ impl Dispatcher {
         self.status.delivery_delayed(wait);
         let (events, wait_ms) = (job.items.len(), wait.as_millis());
         self.number += 1;
-        let why: Arc<str> = Arc::from(format!("{why}; {}", how.remedy()));
+        let why: Arc<str> = match C::remedy(how) {
+            Some(remedy) => Arc::from(format!("{why}; {remedy}")),
+            None => Arc::from(why),
+        };
         let trouble = RetriedJob {
             attempts: Reverse(attempts),
             at: SystemTime::now() + wait,
@@ -361,14 +405,26 @@ impl Dispatcher {
     }
 }
 
-impl Drop for Dispatcher {
+/// Makes one attempt, and gives it up after `limit`.
+async fn attempt(client: Arc<impl TargetClient>, job: Job, limit: Duration) -> (Job, Verdicts) {
+    let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
+        let why = format!(
+            "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
+            client.name(&job)
+        );
+        Verdicts::All(AnswerVerdict::later(Failed::TimedOut, why))
+    });
+    (job, verdicts)
+}
+
+impl<C> Drop for Dispatcher<C> {
     fn drop(&mut self) {
         self.status.sink_retried(None);
         self.status.earliest_retried(None);
         if std::thread::panicking() {
             let (kind, text) = (
                 DeliveryErrorKind::Unavailable,
-                "the HTTP sink's task failed; this is a bug in tailpost".to_owned(),
+                "the sink's task failed; this is a bug in tailpost".to_owned(),
             );
             self.acks.broken(DeliveryError { kind, text });
         }
@@ -377,57 +433,20 @@ impl Drop for Dispatcher {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
     use std::future::pending;
 
-    use tokio::time::timeout;
-
     use super::*;
-    use crate::config;
-    use crate::relay::window::{InFlightWindow, WindowLimits as InFlight};
-    use crate::sinks::http::answer::Rules;
-    use crate::sinks::http::ordering_queues::BatchLimits;
-    use crate::sinks::http::request::RequestMaker;
-
-    /// A dispatcher that sends one request at a time.
-    fn dispatcher() -> Dispatcher {
-        let text = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
-             source: {type: postgres, config: {id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {prefixes: [o]}}}, \
-             processors: [{type: outbox}], sinks: [{type: http, config: {id: k, url: 'http://h/', concurrency: 1}}]}}";
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("p.yaml");
-        std::fs::write(&path, text).unwrap();
-        let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-        let config::SinkConfig::Http(http) = &pipeline.sink else {
-            panic!("a sink of type http")
-        };
-        let window = InFlightWindow::new(InFlight::of(&pipeline.delivery, false));
-        Dispatcher {
-            target: Arc::new(HttpTarget {
-                client: crate::sinks::http::client(http).unwrap(),
-                method: http.method,
-                requests: RequestMaker::new(http),
-                rules: Rules::new(http),
-                attempt_timeout: http.retry.attempt_timeout,
-            }),
-            queues: OrderingQueues::new(BatchLimits { events: 1, bytes: 1 }),
-            retry: http.retry,
-            concurrency: http.concurrency,
-            acks: window.acks(),
-            status: crate::relay::status_of(&pipeline),
-            under_way: JoinSet::new(),
-            waiting: BTreeMap::new(),
-            number: 0,
-            refused: Vec::new(),
-            withdrawn: BTreeSet::new(),
-            troubled: RetriedJobs::default(),
-            hold: TargetPause::default(),
-        }
-    }
+    use crate::sinks::engine::tests::{Scripted, settings, window_and_status};
 
     #[tokio::test(start_paused = true)]
     async fn what_is_due_while_there_is_no_room_waits_without_being_looked_at() {
-        let mut dispatcher = dispatcher();
+        let (window, status) = window_and_status();
+        let client = Scripted::new(|_| AnswerVerdict::Accepted);
+        let settings = EngineSettings {
+            concurrency: 1,
+            ..settings()
+        };
+        let mut dispatcher = Dispatcher::new(client, settings, window.acks(), status);
         dispatcher.under_way.spawn(pending());
         dispatcher.waiting.insert((Instant::now(), 0), Job::default());
         #[expect(clippy::disallowed_methods, reason = "nothing is sent")]

@@ -1,25 +1,26 @@
-//! The ordering queues of the HTTP sink, without any I/O. Events with the same ordering key are sent in order, and
+//! The ordering queues, without any I/O. Events with the same ordering key are sent in order, and
 //! events with different keys do not wait for each other.
 //!
 //! Each key has one queue. A queue releases no events while a request with some of its events is running or waiting for
-//! a retry. A batch takes ready events for the same URL from as many queues as fit.
+//! a retry. A batch takes ready events from as many queues as fit.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;
-use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use crate::model::acks::Seq;
 use crate::model::record::{OrderingKey, OwnRetry, Record};
 
-use super::troubled::RetriedJob;
+use super::retried::RetriedJob;
 
 /// An event that is waiting to be sent.
 #[derive(Debug)]
-pub(super) struct QueuedRecord {
+pub(in crate::sinks) struct QueuedRecord {
     pub(super) seq: Seq,
-    pub(super) record: Record,
+    pub(in crate::sinks) record: Record,
+    /// What the record adds to the size of a request.
+    pub(super) bytes: u64,
     /// Whether the event must be sent alone, because the target did not accept the batch that contained it.
     pub(super) alone: bool,
     /// Number of earlier attempts to send the event as part of a batch.
@@ -29,9 +30,10 @@ pub(super) struct QueuedRecord {
 }
 
 impl QueuedRecord {
-    pub(super) fn new(seq: Seq, record: Record) -> Self {
+    pub(in crate::sinks) fn new(seq: Seq, record: Record) -> Self {
         Self {
             seq,
+            bytes: 0,
             record,
             alone: false,
             attempts: 0,
@@ -47,25 +49,17 @@ impl QueuedRecord {
             .unwrap_or_default()
     }
 
-    fn bytes(&self) -> u64 {
-        self.record.value.as_ref().map_or(0, |value| value.len() as u64)
-    }
-
-    fn url(&self) -> &Arc<str> {
-        &self.record.topic
-    }
-
     fn ordering(&self) -> OrderingKey {
         let about = self.record.about.as_deref();
         about.map_or(OrderingKey::Unordered, |about| about.ordering.clone())
     }
 }
 
-/// The events of one HTTP request, with its retry state. Contains at least one event.
+/// The events of one request, with its retry state. Contains at least one event.
 #[derive(Debug, Default)]
-pub(super) struct Job {
-    pub(super) items: Vec<QueuedRecord>,
-    queues: Vec<OrderingKey>,
+pub(in crate::sinks) struct Job {
+    pub(in crate::sinks) items: Vec<QueuedRecord>,
+    pub(super) queues: Vec<OrderingKey>,
     /// Number of attempts so far.
     pub(super) attempts: u32,
     /// Number of attempts that count towards `retry.max_attempts`.
@@ -75,6 +69,15 @@ pub(super) struct Job {
 }
 
 impl Job {
+    pub(in crate::sinks) fn records(&self) -> impl ExactSizeIterator<Item = &Record> + Clone {
+        self.items.iter().map(|item| &item.record)
+    }
+
+    /// Whether an earlier attempt of this job has failed.
+    pub(in crate::sinks) fn is_retry(&self) -> bool {
+        self.trouble.is_some()
+    }
+
     /// Number of ordering keys that this job blocks. Each event without a key counts as one.
     pub(super) fn key_count(&self) -> usize {
         let unordered = |item: &&QueuedRecord| item.ordering() == OrderingKey::Unordered;
@@ -82,11 +85,25 @@ impl Job {
     }
 }
 
-/// Size limits for one request.
+/// Which records may share one request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BatchLimits {
-    pub(super) events: usize,
-    pub(super) bytes: u64,
+pub(in crate::sinks) struct BatchLimits {
+    pub(in crate::sinks) events: usize,
+    pub(in crate::sinks) bytes: u64,
+    pub(in crate::sinks) topics: BatchTopics,
+    /// Whether a request may have several records of one ordering key. If the target can take one record of a request
+    /// and fail on another, a later record would overtake the failed one.
+    pub(in crate::sinks) repeats_keys: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sinks) enum BatchTopics {
+    Any,
+    /// All records of a request have one topic or URL. To fill the request, up to `look_ahead` records for other topics
+    /// are passed over.
+    One {
+        look_ahead: usize,
+    },
 }
 
 /// The ordering queues of all keys, and the order in which they became ready to send.
@@ -100,7 +117,8 @@ pub(super) struct OrderingQueues {
 #[derive(Debug, Default)]
 struct OrderingQueue {
     items: VecDeque<QueuedRecord>,
-    is_busy: bool,
+    /// Number of jobs that have events of this queue. Only a job that was divided makes it more than one.
+    jobs: usize,
 }
 
 #[derive(Debug)]
@@ -126,7 +144,7 @@ impl OrderingQueues {
         }
         let queue = self.queues.entry(key.clone()).or_default();
         queue.items.push_back(item);
-        if !queue.is_busy && queue.items.len() == 1 {
+        if queue.jobs == 0 && queue.items.len() == 1 {
             self.ready.push_back(Ready::Queue(key));
         }
     }
@@ -134,35 +152,48 @@ impl OrderingQueues {
     /// Takes the events for the next request; `None` if no event is ready to be sent.
     pub(super) fn take(&mut self) -> Option<Job> {
         let mut job = Job::default();
-        let mut bytes = 0;
+        let (mut bytes, mut passed_over) = (0, Vec::new());
         while let Some(ready) = self.ready.front() {
             let head = match ready {
                 Ready::Unordered(item) => Some(item),
                 Ready::Queue(key) => self.queues.get(key).and_then(|queue| queue.items.front()),
             };
             if head.is_some_and(|head| !fits(self.limits, &job.items, bytes, head)) {
-                break;
+                let has_room = job.items.len() < self.limits.events && job.items.iter().all(|item| !item.alone);
+                match self.limits.topics {
+                    BatchTopics::One { look_ahead } if has_room && passed_over.len() < look_ahead => {
+                        passed_over.extend(self.ready.pop_front());
+                        continue;
+                    }
+                    _ => break,
+                }
             }
             match self.ready.pop_front() {
                 Some(Ready::Unordered(item)) => {
-                    bytes += item.bytes();
+                    bytes += item.bytes;
                     job.items.push(item);
                 }
                 Some(Ready::Queue(key)) => {
                     let Some(queue) = self.queues.get_mut(&key) else {
                         continue;
                     };
-                    queue.is_busy = true;
+                    queue.jobs = 1;
                     while let Some(item) = queue.items.front()
                         && fits(self.limits, &job.items, bytes, item)
                     {
-                        bytes += item.bytes();
+                        bytes += item.bytes;
                         job.items.extend(queue.items.pop_front());
+                        if !self.limits.repeats_keys {
+                            break;
+                        }
                     }
                     job.queues.push(key);
                 }
                 None => {}
             }
+        }
+        for ready in passed_over.into_iter().rev() {
+            self.ready.push_front(ready);
         }
         job.attempts = job.items.first()?.attempts;
         Some(job)
@@ -174,13 +205,58 @@ impl OrderingQueues {
             let Some(queue) = self.queues.get_mut(&key) else {
                 continue;
             };
-            queue.is_busy = false;
+            queue.jobs -= 1;
+            if queue.jobs > 0 {
+                continue;
+            }
             if queue.items.is_empty() {
                 self.queues.remove(&key);
             } else {
                 self.ready.push_back(Ready::Queue(key));
             }
         }
+    }
+
+    /// Divides a job by the label of each event. Events with equal labels stay together if `may_share` allows it. Each
+    /// part blocks the ordering queues of its own events.
+    pub(super) fn divide<L: PartialEq>(
+        &mut self,
+        mut job: Job,
+        labels: Vec<L>,
+        may_share: impl Fn(&L) -> bool,
+    ) -> Vec<(L, Job)> {
+        let (mut shared, mut single) = (Vec::<(L, Job)>::new(), Vec::new());
+        for (item, label) in mem::take(&mut job.items).into_iter().zip(labels) {
+            if let Some((_, part)) = shared.iter_mut().find(|(known, _)| *known == label) {
+                self.add_to(part, item);
+                continue;
+            }
+            let mut part = Job {
+                attempts: job.attempts,
+                reached: job.reached,
+                ..Job::default()
+            };
+            self.add_to(&mut part, item);
+            match may_share(&label) {
+                true => shared.push((label, part)),
+                false => single.push((label, part)),
+            }
+        }
+        self.done(job);
+        shared.append(&mut single);
+        shared
+    }
+
+    fn add_to(&mut self, part: &mut Job, item: QueuedRecord) {
+        let key = item.ordering();
+        // The events of one key follow each other in a job.
+        if part.queues.last() != Some(&key)
+            && let Some(queue) = self.queues.get_mut(&key)
+        {
+            queue.jobs += 1;
+            part.queues.push(key);
+        }
+        part.items.push(item);
     }
 
     /// Puts the job's events back at the front of their queues, to be sent one by one.
@@ -200,8 +276,8 @@ impl OrderingQueues {
 fn fits(limits: BatchLimits, items: &[QueuedRecord], bytes: u64, next: &QueuedRecord) -> bool {
     let Some(first) = items.first() else { return true };
     items.len() < limits.events
-        && bytes.saturating_add(next.bytes()) <= limits.bytes
-        && first.url() == next.url()
+        && bytes.saturating_add(next.bytes) <= limits.bytes
+        && (limits.topics == BatchTopics::Any || first.record.topic == next.record.topic)
         && first.own_retry() == next.own_retry()
         && !first.alone
         && !next.alone
@@ -209,6 +285,8 @@ fn fits(limits: BatchLimits, items: &[QueuedRecord], bytes: u64, next: &QueuedRe
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use bytes::Bytes;
     use proptest::prelude::*;
 
@@ -238,6 +316,7 @@ mod tests {
                     retry: Default::default(),
                 })),
             },
+            bytes: 5,
             alone: false,
             attempts: 0,
             received: Instant::now(),
@@ -245,7 +324,12 @@ mod tests {
     }
 
     fn queues(events: usize, bytes: u64) -> OrderingQueues {
-        OrderingQueues::new(BatchLimits { events, bytes })
+        OrderingQueues::new(BatchLimits {
+            events,
+            bytes,
+            topics: BatchTopics::One { look_ahead: 0 },
+            repeats_keys: true,
+        })
     }
 
     fn seqs(job: &Job) -> Vec<u64> {
@@ -311,6 +395,43 @@ mod tests {
         let one = queues.take().unwrap();
         assert_eq!(seqs(&one), [2]);
         queues.done(one);
+        assert_eq!(seqs(&queues.take().unwrap()), [3]);
+    }
+
+    #[test]
+    fn a_batch_of_one_record_per_key_looks_past_other_topics() {
+        let mut queues = OrderingQueues::new(BatchLimits {
+            events: 10,
+            bytes: 100,
+            topics: BatchTopics::One { look_ahead: 2 },
+            repeats_keys: false,
+        });
+        for (seq, key, url) in [(0, 1, 0), (1, 1, 0), (2, 2, 9), (3, 3, 0), (4, 4, 9)] {
+            queues.push(item(seq, Some(key), url));
+        }
+        let first = queues.take().unwrap();
+        assert_eq!((seqs(&first), seqs(&queues.take().unwrap())), (vec![0, 3], vec![2, 4]));
+        assert!(queues.take().is_none());
+        queues.done(first);
+        assert_eq!(seqs(&queues.take().unwrap()), [1]);
+    }
+
+    #[test]
+    fn a_key_waits_for_all_parts_of_a_divided_job() {
+        let mut queues = queues(3, 100);
+        for (seq, key) in [(0, 1), (1, 1), (2, 2)] {
+            queues.push(item(seq, Some(key), 0));
+        }
+        let job = queues.take().unwrap();
+        queues.push(item(3, Some(1), 0));
+        queues.push(item(4, Some(2), 0));
+        let mut parts = queues.divide(job, vec!['a', 'b', 'a'], |_| true).into_iter();
+        let (first, second) = (parts.next().unwrap().1, parts.next().unwrap().1);
+        assert_eq!((seqs(&first), seqs(&second)), (vec![0, 2], vec![1]));
+        assert!(queues.take().is_none());
+        queues.done(first);
+        assert_eq!(seqs(&queues.take().unwrap()), [4]);
+        queues.done(second);
         assert_eq!(seqs(&queues.take().unwrap()), [3]);
     }
 

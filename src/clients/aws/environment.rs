@@ -1,0 +1,140 @@
+//! Gives the search for AWS credentials its access to files, commands and the network.
+
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqsign_core::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, OsEnv};
+use reqwest::{Client, Url};
+
+use crate::clients::http as http_client;
+use crate::model::error_text::error_chain;
+
+/// The metadata service is on the machine's own link. Outside AWS, nothing answers there.
+const LOCAL_CONNECT: Duration = Duration::from_secs(1);
+const REQUEST: Duration = Duration::from_secs(10);
+
+pub(super) fn context(requests: CredentialRequests) -> Context {
+    let context = Context::new().with_env(OsEnv).with_http_send(requests);
+    context.with_file_read(ThisMachine).with_command_execute(ThisMachine)
+}
+
+/// The endpoint that the environment names for a service.
+pub(super) fn endpoint_of(service: &str) -> Option<Url> {
+    let names = [
+        format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()),
+        "AWS_ENDPOINT_URL".to_owned(),
+    ];
+    names
+        .iter()
+        .find_map(|name| Url::parse(&std::env::var(name).ok()?).ok())
+}
+
+#[derive(Debug)]
+struct ThisMachine;
+
+impl FileRead for ThisMachine {
+    async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
+        let read = tokio::fs::read(path).await;
+        read.map_err(|error| Error::unexpected(format!("cannot read `{path}`")).with_source(error))
+    }
+}
+
+/// Runs a profile's `credential_process`.
+impl CommandExecute for ThisMachine {
+    async fn command_execute(&self, program: &str, arguments: &[&str]) -> reqsign_core::Result<CommandOutput> {
+        let mut command = tokio::process::Command::new(program);
+        let output = command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .output()
+            .await;
+        let output = output.map_err(|error| Error::unexpected(format!("cannot run `{program}`")).with_source(error))?;
+        Ok(CommandOutput {
+            status: output.status.code().unwrap_or(-1),
+            stdout: output.stdout,
+            stderr: output.stderr,
+        })
+    }
+}
+
+/// The first request that failed in the last search for credentials. The library passes on to the next source of
+/// credentials, and does not return the reason.
+#[derive(Debug, Default)]
+pub(super) struct LastFailure(Mutex<Option<String>>);
+
+impl LastFailure {
+    pub(super) fn take(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    fn note(&self, text: String) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get_or_insert(text);
+    }
+}
+
+/// Sends the requests to the services that hand out credentials.
+#[derive(Debug)]
+pub(super) struct CredentialRequests {
+    remote: Client,
+    /// For the container's and the instance's metadata services, which no proxy can reach.
+    local: Client,
+    last_failure: Arc<LastFailure>,
+}
+
+impl CredentialRequests {
+    pub(super) fn new(remote: Client) -> Result<Self, reqwest::Error> {
+        Ok(Self {
+            remote,
+            local: http_client::builder()
+                .no_proxy()
+                .connect_timeout(LOCAL_CONNECT)
+                .build()?,
+            last_failure: Arc::default(),
+        })
+    }
+
+    pub(super) fn last_failure(&self) -> Arc<LastFailure> {
+        Arc::clone(&self.last_failure)
+    }
+
+    async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, reqwest::Error> {
+        let mut request = reqwest::Request::try_from(request)?;
+        let client = if request.url().scheme() == "http" {
+            &self.local
+        } else {
+            &self.remote
+        };
+        // The library knows only the public endpoints of STS.
+        if request.url().host_str().is_some_and(|host| host.starts_with("sts."))
+            && let Some(mut endpoint) = endpoint_of("sts")
+        {
+            endpoint.set_query(request.url().query());
+            *request.url_mut() = endpoint;
+        }
+        *request.timeout_mut() = Some(REQUEST);
+        let origin = request.url().origin().ascii_serialization();
+        let answer = async { super::read(client.execute(request).await?).await };
+        let (status, body) = answer.await.map_err(reqwest::Error::without_url).inspect_err(|error| {
+            self.last_failure.note(format!("{origin}: {}", error_chain(error)));
+        })?;
+        if !status.is_success() {
+            self.last_failure.note(format!("{origin} answers {}", status.as_u16()));
+        }
+        let mut answer = http::Response::new(body);
+        *answer.status_mut() = status;
+        Ok(answer)
+    }
+}
+
+impl HttpSend for CredentialRequests {
+    async fn http_send(&self, request: http::Request<Bytes>) -> reqsign_core::Result<http::Response<Bytes>> {
+        let answer = self.send(request).await;
+        answer.map_err(|error| Error::unexpected("a request for credentials failed").with_source(error))
+    }
+}

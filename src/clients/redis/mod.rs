@@ -1,0 +1,10 @@
+//! Connections to Redis and Valkey, for the sink and for the shared store.
+//!
+//! `WATCH` and `WAIT` apply to the connection that they are sent on. The library's clients for clusters and sentinels
+//! hide their connections and replace them silently, so tailpost finds the primary itself.
+
+mod connection;
+mod nodes;
+
+pub(crate) use connection::{RedisConnection, RedisFailure, text_of};
+pub(crate) use nodes::{RedisNodes, slot_of};

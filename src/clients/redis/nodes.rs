@@ -1,0 +1,162 @@
+//! Finds the primary for a key: the configured server, the one that the sentinels name, or the owner of the key's slot.
+
+use std::ops::RangeInclusive;
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::future::select_ok;
+use rand::seq::SliceRandom;
+use redis::Value;
+use tokio::time::timeout;
+
+use super::connection::{RedisConnection, RedisFailure, RedisLogin, text_of};
+use crate::clients::tls;
+use crate::config::{HostPort, RedisConfig, RedisTopology, hash_tag};
+use crate::model::delivery::DeliveryError;
+
+const SLOTS: u16 = 16_384;
+/// The most nodes of a cluster that are asked beside the configured ones.
+const MOST_LEARNT: usize = 6;
+
+/// The slot of a key in a Redis Cluster.
+pub(crate) fn slot_of(key: &str) -> u16 {
+    crc16::State::<crc16::XMODEM>::calculate(hash_tag(key).unwrap_or(key).as_bytes()) % SLOTS
+}
+
+#[derive(Debug)]
+pub(crate) struct RedisNodes {
+    pub(crate) config: RedisConfig,
+    /// Some nodes from the cluster's last answer. They can be asked when the configured nodes are gone.
+    learnt: Mutex<Vec<HostPort>>,
+}
+
+/// A primary, and the slots that it owns.
+type Primary = (HostPort, Vec<RangeInclusive<u16>>);
+
+impl RedisNodes {
+    pub(crate) fn new(config: RedisConfig) -> Self {
+        Self {
+            config,
+            learnt: Mutex::default(),
+        }
+    }
+
+    /// Connects to the primary that has this key now. Also returns the slots of that primary.
+    ///
+    /// # Errors
+    /// No server answers, or the login is refused.
+    pub(crate) async fn connect(&self, key: &str) -> Result<(RedisConnection, Vec<RangeInclusive<u16>>), RedisFailure> {
+        let servers = &self.config.servers;
+        let tls = tls::for_servers(servers)?;
+        let login = RedisLogin {
+            tls: tls.as_ref(),
+            username: servers.username.as_deref(),
+            password: servers.password.as_ref(),
+            database: &servers.path,
+            timeout: servers.connect_timeout,
+        };
+        let mut addresses = servers.addresses.clone();
+        let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        addresses.extend(learnt.into_iter().filter(|node| !servers.addresses.contains(node)));
+        // Ask all at once and take the first answer, so that a frozen server delays nothing.
+        let questions = addresses.iter().map(|address| Box::pin(self.ask(address, login, key)));
+        let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
+            let text = format!("no server of Redis {servers} says which is the primary: start the servers");
+            return Err(DeliveryError::unavailable(text).into());
+        };
+        let ((address, slots), _) = answer?;
+        Ok((RedisConnection::connect(&address, login).await?, slots))
+    }
+
+    /// Asks one server for the key's primary.
+    async fn ask(&self, address: &HostPort, login: RedisLogin<'_>, key: &str) -> Result<Primary, RedisFailure> {
+        let all_slots = || std::iter::once(0..=SLOTS).collect();
+        match &self.config.topology {
+            RedisTopology::Single => Ok((address.clone(), all_slots())),
+            RedisTopology::Sentinel(sentinel) => {
+                let login = RedisLogin {
+                    username: sentinel.username.as_deref(),
+                    password: sentinel.password.as_ref(),
+                    database: "",
+                    ..login
+                };
+                let mut question = redis::cmd("SENTINEL");
+                question.arg("GET-MASTER-ADDR-BY-NAME").arg(&sentinel.master);
+                let answer = RedisConnection::connect(address, login).await?.ask(&question).await?;
+                let primary = node_in(&answer, address).ok_or_else(|| {
+                    DeliveryError::unavailable(format!(
+                        "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` line: \
+                         correct `sentinel.master` of the sink",
+                        sentinel.master
+                    ))
+                })?;
+                Ok((primary, all_slots()))
+            }
+            RedisTopology::Cluster => {
+                let mut connection = RedisConnection::connect(address, login).await?;
+                let answer = connection.ask(redis::cmd("CLUSTER").arg("SLOTS")).await?;
+                let ranges = answer.as_sequence().unwrap_or_default().iter();
+                let ranges: Vec<_> = ranges.filter_map(|range| range_in(range, address)).collect();
+                self.learn(ranges.iter().flat_map(|(_, nodes)| nodes));
+                let slot = slot_of(key);
+                owner_of(slot, &ranges).ok_or_else(|| {
+                    let text = format!(
+                        "no node of the cluster at {address} has slot {slot}: start its nodes, or assign the slot"
+                    );
+                    DeliveryError::unavailable(text).into()
+                })
+            }
+        }
+    }
+
+    fn learn<'a>(&self, nodes: impl Iterator<Item = &'a HostPort>) {
+        let nodes: std::collections::HashSet<&HostPort> = nodes.collect();
+        let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
+        nodes.shuffle(&mut rand::rng());
+        nodes.truncate(MOST_LEARNT);
+        *self.learnt.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+    }
+}
+
+/// One entry of `CLUSTER SLOTS`: the slots, and their primary followed by its replicas.
+type SlotRange = (RangeInclusive<u16>, Vec<HostPort>);
+
+fn range_in(entry: &Value, asked: &HostPort) -> Option<SlotRange> {
+    let [Value::Int(first), Value::Int(last), nodes @ ..] = entry.as_sequence()? else {
+        return None;
+    };
+    let nodes: Option<Vec<HostPort>> = nodes.iter().map(|node| node_in(node, asked)).collect();
+    Some((u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?, nodes?))
+}
+
+fn owner_of(slot: u16, ranges: &[SlotRange]) -> Option<Primary> {
+    let primary = ranges.iter().find(|(slots, _)| slots.contains(&slot))?.1.first()?;
+    let owned = ranges.iter().filter(|(_, nodes)| nodes.first() == Some(primary));
+    Some((primary.clone(), owned.map(|(slots, _)| slots.clone()).collect()))
+}
+
+/// Reads a host and a port. A node without a host is on the host that was asked.
+fn node_in(answer: &Value, asked: &HostPort) -> Option<HostPort> {
+    let [host, port, ..] = answer.as_sequence()? else {
+        return None;
+    };
+    let port = match port {
+        Value::Int(port) => u16::try_from(*port).ok()?,
+        port => text_of(port)?.parse().ok()?,
+    };
+    let host = text_of(host).filter(|host| !host.is_empty());
+    let host = host.unwrap_or_else(|| asked.host.clone());
+    Some(HostPort { host, port })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_s_slot_depends_on_its_first_hash_tag() {
+        // 0x31C3 is the check value of CRC-16/XMODEM.
+        assert_eq!(slot_of("123456789"), 0x31C3);
+        assert_eq!(slot_of("a{123456789}{b}"), 0x31C3);
+        assert_ne!(slot_of("{}{123456789}"), 0x31C3);
+    }
+}

@@ -1,0 +1,73 @@
+//! The keys of the sinks of type `sqs` and `sns`.
+
+use std::time::Duration;
+
+use reqwest::Url;
+
+use super::queue::{self, RequestSizes};
+use crate::config::file::http_client::{base_url, tls};
+use crate::config::key::{Key, Section, ValueType, checked, filled, fixed, keys, like, size};
+use crate::config::pipeline::{AwsConfig, AwsService, QueueTarget, SinkConfig, Ssl};
+
+const SIZES: RequestSizes = RequestSizes {
+    batch: 10,
+    largest_batch: 10,
+    concurrency: 32,
+};
+
+keys! {
+    struct AwsKeys(service: AwsService, account: Section<Option<String>>, largest: &'static str) -> AwsConfig {
+        service: AwsService = fixed(service),
+        account: Option<String> = account,
+        /// The AWS region.
+        region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
+        /// The profile in the AWS configuration files. See [credentials](queues.md#aws-credentials).
+        profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
+        /// The service's URL, for a VPC endpoint or a compatible server.
+        endpoint: Option<Url> = base_url("an http or https URL", "the URL contains credentials: remove them")
+            .optional()
+            .default_text("`AWS_ENDPOINT_URL`, or the region's endpoint"),
+        tls: Ssl = tls().meaning("Certificate files in PEM format, used for an `https` endpoint."),
+        connect_timeout: Duration = super::sending::connect_timeout(),
+        /// The size limit for a message with its attributes, and for a batch. A larger event is
+        /// [`rejected`](#specerrors).
+        max_message_bytes: u64 = size(1024..=1 << 20).default(largest),
+        id_prefix: String = queue::id_prefix(),
+    }
+}
+
+pub(super) fn sqs() -> Section<SinkConfig> {
+    let account = account()
+        .optional()
+        .default_text("the account of the credentials")
+        .named("account")
+        .meaning("The account that owns the queues. With it, tailpost needs no permission for `sqs:GetQueueUrl`.");
+    let sqs = AwsKeys::section(AwsService::Sqs, Section::of(account), "1MiB");
+    queue::section(sqs.build().map(QueueTarget::Aws), "queue", SIZES)
+}
+
+pub(super) fn sns() -> Section<SinkConfig> {
+    let account: Key<String> = account()
+        .required()
+        .named("account")
+        .meaning("The account that owns the topics.");
+    let sns = AwsKeys::section(AwsService::Sns, Section::of(account).map(Some), "256KiB");
+    queue::section(sns.build().map(QueueTarget::Aws), "topic", SIZES)
+}
+
+fn account() -> ValueType<String> {
+    checked(
+        like("text", "^[0-9]{12}$"),
+        "an account id of 12 digits, in quotes",
+        |id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_digit()),
+    )
+}
+
+fn region() -> ValueType<String> {
+    checked(like("text", "^[a-z0-9-]+$"), "a region such as `eu-west-1`", |name| {
+        !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    })
+}

@@ -1,0 +1,41 @@
+//! Writes a record's value from a sink's `payload_template`.
+//!
+//! A text is written with JSON's escapes but without quotes, so that it cannot end the string that the template puts it
+//! in. The same escapes are valid in SPARQL and Turtle. Any other value is written as JSON.
+
+use bytes::Bytes;
+
+use super::error::Problem;
+use super::field::{Field, named_text};
+use super::place::PlaceContent;
+use super::template::Compiled;
+use crate::json;
+
+/// `find` looks a placeholder up in the event.
+pub(super) fn render<'a, F>(template: &Compiled<F>, find: impl Fn(&F) -> PlaceContent<'a>) -> Result<Bytes, Problem> {
+    let mut out = Vec::new();
+    template.write(&mut out, |out, place, name| {
+        match find(place) {
+            PlaceContent::Constant(text) => write_text(out, text),
+            PlaceContent::NotLogged | PlaceContent::Field(Field::Missing) => {
+                return Err(Problem::NoSinkPayload {
+                    key: "payload_template",
+                    field: name.to_owned(),
+                });
+            }
+            PlaceContent::Field(field) => match named_text(field, name)? {
+                Some(text) => write_text(out, text.as_str()),
+                // An object, an array or null.
+                None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(b"null")),
+            },
+        }
+        Ok(())
+    })?;
+    Ok(Bytes::from(out))
+}
+
+fn write_text(out: &mut Vec<u8>, text: &str) {
+    let mut quoted = Vec::with_capacity(text.len() + 2);
+    json::write_string(&mut quoted, text);
+    out.extend_from_slice(&quoted[1..quoted.len() - 1]);
+}

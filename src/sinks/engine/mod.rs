@@ -1,0 +1,131 @@
+//! The delivery engine for targets that answer each request. It has the ordering queues, the concurrency, the retries
+//! and the pauses. Each target is a [`TargetClient`] behind it, which only makes single attempts.
+//!
+//! A failed record is retried, and later records with the same ordering key wait for it. A record is
+//! [refused](Acks::refused) if the target rejects it, or if its attempts or its time run out; the other records
+//! continue. Only a target that denies access ends the sink.
+
+mod dispatch;
+mod ordering_queues;
+mod pause;
+mod retried;
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+use std::future::Future;
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tracing::Instrument;
+
+use crate::config::Retry;
+use crate::model::acks::{Acks, Seq};
+use crate::model::delivery::DeliveryError;
+use crate::model::outgoing::Outgoing;
+use crate::model::record::Record;
+use crate::model::status::PipelineStatus;
+
+use super::{GivenBack, Sink, SinkError};
+use dispatch::{DispatchCommand, Dispatcher};
+
+pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord};
+pub(super) use verdict::{AnswerVerdict, Failed, Verdicts, shown_text};
+
+/// The part of a sink that knows its target's protocol.
+pub(super) trait TargetClient: Send + Sync + 'static {
+    /// Whether one event can make the target hang or drop the connection, as it can with an application's web server.
+    /// If not, such failures never use up an event's attempts.
+    const CAN_FAIL_ON_AN_EVENT: bool = false;
+
+    /// Connects before the first record, so that a wrong setting shows at the start.
+    fn connect(&self) -> impl Future<Output = Result<(), DeliveryError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// Sends the job's records once. The engine cancels an attempt after `retry.attempt_timeout`.
+    fn attempt(&self, job: &Job) -> impl Future<Output = Verdicts> + Send;
+
+    /// The target's name in messages about this job.
+    fn name(&self, job: &Job) -> String;
+
+    /// What the record adds to a request, for [`BatchLimits::bytes`].
+    fn bytes_of(&self, record: &Record) -> u64 {
+        record.byte_len() as u64
+    }
+
+    /// The advice for the operator while an attempt that failed in this way is retried. `None` if the failure's own text
+    /// has the advice.
+    fn remedy(how: Failed) -> Option<&'static str> {
+        (how == Failed::TimedOut).then_some(SLOW_TARGET)
+    }
+}
+
+pub(super) const SLOW_TARGET: &str =
+    "expected an answer in that time: find out why the target is slow, or raise `retry.attempt_timeout`";
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EngineSettings {
+    pub(super) limits: BatchLimits,
+    /// Maximum number of attempts that run at the same time.
+    pub(super) concurrency: usize,
+    pub(super) retry: Retry,
+}
+
+/// A sink whose records the delivery engine sends.
+#[derive(Debug)]
+pub(super) struct EngineSink {
+    given: mpsc::UnboundedSender<DispatchCommand>,
+    dispatcher: JoinHandle<()>,
+}
+
+impl EngineSink {
+    /// Starts the engine's task. Must be called within a Tokio runtime.
+    pub(super) fn start(
+        client: impl TargetClient,
+        settings: EngineSettings,
+        acks: Acks,
+        status: Arc<PipelineStatus>,
+    ) -> Self {
+        #[expect(clippy::disallowed_methods, reason = "the in-flight window bounds this queue")]
+        let (given, taken) = mpsc::unbounded_channel();
+        let dispatcher = Dispatcher::new(client, settings, acks, status);
+        let dispatcher = tokio::spawn(dispatcher.run(taken).in_current_span());
+        Self { given, dispatcher }
+    }
+}
+
+// A command can only fail to arrive if the dispatcher has ended, and it has then already reported the sink as broken.
+impl Sink for EngineSink {
+    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+        let record = QueuedRecord::new(seq, outgoing.into_record());
+        let _ = self.given.send(DispatchCommand::Item(record));
+        Ok(())
+    }
+
+    fn release(&mut self, seq: Seq) {
+        let _ = self.given.send(DispatchCommand::Released(seq));
+    }
+
+    fn withdraw(&mut self, seq: Seq) -> bool {
+        let _ = self.given.send(DispatchCommand::Withdrawn(seq));
+        true
+    }
+
+    /// Aborts all running attempts. The target may still process a request that it has already received.
+    async fn close(mut self, _deadline: Instant) -> Result<(), SinkError> {
+        self.dispatcher.abort();
+        // Ignore the result: the task was either just cancelled or had already ended.
+        let _ = (&mut self.dispatcher).await;
+        Ok(())
+    }
+}
+
+impl Drop for EngineSink {
+    fn drop(&mut self) {
+        self.dispatcher.abort();
+    }
+}

@@ -1,0 +1,132 @@
+//! The engine with a target that answers for each record.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::config;
+use crate::model::delivery::{DeliveryErrorKind, RecordFault};
+use crate::model::record::{About, OrderingKey};
+use crate::relay::window::{InFlightWindow, WindowLimits};
+
+/// A target whose verdict depends on the record's topic. It notes the topics of the records that it accepted.
+pub(super) struct Scripted {
+    verdict: Box<dyn Fn(&str) -> AnswerVerdict + Send + Sync>,
+    accepted: Arc<Mutex<Vec<String>>>,
+}
+
+impl Scripted {
+    pub(super) fn new(verdict: impl Fn(&str) -> AnswerVerdict + Send + Sync + 'static) -> Self {
+        Self {
+            verdict: Box::new(verdict),
+            accepted: Arc::default(),
+        }
+    }
+}
+
+impl TargetClient for Scripted {
+    async fn attempt(&self, job: &Job) -> Verdicts {
+        let judge = |record: &Record| {
+            let verdict = (self.verdict)(&record.topic);
+            if verdict == AnswerVerdict::Accepted {
+                self.accepted.lock().unwrap().push(record.topic.to_string());
+            }
+            verdict
+        };
+        Verdicts::Each(job.records().map(judge).collect())
+    }
+
+    fn name(&self, _: &Job) -> String {
+        "the target".to_owned()
+    }
+}
+
+pub(super) fn settings() -> EngineSettings {
+    EngineSettings {
+        limits: BatchLimits {
+            events: 10,
+            bytes: u64::MAX,
+            topics: BatchTopics::Any,
+            repeats_keys: false,
+        },
+        concurrency: 2,
+        retry: Retry::default(),
+    }
+}
+
+pub(super) fn window_and_status() -> (InFlightWindow, Arc<PipelineStatus>) {
+    let text = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
+         source: {type: postgres, config: {id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {prefixes: [o]}}}, \
+         processors: [{type: outbox}], sinks: [{type: stdout, config: {id: k}}]}}";
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("p.yaml");
+    std::fs::write(&path, text).unwrap();
+    let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
+    let window = InFlightWindow::new(WindowLimits::of(&pipeline.delivery, false));
+    (window, crate::relay::status_of(&pipeline))
+}
+
+/// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A
+/// name's first letter is its ordering key.
+async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
+    let (window, status) = window_and_status();
+    let accepted = Arc::clone(&client.accepted);
+    let mut sink = EngineSink::start(client, settings(), window.acks(), status);
+    for (seq, name) in (0..).zip(names) {
+        let about = About {
+            event_id: (*name).to_owned(),
+            event_type: None,
+            aggregate_type: None,
+            aggregate_id: None,
+            ordering: OrderingKey::Key(Bytes::copy_from_slice(&name.as_bytes()[..1])),
+            audited: Vec::new(),
+            retry: Default::default(),
+        };
+        let record = Record {
+            topic: Arc::from(*name),
+            partition: None,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            timestamp_ms: 0,
+            about: Some(Box::new(about)),
+        };
+        sink.send(Seq(seq), Outgoing::Record(record)).unwrap();
+    }
+    // The clock is paused, so this only lets every retry run.
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    let refused = window.take_refused().into_iter();
+    let refused = refused.map(|refused| (refused.seq.0, refused.error.kind, refused.attempts));
+    let accepted = accepted.lock().unwrap().clone();
+    (accepted, refused.collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_sent_once() {
+    for how in [Failed::Busy, Failed::Cut, Failed::TimedOut] {
+        let client = Scripted::new(move |name| match name {
+            "a1" => AnswerVerdict::later(how, "not now".to_owned()),
+            _ => AnswerVerdict::Accepted,
+        });
+        let (accepted, refused) = outcome(client, &["a1", "b1", "a2", "b2"]).await;
+        assert_eq!(accepted, ["b1", "b2"], "{how:?}");
+        assert_eq!(refused, [], "a broker's {how:?} is never the event's fault");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_record_of_a_batch_has_its_own_fault_and_attempts() {
+    let client = Scripted::new(|name| match name {
+        "a1" => AnswerVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
+        "b1" | "c1" => AnswerVerdict::later(Failed::Missing, "no queue".to_owned()),
+        _ => AnswerVerdict::Accepted,
+    });
+    let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;
+    refused.sort_by_key(|(seq, ..)| *seq);
+    let [large, missing] = [RecordFault::TooLarge, RecordFault::UnknownTopic].map(DeliveryErrorKind::Record);
+    assert_eq!(refused, [(0, large, 1), (1, missing, 5), (2, missing, 5)]);
+    assert_eq!(accepted, ["d1"], "a2 waits until the refusal of a1 is settled");
+}

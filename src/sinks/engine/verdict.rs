@@ -1,0 +1,146 @@
+//! What the result of one attempt means for its records.
+
+use std::time::Duration;
+
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+
+/// The result of one attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::sinks) enum Verdicts {
+    /// The target answered for the job as a whole.
+    All(AnswerVerdict),
+    /// One verdict for each record, in the job's order. After a record that was not accepted, the client must not have
+    /// delivered a later record with the same ordering key and topic.
+    Each(Vec<AnswerVerdict>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::sinks) enum AnswerVerdict {
+    /// The target has the records.
+    Accepted,
+    /// The records should be retried. If there was no answer, the target may have them anyway.
+    Later {
+        why: String,
+        /// The target's own words, which may contain event data.
+        said: String,
+        /// The delay that the target asked for.
+        after: Option<Duration>,
+        how: Failed,
+    },
+    /// The target will never accept this request. A batch is sent again record by record, to find the culprit.
+    Refused {
+        why: String,
+        said: String,
+        fault: RecordFault,
+    },
+    /// Some record of the batch made the attempt fail. Send this record again at once, alone.
+    Suspect,
+    /// The target refuses all requests, whatever the event, and an operator must act.
+    Forbidden { why: String },
+}
+
+impl AnswerVerdict {
+    pub(in crate::sinks) fn later(how: Failed, why: String) -> Self {
+        Self::Later {
+            why,
+            said: String::new(),
+            after: None,
+            how,
+        }
+    }
+
+    pub(in crate::sinks) fn refused(fault: RecordFault, why: String) -> Self {
+        Self::Refused {
+            why,
+            said: String::new(),
+            fault,
+        }
+    }
+
+    /// Adds the target's own words, which only the dead letter shows.
+    pub(in crate::sinks) fn with_words(mut self, words: &str) -> Self {
+        if let Self::Later { said, .. } | Self::Refused { said, .. } = &mut self {
+            *said = shown_text(words.as_bytes());
+        }
+        self
+    }
+
+    /// Whether records with this verdict may be retried together, because none of them is at fault.
+    pub(super) fn is_shared(&self) -> bool {
+        match self {
+            Self::Accepted | Self::Suspect | Self::Forbidden { .. } => true,
+            Self::Later { how, .. } => !matches!(how, Failed::Answered | Failed::Missing),
+            Self::Refused { .. } => false,
+        }
+    }
+}
+
+/// The verdict for a failure to connect.
+impl From<DeliveryError> for AnswerVerdict {
+    fn from(error: DeliveryError) -> Self {
+        match error.kind {
+            DeliveryErrorKind::Refused => Self::Forbidden { why: error.text },
+            DeliveryErrorKind::Record(fault) => Self::refused(fault, error.text),
+            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => Self::later(Failed::Unreached, error.text),
+        }
+    }
+}
+
+/// How an attempt failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sinks) enum Failed {
+    /// No connection could be made. Nothing was sent, so the event is not the cause.
+    Unreached,
+    /// The target did not answer in time.
+    TimedOut,
+    /// The connection broke before the answer was complete.
+    Cut,
+    /// The target answered with an error that the event may have caused.
+    Answered,
+    /// The target has no stream, queue or topic for the record.
+    Missing,
+    /// A gateway reports that the target behind it is unavailable.
+    Away,
+    /// The target cannot take these records now, for example because their queue is full. It may take others.
+    Busy,
+    /// The target asks for a pause of all requests.
+    Overloaded,
+}
+
+impl Failed {
+    /// Whether the event may have caused the failure. Only such attempts count towards `retry.max_attempts`.
+    pub(super) fn counts(self, can_fail_on_an_event: bool) -> bool {
+        match self {
+            Self::Answered | Self::Missing => true,
+            Self::TimedOut | Self::Cut => can_fail_on_an_event,
+            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded => false,
+        }
+    }
+
+    /// Whether the attempt counts against a batch. Its size may be the cause, and splitting it loses no event.
+    pub(super) fn counts_for_a_batch(self) -> bool {
+        self.counts(true) || self == Self::Away
+    }
+
+    /// The fault of a record whose last attempt failed in this way.
+    pub(super) fn fault(self) -> RecordFault {
+        match self {
+            Self::TimedOut => RecordFault::TimedOut,
+            Self::Missing => RecordFault::UnknownTopic,
+            _ => RecordFault::Exhausted,
+        }
+    }
+}
+
+/// Maximum number of bytes of a target's answer to show in an error.
+const MAX_SHOWN: usize = 300;
+
+/// Shortens a target's answer and puts it on one line, for an error message.
+pub(in crate::sinks) fn shown_text(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_SHOWN)]);
+    let text = text.trim().replace(|c: char| c.is_control(), " ");
+    match bytes.len() > MAX_SHOWN {
+        true => format!("{text}…"),
+        false => text,
+    }
+}

@@ -1,0 +1,118 @@
+//! The requests of SNS, which takes forms and answers in XML.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use super::BatchAnswer;
+use super::entry::AwsEntry;
+use super::errors::{AwsError, CallError};
+use crate::clients::aws::AwsClient;
+
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PublishBatchResponse {
+    publish_batch_result: SnsResults,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SnsResults {
+    successful: SnsResultList,
+    failed: SnsResultList,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct SnsResultList {
+    member: Vec<SnsResult>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SnsResult {
+    id: String,
+    code: String,
+    message: String,
+    sender_fault: bool,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ErrorResponse {
+    error: SnsResult,
+}
+
+/// The body of a request.
+struct SnsForm(String);
+
+impl SnsForm {
+    fn new(action: &str, arn: &str) -> Self {
+        let mut form = Self(format!("Action={action}&Version=2010-03-31"));
+        form.add("TopicArn", arn);
+        form
+    }
+
+    fn add(&mut self, name: &str, value: &str) {
+        self.0.extend(["&", name, "="]);
+        self.0.extend(utf8_percent_encode(value, ENCODED));
+    }
+}
+
+pub(super) fn arn(client: &AwsClient, account: &str, topic: &str) -> String {
+    format!("arn:{}:sns:{}:{account}:{topic}", client.partition(), client.region)
+}
+
+pub(super) async fn look_up(client: &AwsClient, arn: &str) -> Result<(), CallError> {
+    call::<IgnoredAny>(client, SnsForm::new("GetTopicAttributes", arn))
+        .await
+        .map(drop)
+}
+
+pub(super) async fn publish(client: &AwsClient, arn: &str, entries: &[AwsEntry<'_>]) -> Result<BatchAnswer, CallError> {
+    let mut form = SnsForm::new("PublishBatch", arn);
+    for (id, entry) in entries.iter().enumerate() {
+        let mut add =
+            |name: &str, value: &str| form.add(&format!("PublishBatchRequestEntries.member.{}.{name}", id + 1), value);
+        add("Id", &id.to_string());
+        add("Message", &entry.body);
+        if let Some(ids) = &entry.fifo {
+            add("MessageGroupId", &ids.group);
+            add("MessageDeduplicationId", &ids.deduplication);
+        }
+        for (number, (name, value)) in (1..).zip(&entry.attributes) {
+            add(&format!("MessageAttributes.entry.{number}.Name"), name);
+            add(&format!("MessageAttributes.entry.{number}.Value.DataType"), "String");
+            add(&format!("MessageAttributes.entry.{number}.Value.StringValue"), value);
+        }
+    }
+    let results = call::<PublishBatchResponse>(client, form).await?.publish_batch_result;
+    let failed = results.failed.member.into_iter().map(|result| {
+        let error = AwsError {
+            code: result.code,
+            message: result.message,
+            is_sender_fault: result.sender_fault,
+        };
+        (result.id, error)
+    });
+    Ok(BatchAnswer {
+        accepted: results.successful.member.into_iter().map(|result| result.id).collect(),
+        failed: failed.collect(),
+    })
+}
+
+async fn call<T: DeserializeOwned>(client: &AwsClient, form: SnsForm) -> Result<T, CallError> {
+    let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8")];
+    let (status, body) = client.post(&headers, form.0.into_bytes()).await?;
+    if status == 200 {
+        return quick_xml::de::from_reader(&body[..]).map_err(|_| CallError::unreadable(status));
+    }
+    let ErrorResponse { error } = quick_xml::de::from_reader(&body[..]).map_err(|_| CallError::unreadable(status))?;
+    Err(CallError::Service(AwsError {
+        code: error.code,
+        message: error.message,
+        is_sender_fault: (400..500).contains(&status),
+    }))
+}

@@ -1,0 +1,82 @@
+//! The sinks for queues. Each is a client behind the [delivery engine](super::engine).
+
+mod aws;
+mod link;
+mod message;
+mod nats;
+mod rabbitmq;
+mod redis;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::config::{Pipeline, QueueConfig, QueueTarget};
+use crate::model::acks::Acks;
+use crate::model::finding::Finding;
+use crate::model::status::PipelineStatus;
+
+use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
+
+pub(super) use redis::{RedisTransactionParts, RedisTransactions};
+
+/// The size limit for a batch. A larger record is sent alone, so that its refusal concerns no other record.
+const BATCH_BYTES: u64 = 1 << 20;
+/// For targets whose requests have one topic: events for several topics usually come mixed.
+const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
+/// How long `tailpost check` waits for one target.
+const CHECK: Duration = Duration::from_secs(30);
+
+/// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
+pub(super) fn start(config: &QueueConfig, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
+    let settings = |bytes, topics, repeats_keys| EngineSettings {
+        limits: BatchLimits {
+            events: config.sending.batch_size,
+            bytes,
+            topics,
+            repeats_keys,
+        },
+        concurrency: config.sending.concurrency,
+        retry: config.sending.retry,
+    };
+    match &config.target {
+        QueueTarget::Nats(nats) => {
+            let settings = settings(BATCH_BYTES, BatchTopics::Any, false);
+            EngineSink::start(nats::NatsClient::new(nats), settings, acks, status)
+        }
+        QueueTarget::Rabbitmq(rabbitmq) => {
+            let settings = settings(BATCH_BYTES, BatchTopics::Any, false);
+            EngineSink::start(rabbitmq::RabbitmqClient::new(rabbitmq), settings, acks, status)
+        }
+        QueueTarget::Aws(aws) => {
+            let settings = settings(aws.max_message_bytes, ONE_TOPIC, false);
+            EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
+        }
+        QueueTarget::Redis(redis) => {
+            let client = redis::RedisStreams::new(redis);
+            // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
+            let settings = settings(BATCH_BYTES, client.batch_topics(), true);
+            EngineSink::start(client, settings, acks, status)
+        }
+    }
+}
+
+/// Logs in to the target, and looks at the topics that the pipeline file names. Sends no message.
+pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
+    let topics = pipeline.named_topics();
+    let looking = async {
+        match &config.target {
+            QueueTarget::Nats(nats) => nats::preflight(nats, &topics).await,
+            QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::preflight(rabbitmq, &topics).await,
+            QueueTarget::Aws(aws) => aws::preflight(aws, &topics).await,
+            QueueTarget::Redis(redis) => redis::preflight(redis, &topics).await,
+        }
+    };
+    let text = match timeout(CHECK, Box::pin(looking)).await {
+        Ok(Ok(findings)) => return findings,
+        Ok(Err(error)) => error.text,
+        Err(_) => format!("the target does not answer within {CHECK:?}: check the server and the network"),
+    };
+    vec![Finding::bad(format!("sink {}", config.id), text)]
+}

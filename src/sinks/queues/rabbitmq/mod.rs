@@ -1,0 +1,270 @@
+//! Publishes records to RabbitMQ, always with publisher confirms and `mandatory`.
+//!
+//! Each attempt has a channel to itself. The library cannot tell which confirm a returned message belongs to, and an
+//! error closes the whole channel. Both then concern only one batch.
+
+mod connection;
+mod preflight;
+
+use std::collections::HashSet;
+
+use lapin::options::BasicPublishOptions;
+use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
+use lapin::{BasicProperties, Channel, Confirmation, ErrorKind, PublisherConfirm};
+
+use super::link::SharedConnection;
+use super::message::{event_id, plain_id};
+use crate::config::RabbitmqConfig;
+use crate::model::delivery::{DeliveryError, RecordFault};
+use crate::model::record::{Header, Record};
+use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
+use connection::AmqpConnection;
+
+pub(super) use preflight::preflight;
+
+/// The most bytes of a name, a routing key or a property in AMQP.
+const SHORT: usize = 255;
+/// The bytes of a message's header frame beside its headers, at most.
+const PROPERTY_BYTES: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct RabbitmqClient {
+    config: RabbitmqConfig,
+    name: String,
+    /// The exchange for a topic that names none, as `dlq replay --to` may give it.
+    exchange: String,
+    connection: SharedConnection<AmqpConnection>,
+}
+
+impl TargetClient for RabbitmqClient {
+    async fn connect(&self) -> Result<(), DeliveryError> {
+        let connect = AmqpConnection::connect(&self.config.servers);
+        self.connection.lease(AmqpConnection::is_open, connect).await?.keep();
+        Ok(())
+    }
+
+    async fn attempt(&self, job: &Job) -> Verdicts {
+        let connect = AmqpConnection::connect(&self.config.servers);
+        let connection = match self.connection.lease(AmqpConnection::is_open, connect).await {
+            Ok(connection) => connection,
+            Err(error) => return Verdicts::All(error.into()),
+        };
+        let verdicts = tokio::select! {
+            biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
+            reason = connection.blocked() => Verdicts::All(AnswerVerdict::later(Failed::Overloaded, format!(
+                "{} blocks publishers (`{reason}`), expected free memory and disk: let the consumers catch up, or raise \
+                 the server's limit", self.name
+            ))),
+            verdicts = self.publish_all(&connection, job) => verdicts,
+        };
+        connection.keep();
+        verdicts
+    }
+
+    fn name(&self, _: &Job) -> String {
+        self.name.clone()
+    }
+}
+
+impl RabbitmqClient {
+    pub(super) fn new(config: &RabbitmqConfig) -> Self {
+        let exchange = Some(&config.exchange).filter(|exchange| exchange.is_constant());
+        Self {
+            name: format!("RabbitMQ {}", config.servers),
+            exchange: exchange.map(ToString::to_string).unwrap_or_default(),
+            config: config.clone(),
+            connection: SharedConnection::default(),
+        }
+    }
+
+    async fn publish_all(&self, connection: &AmqpConnection, job: &Job) -> Verdicts {
+        let channel = match connection.channel().await {
+            Ok(channel) => channel,
+            Err(error) => return Verdicts::All(self.failure(&error, false)),
+        };
+        let mut sent = Vec::with_capacity(job.items.len());
+        for record in job.records() {
+            sent.push(match self.refusal(record, connection.frame_bytes()) {
+                Some(verdict) => Err(verdict),
+                None => Ok(self.publish(&channel, record).await),
+            });
+        }
+        // The id and routing key of each message that no queue took.
+        let mut returned: HashSet<(String, String)> = HashSet::new();
+        let mut verdicts = Vec::with_capacity(sent.len());
+        for (record, sent) in job.records().zip(sent) {
+            let confirmation = match sent {
+                Ok(Ok(confirm)) => confirm.await,
+                Ok(Err(error)) => Err(error),
+                Err(verdict) => {
+                    verdicts.push(verdict);
+                    continue;
+                }
+            };
+            verdicts.push(match &confirmation {
+                Ok(Confirmation::Ack(_)) => AnswerVerdict::Accepted,
+                Ok(Confirmation::Nack(_) | Confirmation::NotRequested) => self.not_taken(record),
+                Err(error) => self.failure(error, job.items.len() > 1),
+            });
+            if let Some(message) = confirmation.ok().and_then(Confirmation::take_message) {
+                let id = message.properties.message_id().as_ref().map(ToString::to_string);
+                returned.insert((id.unwrap_or_default(), message.routing_key.to_string()));
+            }
+        }
+        if !channel.status().connected() {
+            // A returned message may have gone down with a later confirm, so no confirm of this batch proves anything.
+            let failed = verdicts.iter().find(|verdict| **verdict != AnswerVerdict::Accepted);
+            let is_cut = matches!(failed, Some(AnswerVerdict::Later { how: Failed::Cut, .. }) | None);
+            let unproved = if is_cut {
+                self.cut(&"the channel is closed")
+            } else {
+                AnswerVerdict::Suspect
+            };
+            let accepted = verdicts
+                .iter_mut()
+                .filter(|verdict| **verdict == AnswerVerdict::Accepted);
+            accepted.for_each(|verdict| *verdict = unproved.clone());
+            return Verdicts::Each(verdicts);
+        }
+        connection.give_back(channel);
+        if !returned.is_empty() {
+            for (record, verdict) in job.records().zip(&mut verdicts) {
+                if returned.contains(&(message_id(record), self.address(record).1.to_owned())) {
+                    *verdict = self.unroutable(record);
+                }
+            }
+        }
+        Verdicts::Each(verdicts)
+    }
+
+    /// The record's exchange and routing key.
+    fn address<'a>(&'a self, record: &'a Record) -> (&'a str, &'a str) {
+        record.topic.split_once('/').unwrap_or((&self.exchange, &record.topic))
+    }
+
+    /// Refuses a record that AMQP cannot carry. The server would close the whole connection for it.
+    fn refusal(&self, record: &Record, frame_bytes: usize) -> Option<AnswerVerdict> {
+        let (exchange, routing_key) = self.address(record);
+        if exchange.len() > SHORT || routing_key.len() > SHORT {
+            let why = format!("the event's exchange or routing key is too long: expected at most {SHORT} bytes each");
+            return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why));
+        }
+        // Each header also has a type and two lengths.
+        let bytes: usize = record.headers.iter().map(|header| header.byte_len() + 6).sum();
+        let limit = frame_bytes.saturating_sub(PROPERTY_BYTES);
+        (bytes > limit).then(|| {
+            let why = format!(
+                "the record's headers have {bytes} bytes, expected at most {limit}: raise `frame_max` of {}",
+                self.name
+            );
+            AnswerVerdict::refused(RecordFault::TooLarge, why)
+        })
+    }
+
+    async fn publish(&self, channel: &Channel, record: &Record) -> lapin::Result<PublisherConfirm> {
+        let (exchange, routing_key) = self.address(record);
+        let options = BasicPublishOptions {
+            mandatory: true,
+            immediate: false,
+        };
+        let payload = record.value.as_deref().unwrap_or_default();
+        let properties = self.properties(record);
+        channel
+            .basic_publish(exchange.into(), routing_key.into(), options, payload, properties)
+            .await
+    }
+
+    fn properties(&self, record: &Record) -> BasicProperties {
+        let mut content_type = self.config.content_type.as_str();
+        let mut headers = FieldTable::default();
+        for Header { name, value } in &record.headers {
+            let text = value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
+            if let Some(own) = text.filter(|text| text.len() <= SHORT && name.eq_ignore_ascii_case("content-type")) {
+                content_type = own;
+            // `CC` and `BCC` would send the message to further queues.
+            } else if name.len() <= SHORT && !["CC", "BCC"].contains(&&**name) {
+                let value = match (text, value) {
+                    (Some(text), _) => AMQPValue::LongString(LongString::from(text)),
+                    (None, Some(bytes)) => AMQPValue::ByteArray(bytes.to_vec().into()),
+                    (None, None) => AMQPValue::Void,
+                };
+                headers.insert(ShortString::from(&**name), value);
+            }
+        }
+        let properties = BasicProperties::default()
+            .with_message_id(message_id(record).into())
+            .with_content_type(content_type.into())
+            .with_delivery_mode(if self.config.persistent { 2 } else { 1 })
+            .with_timestamp(u64::try_from(record.timestamp_ms / 1000).unwrap_or(0))
+            .with_headers(headers);
+        let event_type = record.about.as_ref().and_then(|about| about.event_type.as_deref());
+        match event_type.filter(|event_type| event_type.len() <= SHORT) {
+            Some(event_type) => properties.with_type(event_type.into()),
+            None => properties,
+        }
+    }
+
+    fn unroutable(&self, record: &Record) -> AnswerVerdict {
+        let (exchange, routing_key) = self.address(record);
+        let why = format!(
+            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one: create \
+             the queue and bind it",
+            self.name
+        );
+        AnswerVerdict::later(Failed::Missing, why)
+    }
+
+    fn not_taken(&self, record: &Record) -> AnswerVerdict {
+        let (exchange, routing_key) = self.address(record);
+        let why = format!(
+            "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack), expected a confirm: let \
+             its consumers catch up, raise its length limit, or start its node",
+            self.name
+        );
+        AnswerVerdict::later(Failed::Busy, why)
+    }
+
+    /// The verdict for a message whose channel or connection was closed before its confirm.
+    fn failure(&self, error: &lapin::Error, is_batch: bool) -> AnswerVerdict {
+        let error = match error.kind() {
+            ErrorKind::ProtocolError(protocol) if error.is_amqp_soft_error() => protocol,
+            // The channel was closed because of an earlier message.
+            ErrorKind::InvalidChannelState(..) if is_batch => return AnswerVerdict::Suspect,
+            _ => return self.cut(error),
+        };
+        let said = format!("{} answers `{}`", self.name, error.get_message());
+        match error.get_id() {
+            403 => AnswerVerdict::Forbidden {
+                why: format!("{said}, expected a permission: grant the user write access to the exchange"),
+            },
+            _ if is_batch => AnswerVerdict::Suspect,
+            404 => AnswerVerdict::later(
+                Failed::Missing,
+                format!("{said}, expected an exchange: create the exchange"),
+            ),
+            406 if said.contains("message size") => AnswerVerdict::refused(
+                RecordFault::TooLarge,
+                format!("{said}, expected a smaller message: raise `max_message_size` of the server"),
+            ),
+            _ => AnswerVerdict::later(
+                Failed::Answered,
+                format!("{said}, expected a confirm: check the server's log"),
+            ),
+        }
+    }
+
+    fn cut(&self, error: &dyn std::fmt::Display) -> AnswerVerdict {
+        let why = format!(
+            "the connection to {} broke ({error}); tailpost connects again",
+            self.name
+        );
+        AnswerVerdict::later(Failed::Cut, why)
+    }
+}
+
+fn message_id(record: &Record) -> String {
+    match event_id(record) {
+        id if id.len() <= SHORT => id.to_owned(),
+        id => plain_id(id.as_bytes(), SHORT),
+    }
+}

@@ -1,0 +1,73 @@
+//! The checks of `tailpost check` for RabbitMQ. AMQP cannot show bindings, so only the default exchange's queues are
+//! checked.
+
+use std::collections::BTreeSet;
+
+use lapin::ExchangeKind;
+use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
+use lapin::types::FieldTable;
+
+use super::SHORT;
+use super::connection::AmqpConnection;
+use crate::config::RabbitmqConfig;
+use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
+
+pub(in crate::sinks::queues) async fn preflight(
+    config: &RabbitmqConfig,
+    routing_keys: &BTreeSet<String>,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let connection = AmqpConnection::connect(&config.servers).await?;
+    let name = format!("RabbitMQ {}", config.servers);
+    let mut findings = vec![Finding::good(&name, "accepts the login")];
+    if !config.persistent {
+        findings.push(Finding::warning(
+            name,
+            "`persistent: false`: a restart of the server loses the messages",
+        ));
+    }
+    let exchange = Some(&config.exchange).filter(|exchange| exchange.is_constant());
+    let names = match exchange.map(ToString::to_string) {
+        Some(exchange) if exchange.is_empty() => routing_keys.iter().map(|queue| ("queue", queue.clone())).collect(),
+        Some(exchange) => vec![("exchange", exchange)],
+        None => Vec::new(),
+    };
+    for (kind, name) in names {
+        let about = format!("{kind} {name}");
+        if name.len() > SHORT {
+            findings.push(Finding::bad(
+                about,
+                format!("the name is too long: expected at most {SHORT} bytes"),
+            ));
+            continue;
+        }
+        findings.push(match look_up(&connection, kind, &name).await {
+            Ok(()) => Finding::good(about, "exists"),
+            Err(error) if error.to_string().contains("NOT_FOUND") => Finding::bad(about, "does not exist: create it"),
+            Err(error) => Finding::warning(about, format!("cannot ask whether it exists: {error}")),
+        });
+    }
+    Ok(findings)
+}
+
+/// A passive declaration creates nothing.
+async fn look_up(connection: &AmqpConnection, kind: &str, name: &str) -> lapin::Result<()> {
+    let channel = connection.channel().await?;
+    if kind == "queue" {
+        let options = QueueDeclareOptions {
+            passive: true,
+            ..QueueDeclareOptions::default()
+        };
+        return channel
+            .queue_declare(name.into(), options, FieldTable::default())
+            .await
+            .map(drop);
+    }
+    let options = ExchangeDeclareOptions {
+        passive: true,
+        ..ExchangeDeclareOptions::default()
+    };
+    channel
+        .exchange_declare(name.into(), ExchangeKind::Direct, options, FieldTable::default())
+        .await
+}

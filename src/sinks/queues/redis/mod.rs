@@ -1,0 +1,10 @@
+//! Adds records to Redis streams: at least once behind the delivery engine, or exactly once in transactions.
+
+mod entry;
+mod preflight;
+mod streams;
+mod transactions;
+
+pub(super) use preflight::preflight;
+pub(super) use streams::RedisStreams;
+pub(in crate::sinks) use transactions::{RedisTransactionParts, RedisTransactions};

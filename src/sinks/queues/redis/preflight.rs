@@ -1,0 +1,83 @@
+//! The checks of `tailpost check` for Redis.
+
+use std::collections::BTreeSet;
+
+use super::entry;
+use crate::clients::redis::{RedisConnection, RedisNodes, text_of};
+use crate::config::{RedisConfig, RedisTopology};
+use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
+
+pub(in crate::sinks::queues) async fn preflight(
+    config: &RedisConfig,
+    topics: &BTreeSet<String>,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let nodes = RedisNodes::new(config.clone());
+    let (mut connection, _) = nodes.connect(&config.prefix).await?;
+    let mut findings = server_findings(&mut connection, config).await?;
+    for topic in topics {
+        let stream = entry::stream_of(config, topic);
+        let (mut connection, _) = nodes.connect(&stream).await?;
+        let Some(answer) = connection.ask_if_allowed(redis::cmd("TYPE").arg(&stream)).await? else {
+            continue;
+        };
+        let about = format!("stream {stream}");
+        findings.push(
+            match (entry::check_type(&stream, &answer), text_of(&answer).as_deref()) {
+                (Err(error), _) => Finding::bad(about, error.text),
+                (Ok(()), Some("none")) => {
+                    Finding::good(about, "does not exist; it is created when the first event comes")
+                }
+                (Ok(()), _) => Finding::good(about, "exists"),
+            },
+        );
+    }
+    Ok(findings)
+}
+
+async fn server_findings(
+    connection: &mut RedisConnection,
+    config: &RedisConfig,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let name = format!("Redis {}", connection.address);
+    let mut findings = vec![Finding::good(&name, "accepts the login")];
+    let info = connection.ask_if_allowed(&redis::cmd("INFO")).await?;
+    let info = info.as_ref().and_then(text_of).unwrap_or_default();
+    let fact = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let replicas = fact("connected_slaves").and_then(|count| count.parse::<u32>().ok());
+    let mut bad = |text: String| findings.push(Finding::bad(&name, text));
+    if fact("role") == Some("slave") {
+        bad("is a replica, expected the primary: correct `url` of the sink".to_owned());
+    }
+    if fact("cluster_enabled") == Some("1") && !matches!(config.topology, RedisTopology::Cluster) {
+        bad("is a node of a cluster: set `cluster: true` in the sink".to_owned());
+    }
+    if let Some(replicas) = replicas.filter(|replicas| *replicas < config.wait.replicas) {
+        let wanted = config.wait.replicas;
+        bad(format!(
+            "has {replicas} replicas, expected {wanted}: start them, or lower `wait_for_replicas`"
+        ));
+    }
+    let has_no_file = fact("aof_enabled") == Some("0");
+    if has_no_file && config.wait.fsync {
+        bad("has no append-only file, which `wait_for_fsync` needs: set `appendonly yes`".to_owned());
+    }
+    let mut warn = |text: &str| findings.push(Finding::warning(&name, text));
+    let syncs = config.wait.fsync
+        || connection
+            .setting("appendfsync")
+            .await?
+            .is_none_or(|when| when == "always");
+    if config.wait.replicas == 0 && (has_no_file || !syncs) {
+        warn(
+            "acknowledges records before they are on disk: set `appendonly yes`, and `appendfsync always` or `wait_for_fsync`",
+        );
+    }
+    if replicas.is_some_and(|replicas| replicas > config.wait.replicas) {
+        warn("has more replicas than `wait_for_replicas`, so a fail-over can lose acknowledged records");
+    }
+    if fact("maxmemory_policy").is_some_and(|policy| policy.starts_with("allkeys")) && fact("maxmemory") != Some("0") {
+        warn("may evict whole streams when its memory is full: set `maxmemory-policy noeviction`");
+    }
+    Ok(findings)
+}

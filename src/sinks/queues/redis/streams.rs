@@ -1,0 +1,147 @@
+//! The Redis client behind the delivery engine. Each attempt is one `MULTI` on a connection of its own.
+
+use std::ops::RangeInclusive;
+use std::sync::{Mutex, PoisonError};
+
+use super::entry;
+use crate::clients::redis::{RedisConnection, RedisFailure, RedisNodes, slot_of};
+use crate::config::{RedisConfig, RedisTopology, hash_tag};
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::sinks::engine::{AnswerVerdict, BatchTopics, Failed, Job, TargetClient, Verdicts};
+use crate::sinks::queues::ONE_TOPIC;
+
+#[derive(Debug)]
+pub(in crate::sinks::queues) struct RedisStreams {
+    nodes: RedisNodes,
+    idle: Mutex<Vec<PrimaryConnection>>,
+}
+
+#[derive(Debug)]
+struct PrimaryConnection {
+    connection: RedisConnection,
+    /// The slots that the primary had when the connection was made.
+    slots: Vec<RangeInclusive<u16>>,
+    size_limit: usize,
+}
+
+/// Closes the idle connections when an attempt fails or times out. They may lead to the same frozen or replaced server.
+struct Suspicion<'a>(Option<&'a RedisStreams>);
+
+impl Drop for Suspicion<'_> {
+    fn drop(&mut self) {
+        if let Some(streams) = self.0 {
+            streams.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        }
+    }
+}
+
+impl TargetClient for RedisStreams {
+    async fn connect(&self) -> Result<(), DeliveryError> {
+        let primary = self.take(&self.nodes.config.prefix).await?;
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
+        Ok(())
+    }
+
+    async fn attempt(&self, job: &Job) -> Verdicts {
+        let first = job.records().next().map_or("", |record| &record.topic);
+        let mut primary = match self.take(&entry::stream_of(&self.nodes.config, first)).await {
+            Ok(primary) => primary,
+            Err(failure) => return Verdicts::All(failure.error.into()),
+        };
+        let mut suspicion = Suspicion(Some(self));
+        match self.add_all(&mut primary, job).await {
+            Ok(verdicts) => {
+                suspicion.0 = None;
+                self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
+                verdicts
+            }
+            Err(failure) => Verdicts::All(verdict_of(failure)),
+        }
+    }
+
+    fn name(&self, _: &Job) -> String {
+        format!("Redis {}", self.nodes.config.servers)
+    }
+}
+
+impl RedisStreams {
+    pub(in crate::sinks::queues) fn new(config: &RedisConfig) -> Self {
+        Self {
+            nodes: RedisNodes::new(config.clone()),
+            idle: Mutex::default(),
+        }
+    }
+
+    /// In a cluster, all keys of a `MULTI` must have one slot.
+    pub(in crate::sinks::queues) fn batch_topics(&self) -> BatchTopics {
+        let config = &self.nodes.config;
+        match config.topology {
+            RedisTopology::Cluster if hash_tag(&config.prefix).is_none() => ONE_TOPIC,
+            _ => BatchTopics::Any,
+        }
+    }
+
+    /// An idle or a new connection to the primary of this stream.
+    async fn take(&self, stream: &str) -> Result<PrimaryConnection, RedisFailure> {
+        let slot = slot_of(stream);
+        let idle = {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.retain(|primary| primary.connection.is_open());
+            let has_slot = |primary: &PrimaryConnection| primary.slots.iter().any(|slots| slots.contains(&slot));
+            idle.iter().position(has_slot).map(|index| idle.swap_remove(index))
+        };
+        if let Some(primary) = idle {
+            return Ok(primary);
+        }
+        let (mut connection, slots) = Box::pin(self.nodes.connect(stream)).await?;
+        Ok(PrimaryConnection {
+            size_limit: entry::size_limit(&mut connection).await?,
+            connection,
+            slots,
+        })
+    }
+
+    async fn add_all(&self, primary: &mut PrimaryConnection, job: &Job) -> Result<Verdicts, RedisFailure> {
+        let (config, connection) = (&self.nodes.config, &mut primary.connection);
+        // The limit is never below the size of a batch, so a record that is too large is alone.
+        if let Err(error) = job
+            .records()
+            .try_for_each(|record| entry::check_size(record, primary.size_limit))
+        {
+            return Ok(Verdicts::All(error.into()));
+        }
+        if job.is_retry() {
+            // While replicas are missing, each further attempt would only add the entries once more.
+            connection.wait(config.wait).await?;
+        }
+        let add =
+            |commands: &mut redis::Pipeline| job.records().for_each(|record| entry::add(commands, config, record));
+        let answers = connection
+            .transaction(add)
+            .await?
+            .filter(|answers| answers.len() == job.items.len());
+        let answers = answers.ok_or_else(|| {
+            DeliveryError::unavailable(format!("Redis {} does not answer for each entry", connection.address))
+        })?;
+        connection.wait(config.wait).await?;
+        let verdict = |answer| {
+            connection
+                .failure_in(answer)
+                .map_or(AnswerVerdict::Accepted, verdict_of)
+        };
+        Ok(Verdicts::Each(answers.iter().map(verdict).collect()))
+    }
+}
+
+fn verdict_of(RedisFailure { error, code }: RedisFailure) -> AnswerVerdict {
+    if error.kind != DeliveryErrorKind::Unavailable {
+        return error.into();
+    }
+    let how = match code.as_deref() {
+        None => Failed::Cut,
+        Some("OOM" | "NOREPLICAS" | "MISCONF" | "LOADING" | "BUSY") => Failed::Overloaded,
+        Some("ERR") => Failed::Answered,
+        Some(_) => Failed::Busy,
+    };
+    AnswerVerdict::later(how, error.text)
+}

@@ -1,0 +1,42 @@
+//! Keeps a checkpoint in the source's own database from causing the next save.
+//!
+//! Each save advances the log, and the source would report the new position, which would be saved again. So a position
+//! without new events is reported only after the log has grown by much more than a save.
+
+use crate::model::batch::LogBatch;
+use crate::model::position::Position;
+
+/// The most log that an idle pipeline leaves unconfirmed.
+const STEP_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum EchoFilter {
+    #[default]
+    Off,
+    /// The first batch of a connection always passes, because it may follow a fail-over or an accepted gap.
+    AfterFirstBatch,
+    On,
+}
+
+impl EchoFilter {
+    /// Sets the batch's end back to `last` if the step from there is not worth a save.
+    pub(super) fn apply(&mut self, batch: &mut LogBatch, last: Option<&Position>) {
+        match (*self, last) {
+            (Self::AfterFirstBatch, _) => *self = Self::On,
+            (Self::On, Some(last)) if batch.events.is_empty() && is_small_step(last, &batch.end) => {
+                batch.end = last.clone();
+            }
+            (Self::On | Self::Off, _) => {}
+        }
+    }
+}
+
+fn is_small_step(from: &Position, to: &Position) -> bool {
+    // The end of a transaction with events must be saved, so that the database can forget it.
+    let is_complete = match from {
+        Position::Postgres(position) => position.partial.is_none(),
+        Position::Mysql(position) => position.partial.is_empty() && position.reread.is_none(),
+    };
+    let (from, to) = (from.log_place(), to.log_place());
+    is_complete && from.file == to.file && from.offset.abs_diff(to.offset) < STEP_BYTES
+}

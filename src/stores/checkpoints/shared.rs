@@ -1,0 +1,154 @@
+//! Stores the checkpoint in a [shared store](crate::stores::shared), so that any machine can resume from it.
+
+use std::sync::Arc;
+
+use super::{AcceptedGap, CheckpointError, CheckpointStore, Document, DocumentError};
+use crate::config::SharedPlace;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::position::Position;
+use crate::stores::shared::{SharedState, new_owner};
+
+/// Why a checkpoint could not be read from a shared store or saved there.
+#[derive(Debug, thiserror::Error)]
+pub enum SharedStoreError {
+    #[error(transparent)]
+    Server(#[from] DeliveryError),
+    #[error(
+        "the checkpoint in {place} cannot be read ({reason}): save a new checkpoint with `tailpost position import` or \
+         `set`"
+    )]
+    Unreadable { place: String, reason: DocumentError },
+    #[error(
+        "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`: restore the source's `id`, give \
+         this pipeline another name, or save a new checkpoint with `tailpost position import` or `set`"
+    )]
+    Foreign {
+        place: String,
+        found: String,
+        expected: String,
+    },
+    #[error(
+        "{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost; set the position with \
+         `tailpost position set` or `import`, or restart tailpost to begin at the slot's position (PostgreSQL) or at \
+         `start` (MySQL, MariaDB)"
+    )]
+    Vanished { place: String, pipeline: String },
+    #[error("this instance is fenced: another instance of the pipeline now saves its checkpoint to {place}")]
+    Fenced { place: String },
+}
+
+impl SharedStoreError {
+    pub(super) fn can_heal(&self) -> bool {
+        matches!(self, Self::Server(error) if error.kind == DeliveryErrorKind::Unavailable)
+    }
+}
+
+/// The checkpoint store of one pipeline in a table, in Redis or in NATS.
+#[derive(Debug)]
+pub struct SharedStore {
+    state: SharedState,
+    pipeline: String,
+    source: String,
+    /// This instance's name as the checkpoint's owner; `None` if the sink owns and saves the checkpoint.
+    owner: Option<String>,
+    /// Whether a position is known to have been saved, by this instance or a former one.
+    is_saved: bool,
+    gap: AcceptedGap,
+}
+
+impl SharedStore {
+    pub fn new(place: &Arc<SharedPlace>, pipeline: &str, source: &str) -> Self {
+        Self {
+            state: SharedState::new(place, pipeline),
+            pipeline: pipeline.to_owned(),
+            source: source.to_owned(),
+            owner: Some(String::new()),
+            is_saved: false,
+            gap: AcceptedGap::default(),
+        }
+    }
+
+    /// Makes the store only read, because the sink saves the checkpoint together with its records.
+    pub fn written_by_sink(self) -> Self {
+        Self { owner: None, ..self }
+    }
+
+    /// Reads the last checkpoint without shutting out any instance or creating anything.
+    ///
+    /// # Errors
+    /// The server does not answer, or the checkpoint cannot be read.
+    pub async fn peek(&mut self) -> Result<Option<Position>, SharedStoreError> {
+        let text = self.state.read().await?;
+        Ok(self.document(text)?.map(|document| document.position))
+    }
+
+    /// Saves a position that an operator names: see [`Store::set`](super::Store::set).
+    pub(super) async fn set(&mut self, position: &Position) -> Result<(), SharedStoreError> {
+        self.keep(Document::by_hand(&self.pipeline, &self.source, position))
+            .await
+    }
+
+    async fn keep(&mut self, document: Document) -> Result<(), SharedStoreError> {
+        if let Some(owner) = &self.owner
+            && !self.state.save(owner, &document.to_line()).await?
+        {
+            return Err(SharedStoreError::Fenced { place: self.place() });
+        }
+        self.is_saved = true;
+        Ok(())
+    }
+
+    async fn claim(&mut self) -> Result<Option<Position>, SharedStoreError> {
+        // Each session has its own name, so that a late save of the previous session fails.
+        let text = match &mut self.owner {
+            Some(owner) => {
+                *owner = new_owner();
+                self.state.claim(owner).await?
+            }
+            None => self.state.read().await?,
+        };
+        let document = self.document(text)?;
+        let position = self.gap.loaded(document);
+        if self.is_saved && position.is_none() {
+            let (place, pipeline) = (self.place(), self.pipeline.clone());
+            return Err(SharedStoreError::Vanished { place, pipeline });
+        }
+        self.is_saved |= position.is_some();
+        Ok(position)
+    }
+
+    fn document(&self, text: Option<String>) -> Result<Option<Document>, SharedStoreError> {
+        let place = self.place();
+        match text.map(|text| Document::read(text.as_bytes())).transpose() {
+            Err(reason) => Err(SharedStoreError::Unreadable { place, reason }),
+            Ok(Some(document)) if document.source != self.source => Err(SharedStoreError::Foreign {
+                place,
+                found: document.source,
+                expected: self.source.clone(),
+            }),
+            Ok(document) => Ok(document),
+        }
+    }
+
+    fn place(&self) -> String {
+        self.state.place().to_string()
+    }
+}
+
+impl CheckpointStore for SharedStore {
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
+        Ok(self.claim().await?)
+    }
+
+    async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
+        Ok(self.keep(Document::new(&self.pipeline, &self.source, position)).await?)
+    }
+
+    fn gap_accepted(&mut self) -> bool {
+        self.gap.take_unreported()
+    }
+}

@@ -1,0 +1,175 @@
+//! A pipeline's state on a server that every machine can reach: a database table, Redis or NATS.
+//!
+//! The state is one checkpoint and some shelves of numbered documents. The checkpoint has an owner. An instance becomes
+//! the owner when it reads the checkpoint, and only the owner can save, so an older instance cannot overwrite it.
+
+mod mysql;
+mod nats;
+mod postgres;
+mod redis;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::config::SharedPlace;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::finding::Finding;
+
+pub(crate) use redis::RedisCheckpoint;
+
+/// How long one operation may take, including its connection.
+const OPERATION: Duration = Duration::from_secs(30);
+
+/// A set of documents of one pipeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shelf {
+    DeadLetters,
+    /// The last replay of each dead letter that it delivered.
+    Replayed,
+    /// The last replay of each dead letter that it failed to deliver.
+    FailedReplays,
+}
+
+impl Shelf {
+    /// The shelf's name in the store.
+    fn name(self) -> &'static str {
+        match self {
+            Self::DeadLetters => "dead_letter",
+            Self::Replayed => "replayed",
+            Self::FailedReplays => "replay_failed",
+        }
+    }
+}
+
+/// A name for one session's ownership of a checkpoint.
+pub(crate) fn new_owner() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+/// A connection to one kind of server, for one pipeline. Only `claim` and `put` create a missing table or bucket.
+trait StateServer {
+    /// Makes `owner` the checkpoint's owner, and returns the checkpoint.
+    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
+    async fn read(&mut self) -> Result<Option<String>, DeliveryError>;
+    /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
+    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
+    /// Adds or replaces documents durably.
+    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError>;
+    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError>;
+    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError>;
+    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError>;
+}
+
+#[derive(Debug)]
+enum AnyStateServer {
+    Postgres(postgres::PostgresState),
+    Mysql(mysql::MysqlState),
+    Redis(redis::RedisState),
+    Nats(nats::NatsState),
+}
+
+impl AnyStateServer {
+    async fn connect(place: &SharedPlace, pipeline: &str) -> Result<Self, DeliveryError> {
+        Ok(match place {
+            SharedPlace::Postgres { dsn, table } => {
+                Self::Postgres(postgres::PostgresState::connect(dsn, table, pipeline).await?)
+            }
+            SharedPlace::Mysql { dsn, table } => Self::Mysql(mysql::MysqlState::connect(dsn, table, pipeline).await?),
+            SharedPlace::Redis(config) => Self::Redis(redis::RedisState::new(config, pipeline)),
+            SharedPlace::Nats { nats, bucket } => Self::Nats(nats::NatsState::connect(nats, bucket, pipeline).await?),
+        })
+    }
+}
+
+/// One pipeline's shared state. It connects when it is used, and again after a failure.
+#[derive(Debug)]
+pub(crate) struct SharedState {
+    place: Arc<SharedPlace>,
+    pipeline: String,
+    server: Option<Box<AnyStateServer>>,
+}
+
+/// Defines a method of [`SharedState`] that calls the server's method of the same name.
+macro_rules! operation {
+    ($name:ident($($argument:ident: $Type:ty),*) -> $Output:ty) => {
+        pub(crate) async fn $name(&mut self, $($argument: $Type),*) -> Result<$Output, DeliveryError> {
+            // A server closes idle connections, so a connection that was kept gets a second try.
+            let mut may_repeat = self.server.is_some();
+            loop {
+                let kept = self.server.take();
+                let operation = async {
+                    let mut server = match kept {
+                        Some(server) => server,
+                        None => Box::new(Box::pin(AnyStateServer::connect(&self.place, &self.pipeline)).await?),
+                    };
+                    let output = match &mut *server {
+                        AnyStateServer::Postgres(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnyStateServer::Mysql(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnyStateServer::Redis(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnyStateServer::Nats(server) => Box::pin(server.$name($($argument),*)).await,
+                    };
+                    Ok::<_, DeliveryError>((output?, server))
+                };
+                match timeout(OPERATION, operation).await {
+                    Ok(Ok((output, server))) => {
+                        self.server = Some(server);
+                        return Ok(output);
+                    }
+                    Ok(Err(_)) if std::mem::take(&mut may_repeat) => {}
+                    Ok(Err(error)) => return Err(self.named(error)),
+                    Err(_) => return Err(self.named(DeliveryError::unavailable(format!("no answer within {OPERATION:?}")))),
+                }
+            }
+        }
+    };
+}
+
+impl SharedState {
+    pub(crate) fn new(place: &Arc<SharedPlace>, pipeline: &str) -> Self {
+        Self {
+            place: Arc::clone(place),
+            pipeline: pipeline.to_owned(),
+            server: None,
+        }
+    }
+
+    pub(crate) fn place(&self) -> &SharedPlace {
+        &self.place
+    }
+
+    operation!(claim(owner: &str) -> Option<String>);
+    operation!(read() -> Option<String>);
+    operation!(save(owner: &str, document: &str) -> bool);
+    operation!(put(shelf: Shelf, documents: &[(i64, String)]) -> ());
+    operation!(document(shelf: Shelf, id: i64) -> Option<String>);
+    operation!(ids(shelf: Shelf) -> Vec<i64>);
+    operation!(remove(shelf: Shelf, ids: &[i64]) -> ());
+
+    fn named(&self, error: DeliveryError) -> DeliveryError {
+        let text = format!("cannot use {}: {}", self.place, error.text);
+        match error.kind {
+            DeliveryErrorKind::Unavailable => DeliveryError::unavailable(text),
+            _ => DeliveryError::refused(text),
+        }
+    }
+}
+
+/// Runs work with a shared store on a thread that may block. Connections that the work opens end with it.
+pub(crate) fn blocking<T>(work: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
+    // The pipeline's own runtime may shut down while this thread still waits.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| DeliveryError::unavailable(format!("cannot start a runtime: {error}")))?;
+    runtime.block_on(work)
+}
+
+/// Checks that the store can be read and written, without changing or creating anything. `what` names its content.
+pub(crate) async fn preflight(what: &str, place: &Arc<SharedPlace>, pipeline: &str) -> Finding {
+    // Nobody is the owner under this name, so the save changes nothing.
+    match SharedState::new(place, pipeline).save("check", "").await {
+        Ok(_) => Finding::good(what, format!("in {place}, which accepts the login")),
+        Err(error) => Finding::bad(what, error.text),
+    }
+}

@@ -1,0 +1,265 @@
+//! The shared state in JetStream. The checkpoint is in a key-value bucket. The shelves are in an object store of the
+//! same name, because a dead letter can be larger than a message.
+
+use std::fmt::Display;
+use std::future::Future;
+
+use async_nats::jetstream::context::GetStreamErrorKind;
+use async_nats::jetstream::kv::{self, Operation, UpdateErrorKind};
+use async_nats::jetstream::object_store::{self, DeleteErrorKind, GetErrorKind, ObjectStore};
+use async_nats::jetstream::{self, ErrorCode};
+use futures_util::TryStreamExt;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncReadExt;
+
+use super::{Shelf, StateServer};
+use crate::clients::nats::NatsConnection;
+use crate::config::{NatsBucket, NatsConfig};
+use crate::model::delivery::DeliveryError;
+
+/// How often a change is tried. A replica of the bucket can answer with an older revision for a moment.
+const TRIES: u32 = 5;
+
+#[derive(Debug)]
+pub(super) struct NatsState {
+    connection: NatsConnection,
+    jetstream: jetstream::Context,
+    bucket: NatsBucket,
+    /// The pipeline's name with `=` for each dot, because a dot separates the parts of a key.
+    key: String,
+}
+
+/// The value of a pipeline's key.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct OwnedCheckpoint {
+    owner: String,
+    document: Option<String>,
+}
+
+fn failure(error: impl Display) -> DeliveryError {
+    DeliveryError::unavailable(error.to_string())
+}
+
+impl NatsState {
+    pub(super) async fn connect(
+        config: &NatsConfig,
+        bucket: &NatsBucket,
+        pipeline: &str,
+    ) -> Result<Self, DeliveryError> {
+        let connection = NatsConnection::connect(config).await?;
+        Ok(Self {
+            jetstream: jetstream::new(connection.client.clone()),
+            connection,
+            bucket: bucket.clone(),
+            key: pipeline.replace('.', "="),
+        })
+    }
+
+    /// Ends the work when the connection fails. The library would only time out.
+    async fn watched<T>(&self, work: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
+        tokio::select! {
+            biased; // nothing is begun on a failed connection
+            error = self.connection.failed() => Err(error),
+            result = Box::pin(work) => result,
+        }
+    }
+
+    /// Whether the stream behind a bucket exists. `kind` is `KV` or `OBJ`.
+    async fn has_stream(&self, kind: &str) -> Result<bool, DeliveryError> {
+        match self.jetstream.get_stream(format!("{kind}_{}", self.bucket.name)).await {
+            Ok(_) => Ok(true),
+            Err(error) => match error.kind() {
+                GetStreamErrorKind::JetStream(error) if error.error_code() == ErrorCode::STREAM_NOT_FOUND => Ok(false),
+                _ => Err(failure(error)),
+            },
+        }
+    }
+
+    async fn keys(&self, creates: bool) -> Result<Option<kv::Store>, DeliveryError> {
+        if self.has_stream("KV").await? {
+            return self
+                .jetstream
+                .get_key_value(&self.bucket.name)
+                .await
+                .map(Some)
+                .map_err(failure);
+        }
+        let config = kv::Config {
+            bucket: self.bucket.name.clone(),
+            history: 1,
+            num_replicas: self.bucket.replicas,
+            ..kv::Config::default()
+        };
+        match creates {
+            true => self.jetstream.create_key_value(config).await.map(Some).map_err(failure),
+            false => Ok(None),
+        }
+    }
+
+    async fn objects(&self, creates: bool) -> Result<Option<ObjectStore>, DeliveryError> {
+        if self.has_stream("OBJ").await? {
+            return self
+                .jetstream
+                .get_object_store(&self.bucket.name)
+                .await
+                .map(Some)
+                .map_err(failure);
+        }
+        let config = object_store::Config {
+            bucket: self.bucket.name.clone(),
+            num_replicas: self.bucket.replicas,
+            ..object_store::Config::default()
+        };
+        match creates {
+            true => self
+                .jetstream
+                .create_object_store(config)
+                .await
+                .map(Some)
+                .map_err(failure),
+            false => Ok(None),
+        }
+    }
+
+    /// The checkpoint and its revision, which is 0 for a key that never existed.
+    async fn entry(&self, keys: &kv::Store) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
+        Ok(match keys.entry(&self.key).await.map_err(failure)? {
+            None => (OwnedCheckpoint::default(), 0),
+            Some(entry) if entry.operation != Operation::Put => (OwnedCheckpoint::default(), entry.revision),
+            Some(entry) => {
+                // Pass a foreign value on as the document, where it is reported as damaged.
+                let foreign = |_| OwnedCheckpoint {
+                    owner: String::new(),
+                    document: Some(String::from_utf8_lossy(&entry.value).into_owned()),
+                };
+                (
+                    serde_json::from_slice(&entry.value).unwrap_or_else(foreign),
+                    entry.revision,
+                )
+            }
+        })
+    }
+
+    /// Replaces the checkpoint by what `change` makes of it, unless somebody else changes it in between. Returns the new
+    /// checkpoint; `None` if `change` declines.
+    async fn update(
+        &self,
+        creates: bool,
+        change: impl Fn(OwnedCheckpoint) -> Option<OwnedCheckpoint>,
+    ) -> Result<Option<OwnedCheckpoint>, DeliveryError> {
+        let Some(keys) = self.keys(creates).await? else {
+            return Ok(None);
+        };
+        for _ in 0..TRIES {
+            let (old, revision) = self.entry(&keys).await?;
+            let Some(new) = change(old) else { return Ok(None) };
+            let value = serde_json::to_vec(&new).map_err(failure)?;
+            match keys.update(&self.key, value.into(), revision).await {
+                Ok(_) => return Ok(Some(new)),
+                Err(error) if error.kind() == UpdateErrorKind::WrongLastRevision => {}
+                Err(error) => return Err(failure(error)),
+            }
+        }
+        Err(failure("another instance keeps changing the checkpoint"))
+    }
+
+    fn folder(&self, shelf: Shelf) -> String {
+        format!("{}/{}/", self.key, shelf.name())
+    }
+}
+
+impl StateServer for NatsState {
+    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+        let change = |old| {
+            let owner = owner.to_owned();
+            Some(OwnedCheckpoint { owner, ..old })
+        };
+        Ok(self
+            .watched(self.update(true, change))
+            .await?
+            .and_then(|new| new.document))
+    }
+
+    async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
+        self.watched(async {
+            let Some(keys) = self.keys(false).await? else {
+                return Ok(None);
+            };
+            Ok(self.entry(&keys).await?.0.document)
+        })
+        .await
+    }
+
+    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+        let change = |old: OwnedCheckpoint| {
+            let document = Some(document.to_owned());
+            (old.owner == owner).then_some(OwnedCheckpoint { document, ..old })
+        };
+        Ok(self.watched(self.update(false, change)).await?.is_some())
+    }
+
+    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+        self.watched(async {
+            let objects = self
+                .objects(true)
+                .await?
+                .ok_or_else(|| failure("the object store is missing"))?;
+            for (id, document) in documents {
+                let name = format!("{}{id}", self.folder(shelf));
+                objects
+                    .put(name.as_str(), &mut document.as_bytes())
+                    .await
+                    .map_err(failure)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+        self.watched(async {
+            let Some(objects) = self.objects(false).await? else {
+                return Ok(None);
+            };
+            let mut object = match objects.get(format!("{}{id}", self.folder(shelf))).await {
+                Err(error) if error.kind() == GetErrorKind::NotFound => return Ok(None),
+                object => object.map_err(failure)?,
+            };
+            let mut document = String::new();
+            object.read_to_string(&mut document).await.map_err(failure)?;
+            Ok(Some(document))
+        })
+        .await
+    }
+
+    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+        self.watched(async {
+            let Some(objects) = self.objects(false).await? else {
+                return Ok(Vec::new());
+            };
+            let (mut list, folder) = (objects.list().await.map_err(failure)?, self.folder(shelf));
+            let mut ids = Vec::new();
+            while let Some(object) = list.try_next().await.map_err(failure)? {
+                ids.extend(object.name.strip_prefix(&folder).and_then(|id| id.parse::<i64>().ok()));
+            }
+            Ok(ids)
+        })
+        .await
+    }
+
+    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+        self.watched(async {
+            let Some(objects) = self.objects(false).await? else {
+                return Ok(());
+            };
+            for id in ids {
+                match objects.delete(format!("{}{id}", self.folder(shelf))).await {
+                    Err(error) if error.kind() != DeleteErrorKind::NotFound => return Err(failure(error)),
+                    _ => {}
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+}

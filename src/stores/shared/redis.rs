@@ -1,0 +1,219 @@
+//! The shared state in Redis: one hash for the checkpoint, and one for each shelf.
+
+use redis::{Pipeline, Value};
+
+use super::{Shelf, StateServer};
+use crate::clients::redis::{RedisConnection, RedisNodes, text_of};
+use crate::config::{RedisConfig, RedisWait};
+use crate::model::delivery::DeliveryError;
+
+/// A document is stored in pieces of this size, because the server may refuse a text of 1 MiB. A shorter piece is the
+/// last one.
+const PIECE_BYTES: usize = 512 << 10;
+
+/// The hash field for a piece of a document.
+fn field_of(id: i64, piece: usize) -> String {
+    match piece {
+        0 => id.to_string(),
+        _ => format!("{id}.{piece}"),
+    }
+}
+
+fn key_of(config: &RedisConfig, pipeline: &str, kind: &str) -> String {
+    format!("{}tailpost:{pipeline}:{kind}", config.prefix)
+}
+
+/// The hash with a pipeline's checkpoint and its owner. A sink with `exactly_once` writes it too.
+#[derive(Debug)]
+pub(crate) struct RedisCheckpoint {
+    key: String,
+    wait: RedisWait,
+}
+
+/// A checkpoint whose change by anybody else aborts the connection's next transaction.
+#[derive(Debug)]
+pub(crate) struct WatchedCheckpoint {
+    pub(crate) document: Option<String>,
+    /// The answers to the caller's own commands.
+    pub(crate) answers: Vec<Value>,
+}
+
+impl RedisCheckpoint {
+    pub(crate) fn new(config: &RedisConfig, pipeline: &str) -> Self {
+        Self {
+            key: key_of(config, pipeline, "checkpoint"),
+            wait: config.wait,
+        }
+    }
+
+    pub(crate) fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Makes `owner` the owner, and returns the checkpoint once the replicas have it.
+    pub(crate) async fn claim(
+        &self,
+        connection: &mut RedisConnection,
+        owner: &str,
+    ) -> Result<Option<String>, DeliveryError> {
+        let commands = |commands: &mut Pipeline| {
+            commands.cmd("HSET").arg(&self.key).arg("owner").arg(owner);
+            commands.cmd("HGET").arg(&self.key).arg("document");
+        };
+        let answers = connection.transaction(commands).await?.unwrap_or_default();
+        if let Some(failure) = answers.iter().find_map(|answer| connection.failure_in(answer)) {
+            return Err(DeliveryError::refused(failure.error.text));
+        }
+        connection.wait(self.wait).await?;
+        Ok(answers.last().and_then(text_of))
+    }
+
+    /// Runs `commands`, and watches the checkpoint. Returns `None` if `owner` is not its owner.
+    pub(crate) async fn watch(
+        &self,
+        connection: &mut RedisConnection,
+        owner: &str,
+        mut commands: Pipeline,
+    ) -> Result<Option<WatchedCheckpoint>, DeliveryError> {
+        commands.cmd("WATCH").arg(&self.key);
+        commands.cmd("HGET").arg(&self.key).arg("document");
+        commands.cmd("HGET").arg(&self.key).arg("owner");
+        let mut answers = connection.run(&commands).await?;
+        let mut last = || answers.pop().as_ref().and_then(text_of);
+        let (found, document) = (last(), last());
+        if found.as_deref() != Some(owner) {
+            // An empty transaction ends the watch.
+            connection.transaction(|_| {}).await?;
+            return Ok(None);
+        }
+        Ok(Some(WatchedCheckpoint { document, answers }))
+    }
+
+    /// Adds the command that sets or removes the checkpoint.
+    pub(crate) fn write(&self, commands: &mut Pipeline, document: Option<&str>) {
+        let name = if document.is_some() { "HSET" } else { "HDEL" };
+        commands.cmd(name).arg(&self.key).arg("document").arg(document);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct RedisState {
+    nodes: RedisNodes,
+    pipeline: String,
+    checkpoint: RedisCheckpoint,
+    /// A connection for each key, because each can be on another node of a cluster.
+    connections: Vec<(String, RedisConnection)>,
+}
+
+/// The connection to the primary of this key.
+async fn connection_for<'a>(
+    connections: &'a mut Vec<(String, RedisConnection)>,
+    nodes: &RedisNodes,
+    key: &str,
+) -> Result<&'a mut RedisConnection, DeliveryError> {
+    let index = match connections.iter().position(|(known, _)| known == key) {
+        Some(index) => index,
+        None => {
+            connections.push((key.to_owned(), nodes.connect(key).await?.0));
+            connections.len() - 1
+        }
+    };
+    Ok(&mut connections[index].1)
+}
+
+impl RedisState {
+    pub(super) fn new(config: &RedisConfig, pipeline: &str) -> Self {
+        Self {
+            nodes: RedisNodes::new(config.clone()),
+            pipeline: pipeline.to_owned(),
+            checkpoint: RedisCheckpoint::new(config, pipeline),
+            connections: Vec::new(),
+        }
+    }
+
+    /// Runs one command on the hash of this kind. A write also waits for the replicas.
+    async fn run(
+        &mut self,
+        name: &str,
+        kind: &str,
+        arguments: impl redis::ToRedisArgs,
+    ) -> Result<Value, DeliveryError> {
+        let key = key_of(&self.nodes.config, &self.pipeline, kind);
+        let connection = connection_for(&mut self.connections, &self.nodes, &key).await?;
+        let answer = connection.ask(redis::cmd(name).arg(&key).arg(arguments)).await?;
+        if matches!(name, "HSET" | "HDEL") {
+            connection.wait(self.nodes.config.wait).await?;
+        }
+        Ok(answer)
+    }
+}
+
+impl StateServer for RedisState {
+    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+        let connection = connection_for(&mut self.connections, &self.nodes, &self.checkpoint.key).await?;
+        self.checkpoint.claim(connection, owner).await
+    }
+
+    async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
+        Ok(text_of(&self.run("HGET", "checkpoint", "document").await?))
+    }
+
+    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+        let checkpoint = &self.checkpoint;
+        let connection = connection_for(&mut self.connections, &self.nodes, &checkpoint.key).await?;
+        if checkpoint.watch(connection, owner, Pipeline::new()).await?.is_none() {
+            return Ok(false);
+        }
+        let Some(answers) = connection
+            .transaction(|commands| checkpoint.write(commands, Some(document)))
+            .await?
+        else {
+            return Ok(false);
+        };
+        if let Some(failure) = answers.iter().find_map(|answer| connection.failure_in(answer)) {
+            return Err(failure.error);
+        }
+        connection.wait(checkpoint.wait).await?;
+        Ok(true)
+    }
+
+    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+        let mut fields = Vec::new();
+        for (id, document) in documents {
+            let pieces = document.as_bytes().chunks(PIECE_BYTES).chain([&[][..]]);
+            let pieces = pieces.take(document.len() / PIECE_BYTES + 1).enumerate();
+            fields.extend(pieces.map(|(number, piece)| (field_of(*id, number), piece)));
+        }
+        self.run("HSET", shelf.name(), fields).await.map(drop)
+    }
+
+    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+        let mut document = Vec::new();
+        loop {
+            let field = field_of(id, document.len() / PIECE_BYTES);
+            let Value::BulkString(piece) = self.run("HGET", shelf.name(), field).await? else {
+                return Ok(None);
+            };
+            document.extend_from_slice(&piece);
+            if piece.len() != PIECE_BYTES {
+                return Ok(Some(String::from_utf8_lossy(&document).into_owned()));
+            }
+        }
+    }
+
+    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+        let fields = self.run("HKEYS", shelf.name(), None::<&str>).await?;
+        let fields = fields.as_sequence().unwrap_or_default().iter();
+        Ok(fields.filter_map(|field| text_of(field)?.parse().ok()).collect())
+    }
+
+    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+        for piece in 0.. {
+            let fields: Vec<String> = ids.iter().map(|id| field_of(*id, piece)).collect();
+            if !matches!(self.run("HDEL", shelf.name(), fields).await?, Value::Int(1..)) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
