@@ -95,6 +95,7 @@ mod postgres_login;
 mod postgres_pooler;
 mod postgres_starts;
 mod publication;
+mod queues;
 mod rdf4j;
 mod refusal;
 mod released;

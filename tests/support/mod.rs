@@ -24,6 +24,7 @@ pub mod plot;
 pub mod positions;
 pub mod postgres;
 pub mod proxy;
+pub mod queues;
 pub mod relay;
 pub mod runs;
 pub mod server;

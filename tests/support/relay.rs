@@ -48,7 +48,8 @@ impl Relay {
             pipeline: pipeline.to_owned(),
             folder,
             arguments: Vec::new(),
-            environment: Vec::new(),
+            // No search for AWS credentials may ask the real metadata service.
+            environment: vec![("AWS_EC2_METADATA_DISABLED".to_owned(), "true".to_owned())],
             http: free_address(),
             child: None,
             log: Arc::default(),

@@ -177,6 +177,12 @@ impl OwnServer {
         self.variable("TAILPOST_TEST_KAFKA")
     }
 
+    /// Runs the server's own client, such as `redis-cli` or `rabbitmqctl`, and returns its output.
+    pub fn client(&self, arguments: &[&str]) -> String {
+        let output = self.tool(&[&["sql", &self.name], arguments].concat());
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
     /// Starts the server again, with the same ports and data.
     pub fn up(&self) {
         self.tool(&["up", &self.name]);

@@ -1,0 +1,152 @@
+//! Checkpoints and dead letters in a table, in Redis or in NATS: a stand-by on another machine finds both.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::{event, values};
+use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{Queue, relay};
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
+
+/// A table in the bed's own database.
+fn table(bed: &Bed) -> String {
+    match bed {
+        Bed::Postgres(bed) => format!("{{type: postgres, config: {{dsn: '{}'}}}}", bed.postgres.admin_url),
+        Bed::Mysql(own) => {
+            let dsn = &own.database.mysql.admin_url;
+            format!("{{type: mysql, config: {{dsn: '{dsn}', table: <name>.tailpost_state}}}}")
+        }
+    }
+}
+
+fn json(relay: &Relay, words: &[&str]) -> Value {
+    let ended = relay.command(words, &["--json"]);
+    assert_eq!(ended.code, 0, "{}", ended.stderr);
+    serde_json::from_str(&ended.stdout).unwrap()
+}
+
+fn saved(relay: &Relay) -> Value {
+    json(relay, &["position", "show"])["position"].take()
+}
+
+over_each!(a_stand_by_continues_from_a_table: postgres + mysql, mariadb);
+fn a_stand_by_continues_from_a_table(db: Db) {
+    let bed = Bed::new(db);
+    a_stand_by_continues(&bed, &Redis::start("redis", ""), &table(&bed));
+}
+
+#[test]
+fn a_stand_by_continues_from_redis() {
+    a_stand_by_continues(&Bed::new(Db::Mysql), &Redis::start("redis", ""), "{type: redis}");
+}
+
+#[test]
+fn a_stand_by_continues_from_nats() {
+    a_stand_by_continues(&Bed::new(Db::Mysql), &Nats::start(""), "{type: nats}");
+}
+
+/// Each relay has its own state folder, as on two machines.
+fn a_stand_by_continues(bed: &Bed, queue: &dyn Queue, store: &str) {
+    let topic = queue.create(&bed.name);
+    let stores = format!("  checkpoint: {store}\n  dead_letter: {store}\n");
+    let [mut first, mut second] = [(); 2].map(|()| relay(bed, queue, &topic, "", &stores));
+    first.checked(0, &["checkpoint", "dead letters"]);
+    assert_eq!(
+        (saved(&first), json(&first, &["dlq", "list"])),
+        (Value::Null, Value::Array(Vec::new()))
+    );
+    first.start_ready();
+    second.start();
+    second.wait_log("standing by");
+    let large = format!("\"{}\"", "x".repeat(1_100_000));
+    let mut app = bed.app();
+    app.emit_all(&[event(&topic, "7", "1"), event(&topic, "7", &large).id("large")])
+        .unwrap();
+    first.wait_settled(2);
+    first.stop();
+    second.wait_ready();
+    app.emit(&event(&topic, "7", "2"));
+    second.wait_published(1);
+    second.stop();
+    assert_eq!(values(&queue.read(&topic)), ["1", "2"]);
+    assert!(!second.checkpoint_file().exists());
+
+    let letters = json(&second, &["dlq", "list"]);
+    assert_eq!(
+        (letters.as_array().unwrap().len(), &letters[0]["event_id"]),
+        (1, &Value::from("large"))
+    );
+    let shown = second.command(&["dlq", "show"], &[letters[0]["id"].as_str().unwrap(), "--json"]);
+    assert!(
+        shown.stdout.contains(&large[1..large.len() - 1]),
+        "the whole payload is kept"
+    );
+    assert_eq!(
+        second.command(&["dlq", "replay"], &["--all"]).code,
+        1,
+        "it is still too large"
+    );
+    assert!(json(&first, &["dlq", "list"]).to_string().contains("failed: "));
+    assert_eq!(second.command(&["dlq", "purge"], &["--all", "--yes"]).code, 0);
+    assert_eq!(json(&first, &["dlq", "list"]), Value::Array(Vec::new()));
+
+    // An operator's import shuts the running instance out, which then reads the checkpoint again.
+    second.start_ready();
+    let exported = first.command(&["position", "export"], &[]).stdout;
+    let (file, folder) = (first.pipeline_file(), first.state_dir());
+    let arguments = [
+        "position",
+        "import",
+        file.to_str().unwrap(),
+        "--state-dir",
+        folder.to_str().unwrap(),
+        "--replace",
+    ];
+    let imported = crate::support::cli::tailpost_reading(&exported, arguments);
+    assert_eq!(imported.code, 0, "{}", imported.stderr);
+    app.emit(&event(&topic, "7", "3"));
+    second.wait_log("this instance is fenced");
+}
+
+over_each!(a_checkpoint_in_the_source_s_database_never_causes_the_next_save: postgres + mysql, mariadb);
+fn a_checkpoint_in_the_source_s_database_never_causes_the_next_save(db: Db) {
+    // Other tests would advance a shared server's log.
+    let (server, redis) = (OwnServer::of(db, ""), Redis::start("redis", ""));
+    let bed = Bed::on(db, &server);
+    let pipeline = crate::support::queues::pipeline(
+        redis.sink(),
+        "orders",
+        ", stream: changes",
+        &format!("  checkpoint: {}\n", table(&bed)),
+    );
+    // The pattern also matches the checkpoint's table.
+    let mut relay = bed.relay(&pipeline.replace("<source>,", "<source>, tables: ['<schema>.tailpost*'],"));
+    let mut app = bed.app();
+    app.run(&bed.fill("CREATE TABLE <schema>.tailpost_other (id int PRIMARY KEY)"));
+    relay.start_ready();
+    eventually(DEADLINE, "the first save", || !saved(&relay).is_null());
+    app.emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    // A stop saves the position after the event. The next run saves its first position, and then has nothing to save.
+    relay.stop();
+    relay.start_ready();
+    let mut seen = Vec::new();
+    for _ in 0..12 {
+        // Nothing must happen here, so there is no condition to wait for. An echo would save once a second.
+        std::thread::sleep(Duration::from_millis(500));
+        seen.push(saved(&relay));
+    }
+    seen.dedup();
+    assert!(seen.len() <= 2, "{seen:?}");
+    assert_eq!(redis.read("changes"), []);
+    relay.wait_ready();
+
+    // Other applications' writes still move the checkpoint, so that the server can forget its log.
+    app.write_elsewhere(3);
+    eventually(DEADLINE, "the next save", || Some(&saved(&relay)) != seen.last());
+    server.down();
+}
