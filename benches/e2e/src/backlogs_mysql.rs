@@ -24,6 +24,7 @@ pub fn pipeline(name: &str, source: String, topic: &str) -> Pipeline {
         topic: topic.to_owned(),
         processor: String::new(),
         delivery: Delivery::AtLeastOnce,
+        sink: None,
     }
 }
 

@@ -36,6 +36,7 @@ pub fn pipeline(name: &str, dsn: &str, slot: &str, topic: &str) -> Pipeline {
         topic: topic.to_owned(),
         processor: String::new(),
         delivery: Delivery::AtLeastOnce,
+        sink: None,
     }
 }
 

@@ -26,6 +26,11 @@ pub enum BenchError {
         what: String,
         source: rdkafka::error::KafkaError,
     },
+    #[error("{what}")]
+    Queue {
+        what: String,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("`{program}` ended with {status}, its output: {output}")]
     Program {
         program: String,

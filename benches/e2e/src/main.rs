@@ -27,6 +27,7 @@ mod plot;
 mod postgres;
 mod process;
 mod producer;
+mod queues;
 mod report;
 mod results;
 mod servers;
@@ -49,6 +50,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let ended = match arguments.split_first() {
         Some((first, rest)) if first == producer::ARGUMENT => producer::main(rest),
+        Some((first, rest)) if first == queues::ARGUMENT => queues::main(rest),
         _ => measure(),
     };
     match ended {
@@ -81,7 +83,9 @@ fn measure() -> Result<(), BenchError> {
         ..Results::default()
     };
     let events = bench.settings.events(backlogs_postgres::EVENTS);
-    producer::warm_up(&bench, &Expected::written(0..events, PAD))?;
+    if !bench.settings.wants_only("queue") {
+        producer::warm_up(&bench, &Expected::written(0..events, PAD))?;
+    }
     let so_far = |results: &Results| report::write(results, &bench.settings.results);
     messages(&bench, &mut results, &server)?;
     so_far(&results)?;
@@ -89,6 +93,8 @@ fn measure() -> Result<(), BenchError> {
         backlogs_mysql::of(&bench, &mut results, server)?;
         so_far(&results)?;
     }
+    queues::measure(&bench, &mut results, &server)?;
+    so_far(&results)?;
     latencies(&bench, &mut results, &server, &mysqls)?;
     so_far(&results)?;
     backlogs_postgres::of_shapes(&bench, &mut results, &server)?;

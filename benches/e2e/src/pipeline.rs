@@ -17,6 +17,8 @@ pub struct Pipeline {
     /// More keys for its processor, each written as `, key: value`.
     pub processor: String,
     pub delivery: Delivery,
+    /// Its sink as YAML in one line; `None` for Kafka.
+    pub sink: Option<String>,
 }
 
 /// The delivery guarantee.
@@ -34,8 +36,12 @@ impl Pipeline {
             topic,
             processor,
             delivery,
+            sink,
         } = self;
         let exactly_once = *delivery == Delivery::ExactlyOnce;
+        let kafka =
+            format!("{{type: kafka, config: {{id: kafka, brokers: '{brokers}', exactly_once: {exactly_once}}}}}");
+        let sink = sink.as_ref().unwrap_or(&kafka);
         format!(
             "apiVersion: tailpost/v1\n\
              kind: Pipeline\n\
@@ -43,7 +49,7 @@ impl Pipeline {
              spec:\n\
              \x20 source: {source}\n\
              \x20 processors: [{{type: outbox, topic: '{topic}', raw_payload: true{processor}}}]\n\
-             \x20 sinks: [{{type: kafka, config: {{id: kafka, brokers: '{brokers}', exactly_once: {exactly_once}}}}}]\n"
+             \x20 sinks: [{sink}]\n"
         )
     }
 }
@@ -119,6 +125,12 @@ impl Tailpost {
         command.args(["--http", "off"]).args(more);
         // Clear the environment, so that only the files configure the run.
         command.env_clear().current_dir(run);
+        // Made-up credentials for the SQS and SNS servers, and no search for others.
+        command.envs([
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "b"),
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+        ]);
         command
     }
 }

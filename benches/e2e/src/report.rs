@@ -24,6 +24,9 @@ with a figure of another machine or another run.
 * **Yardsticks.** `pg_recvlogical -f /dev/null` decodes and writes nothing, on the same way in, without TLS as tailpost. The bare producer is
   librdkafka by the same wrapper, in a process of its own, idempotent with `acks=all`: it makes the same records (key, four headers, value) on
   the spot and reads no database. `mysqlbinlog --raw` copies the binlog file and is shown for the scale.
+* **Queues.** The bare loop is tailpost's client library for that target, in a process of its own. It makes the same messages on the spot, with
+  tailpost's batch size and concurrency. It reads no database, keeps no order, and does not sign its requests to AWS. Both sides are timed to
+  their exit, and the target must then hold each message once. SQS is ElasticMQ and SNS is moto, so these rows say little about AWS itself.
 * **A warm broker.** Before the first row the bare producer runs until the broker's CPU per record no longer falls, and before latencies
   count, rounds go by until their median no longer falls: for as long as the broker's compiler is at work, it takes more than all that
   is measured.

@@ -12,11 +12,16 @@ pub fn variable(name: &str) -> Result<String, BenchError> {
 
 /// The folder of a server's programs. `name` is the server's name in `tools/servers.sh`.
 pub fn programs(name: &str) -> Result<PathBuf, BenchError> {
+    tool(&["bin", name]).map(PathBuf::from)
+}
+
+/// Runs `tools/servers.sh`, and returns its output.
+pub fn tool(arguments: &[&str]) -> Result<String, BenchError> {
     let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/servers.sh");
-    let output = Command::new(tool).args(["bin", name]).output().tried(tool)?;
+    let output = Command::new(tool).args(arguments).output().tried(tool)?;
     if !output.status.success() {
         return Err(BenchError::Program {
-            program: format!("{tool} bin {name}"),
+            program: format!("{tool} {}", arguments.join(" ")),
             status: output.status.to_string(),
             output: String::from_utf8_lossy(&output.stderr).into_owned(),
         });

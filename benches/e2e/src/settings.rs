@@ -59,6 +59,11 @@ impl Settings {
         })
     }
 
+    /// Whether only rows with this start of their name are asked for.
+    pub fn wants_only(&self, start: &str) -> bool {
+        !self.only.is_empty() && self.only.iter().all(|name| name.starts_with(start))
+    }
+
     /// Whether this row is asked for.
     pub fn wants(&self, row: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|only| row.starts_with(only.as_str()))
