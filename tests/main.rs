@@ -99,6 +99,7 @@ mod queues;
 mod rdf4j;
 mod refusal;
 mod released;
+mod reload;
 mod resume;
 mod resume_postgres;
 mod row_keys;

@@ -45,7 +45,7 @@ const BAD_CONFIG: u8 = 2;
 #[command(
     name = "tailpost",
     version,
-    about = "Relays transactional outbox events from the log of PostgreSQL, MySQL or MariaDB to Kafka",
+    about = "Relays transactional outbox events from the log of PostgreSQL, MySQL or MariaDB to Kafka, queues and HTTP",
     after_help = "Example:\n  tailpost run pipelines/orders-postgres.yaml --state-dir /var/lib/tailpost\n\nThe environment \
          variable TAILPOST_LOG sets the log filter, such as debug or tailpost::sources=trace."
 )]
@@ -60,7 +60,7 @@ enum Command {
     #[command(
         after_help = "Example:\n  tailpost run pipelines/ --state-dir /var/lib/tailpost --http 0.0.0.0:9095 --log-format \
              json\n\nOn SIGTERM or SIGINT, tailpost waits for the events in flight, saves the checkpoint and exits. \
-             A second signal stops it at once."
+             A second signal stops it at once. On SIGHUP, it reads the pipeline files again."
     )]
     Run(run::RunArguments),
     /// Report every error in pipeline files with its line number, without connecting to a server.

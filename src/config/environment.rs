@@ -1,11 +1,15 @@
 //! The lookup of environment variables for `${NAME}` placeholders in pipeline files.
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
 
 /// The variables that a pipeline file can refer to.
 pub trait Environment {
     /// Returns the variable's value, or `None` if the variable is unset or not UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
+
+    /// Is told of each file or folder that the pipeline file refers to, before it is read.
+    fn will_read(&self, _: &Path) {}
 }
 
 /// The environment variables of the current process.

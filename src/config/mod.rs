@@ -18,6 +18,7 @@ pub mod dsn;
 pub mod environment;
 pub mod error;
 mod file;
+mod inputs;
 mod key;
 mod outbox_fields;
 pub mod path;
@@ -27,6 +28,7 @@ pub mod pipeline;
 mod placeholder;
 pub(crate) mod quantity;
 mod reader;
+mod reload;
 pub mod route;
 mod schema;
 pub mod schema_version;
@@ -44,6 +46,7 @@ pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::{ConfigError, ConfigErrors, FilePlace, FileProblem, Note, Violation};
 pub(crate) use file::RESERVED_HEADERS;
+pub use inputs::InputFiles;
 pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
@@ -56,6 +59,7 @@ pub use pipeline::{
     RedisConfig, RedisEntry, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace,
     SinkConfig, SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TopicRule, hash_tag,
 };
+pub use reload::PipelineFiles;
 pub use route::{Rewrite, Route};
 pub use schema::json_schema;
 pub use template::{Part as TemplatePart, Template};
@@ -75,6 +79,8 @@ pub struct Loaded {
     pub pipeline: Pipeline,
     /// Warnings and hints for the user, in the order of the file.
     pub notes: Vec<Note>,
+    /// The files that the pipeline was read from. Only [`load_all`] and [`PipelineFiles`] fill this in.
+    pub inputs: InputFiles,
     name_place: Option<FilePlace>,
 }
 
@@ -142,7 +148,7 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
         match files_of(path) {
             Ok(files) => {
                 for file in files {
-                    match load(&file, environment) {
+                    match reload::load_noting(&file, environment).0 {
                         Ok(pipeline) => loaded.push(pipeline),
                         Err(err) => errors.push(err),
                     }
@@ -151,15 +157,18 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
             Err(problem) => errors.push(ConfigError::of_path(path, problem)),
         }
     }
-    errors.extend(same_names(&loaded));
-    errors.extend(same_server_ids(&loaded));
-    errors.extend(same_transactional_ids(&loaded));
-    errors.extend(same_audit_logs(&loaded));
+    errors.extend(conflicts(&loaded));
     if errors.is_empty() {
         Ok(loaded)
     } else {
         Err(ConfigErrors { errors })
     }
+}
+
+/// Returns an error for each file that conflicts with an earlier file.
+fn conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+    let checks = [same_names, same_server_ids, same_transactional_ids, same_audit_logs];
+    checks.into_iter().flat_map(|check| check(loaded)).collect()
 }
 
 fn same_names(loaded: &[Loaded]) -> Vec<ConfigError> {
@@ -321,6 +330,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
                 path: path.to_owned(),
                 pipeline,
                 notes,
+                inputs: InputFiles::default(),
                 name_place: places.get(&name_number).copied(),
             })
         }

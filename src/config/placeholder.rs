@@ -64,6 +64,7 @@ pub(super) fn split(text: &str) -> Result<Vec<Segment<'_>>, &'static str> {
 /// `env:`).
 pub(super) fn resolve(placeholder: &str, environment: &dyn Environment) -> Result<String, FileProblem> {
     if let Some(path) = placeholder.strip_prefix("file:") {
+        environment.will_read(path.as_ref());
         return read_secret(path).map_err(|err| FileProblem::SecretFile {
             path: shown(path),
             kind: err.kind(),

@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use super::roster::Roster;
 use crate::model::histogram::Histogram;
 use crate::model::status::{PipelineStatus, Snapshot};
 
@@ -99,36 +101,42 @@ fn quantile(earlier: &Histogram, later: &Histogram, share: f64) -> Option<f32> {
     None
 }
 
-/// The trends of all pipelines of the process, in the order of the pipelines.
-#[derive(Debug)]
-pub(super) struct History(Vec<(Arc<PipelineStatus>, Mutex<Trend>)>);
+/// The trends of all pipelines of the process. A pipeline that is started again begins a new trend.
+#[derive(Debug, Default)]
+pub(super) struct History(Mutex<Vec<(Arc<PipelineStatus>, Trend)>>);
 
 impl History {
-    pub(super) fn new(pipelines: &[Arc<PipelineStatus>]) -> Self {
-        let empty = |status| (Arc::clone(status), Mutex::default());
-        Self(pipelines.iter().map(empty).collect())
-    }
-
     /// Adds a point to each trend after each step. It never returns, and is cancel safe.
-    pub(super) async fn record(&self) {
+    pub(super) async fn record(&self, roster: &watch::Receiver<Roster>) {
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
-            for (status, trend) in &self.0 {
-                let snapshot = status.snapshot();
-                locked(trend).add(&snapshot, Instant::now());
+            let pipelines = roster.borrow().pipelines.clone();
+            let mut trends = self.locked();
+            let mut before = std::mem::take(&mut *trends);
+            for status in pipelines {
+                let index = before.iter().position(|(known, _)| Arc::ptr_eq(known, &status));
+                let mut trend = index.map(|index| before.remove(index).1).unwrap_or_default();
+                trend.add(&status.snapshot(), Instant::now());
+                trends.push((status, trend));
             }
         }
     }
 
-    pub(super) fn trends(&self) -> Vec<Trend> {
-        self.0.iter().map(|(_, trend)| locked(trend).clone()).collect()
+    /// The trends in the order of `pipelines`.
+    pub(super) fn trends(&self, pipelines: &[Arc<PipelineStatus>]) -> Vec<Trend> {
+        let trends = self.locked();
+        let of = |status| trends.iter().find(|(known, _)| Arc::ptr_eq(known, status));
+        let found = pipelines.iter().map(of);
+        found
+            .map(|found| found.map(|(_, trend)| trend.clone()).unwrap_or_default())
+            .collect()
     }
-}
 
-fn locked(trend: &Mutex<Trend>) -> MutexGuard<'_, Trend> {
-    trend.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> MutexGuard<'_, Vec<(Arc<PipelineStatus>, Trend)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[cfg(test)]
@@ -182,10 +190,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_pipeline_gets_a_point_after_each_step() {
-        let history = History::new(&[eventful(), eventful()]);
-        let recorded = tokio::time::timeout(STEP * 3 + STEP / 2, history.record()).await;
+        let (history, pipelines) = (History::default(), vec![eventful(), eventful()]);
+        let (_sender, roster) = watch::channel(Roster {
+            pipelines: pipelines.clone(),
+            ..Roster::default()
+        });
+        let recorded = tokio::time::timeout(STEP * 3 + STEP / 2, history.record(&roster)).await;
         assert!(recorded.is_err());
-        let lengths: Vec<usize> = history.trends().iter().map(|trend| trend.points.len()).collect();
+        let lengths: Vec<usize> = history
+            .trends(&pipelines)
+            .iter()
+            .map(|trend| trend.points.len())
+            .collect();
         assert_eq!(lengths, [3, 3]);
     }
 }

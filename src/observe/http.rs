@@ -11,6 +11,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::give_up::{self, GiveUp};
@@ -19,14 +20,14 @@ use super::metrics::{self, MetricPrefix};
 use super::page::{self, PageQuery};
 use super::ready::ReadyBounds;
 use super::report::Report;
-use crate::model::status::PipelineStatus;
+use super::roster::Roster;
 
 pub use super::control::{Access, REQUEST_HEADER};
 
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]
 pub struct Endpoints {
-    pub pipelines: Vec<Arc<PipelineStatus>>,
+    pub roster: watch::Receiver<Roster>,
     pub metrics_prefix: MetricPrefix,
     pub bounds: ReadyBounds,
     pub access: Access,
@@ -54,7 +55,7 @@ pub async fn listen(address: SocketAddr) -> Result<TcpListener, HttpError> {
 
 /// Answers until cancelled, and records the history that the page shows.
 pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: CancellationToken) {
-    let history = Arc::new(History::new(&endpoints.pipelines));
+    let (history, roster) = (Arc::new(History::default()), endpoints.roster.clone());
     let router = Router::new()
         .route("/", get(page).layer(Extension(Arc::clone(&history))))
         .route("/metrics", get(metrics_text))
@@ -69,15 +70,22 @@ pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: Cancellati
         .with_state(Arc::new(endpoints));
     let service = router.into_make_service_with_connect_info::<SocketAddr>();
     let serving = axum::serve(listener, service).with_graceful_shutdown(stop.clone().cancelled_owned());
-    let (served, _) = tokio::join!(serving, stop.run_until_cancelled(history.record()));
+    let (served, _) = tokio::join!(serving, stop.run_until_cancelled(history.record(&roster)));
     if let Err(error) = served {
         tracing::error!(error = %error, "the HTTP server for status and metrics stopped with an error");
     }
 }
 
 impl Endpoints {
-    fn report(&self) -> Report {
-        Report::of(self.pipelines.iter().map(Arc::as_ref), &self.bounds)
+    fn roster(&self) -> Roster {
+        self.roster.borrow().clone()
+    }
+
+    fn report(&self, roster: &Roster) -> Report {
+        Report {
+            invalid_files: roster.invalid_files.clone(),
+            ..Report::of(roster.pipelines.iter().map(Arc::as_ref), &self.bounds)
+        }
     }
 }
 
@@ -95,24 +103,26 @@ async fn page(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     let query = PageQuery::parse(query.as_deref().unwrap_or_default());
-    let report = endpoints.report();
+    let roster = endpoints.roster();
+    let (report, trends) = (endpoints.report(&roster), history.trends(&roster.pipelines));
     let code = match query.unknown_pipeline(&report) {
         Some(_) => StatusCode::NOT_FOUND,
         None => StatusCode::OK,
     };
-    (code, headers, Html(page::render(&report, &history.trends(), query)))
+    (code, headers, Html(page::render(&report, &trends, query)))
 }
 
 async fn metrics_text(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    let text = metrics::render(&endpoints.pipelines, &endpoints.metrics_prefix);
-    endpoints.pipelines.iter().for_each(|status| status.scraped());
+    let roster = endpoints.roster();
+    let text = metrics::render(&roster, &endpoints.metrics_prefix);
+    roster.pipelines.iter().for_each(|status| status.scraped());
     ([(header::CONTENT_TYPE, OPEN_METRICS)], text)
 }
 
 /// Answers 200 if every pipeline is ready. Otherwise answers 503, with one line for each pipeline that is not ready.
 async fn ready(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
-    let report = endpoints.report();
+    let report = endpoints.report(&endpoints.roster());
     let reasons: String = report
         .pipelines
         .iter()
@@ -126,7 +136,7 @@ async fn ready(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
 }
 
 async fn status(Shared(endpoints): SharedEndpoints) -> Json<Report> {
-    Json(endpoints.report())
+    Json(endpoints.report(&endpoints.roster()))
 }
 
 /// The response to a pause or resume request.
@@ -180,8 +190,9 @@ async fn give_up_event(
     if let Err(denied) = endpoints.access.admit(peer, &headers) {
         return (denied.code, denied.text).into_response();
     }
-    let Some(pipeline) = endpoints.pipelines.iter().find(|status| status.name == name) else {
-        return no_such_pipeline(&endpoints, &name);
+    let roster = endpoints.roster();
+    let Some(pipeline) = roster.pipelines.iter().find(|status| status.name == name) else {
+        return no_such_pipeline(&roster, &name);
     };
     let given_up = give_up::ask(pipeline, &request).await;
     for event in given_up.iter().flatten() {
@@ -190,8 +201,8 @@ async fn give_up_event(
     given_up.map(Json).into_response()
 }
 
-fn no_such_pipeline(endpoints: &Endpoints, name: &str) -> Response {
-    let names: Vec<&str> = endpoints.pipelines.iter().map(|status| status.name.as_str()).collect();
+fn no_such_pipeline(roster: &Roster, name: &str) -> Response {
+    let names: Vec<&str> = roster.pipelines.iter().map(|status| status.name.as_str()).collect();
     let text = format!(
         "there is no pipeline `{name}`; the pipelines are: {}\n",
         names.join(", ")
@@ -204,12 +215,13 @@ fn hold(endpoints: &Endpoints, peer: SocketAddr, headers: &HeaderMap, name: Opti
     if let Err(denied) = endpoints.access.admit(peer, headers) {
         return (denied.code, denied.text).into_response();
     }
-    let all = endpoints.pipelines.iter();
+    let roster = endpoints.roster();
+    let all = roster.pipelines.iter();
     let mut chosen = all
         .filter(|status| name.is_none_or(|name| status.name == name))
         .peekable();
     if let (Some(name), None) = (name, chosen.peek()) {
-        return no_such_pipeline(endpoints, name);
+        return no_such_pipeline(&roster, name);
     }
     let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.state().is_end());
     if let (Some(name), Some(_)) = (name, ended.first()) {

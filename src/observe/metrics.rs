@@ -1,8 +1,8 @@
 //! Renders the metrics. [`METRICS`] defines both the output of `/metrics` and the list in docs/operate.md.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
@@ -14,6 +14,7 @@ use prometheus_client::registry::Registry;
 
 use crate::model::dead_letter::DeadLetterReason;
 
+use super::roster::Roster;
 use crate::model::histogram::Histogram;
 use crate::model::status::{PipelineStatus, RetainedLog, SinkSnapshot, Snapshot, State};
 
@@ -109,9 +110,9 @@ impl Metric {
 }
 
 /// Writes all metrics in OpenMetrics text, which Prometheus reads.
-pub fn render(pipelines: &[Arc<PipelineStatus>], MetricPrefix(prefix): &MetricPrefix) -> String {
+pub fn render(roster: &Roster, MetricPrefix(prefix): &MetricPrefix) -> String {
     let mut registry = Registry::with_prefix(prefix.as_str());
-    registry.register_collector(Box::new(PipelineCollector(pipelines.to_vec())));
+    registry.register_collector(Box::new(PipelineCollector(roster.clone())));
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode(&mut text, &registry);
@@ -120,17 +121,31 @@ pub fn render(pipelines: &[Arc<PipelineStatus>], MetricPrefix(prefix): &MetricPr
 
 /// Collects the metrics of all pipelines on each scrape.
 #[derive(Debug)]
-struct PipelineCollector(Vec<Arc<PipelineStatus>>);
+struct PipelineCollector(Roster);
 
 impl Collector for PipelineCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         // Take one snapshot per pipeline, so that the metrics of one scrape are consistent with each other.
-        let readings: Vec<(&PipelineStatus, Snapshot)> =
-            self.0.iter().map(|status| (&**status, status.snapshot())).collect();
+        let readings: Vec<(&PipelineStatus, Snapshot)> = self
+            .0
+            .pipelines
+            .iter()
+            .map(|status| (&**status, status.snapshot()))
+            .collect();
         METRICS.iter().try_for_each(|metric| {
             let family = encoder.encode_descriptor(metric.name, metric.help, None, metric.metric_type())?;
             write(metric, family, &readings)
-        })
+        })?;
+        // One file can have several errors, and Prometheus rejects a scrape that has a sample twice.
+        let invalid: BTreeSet<&str> = self.0.invalid_files.iter().map(|file| file.path.as_str()).collect();
+        if invalid.is_empty() {
+            return Ok(());
+        }
+        let help = "1 for each pipeline file whose change was refused";
+        let mut family = encoder.encode_descriptor("invalid_pipeline_file", help, None, MetricType::Gauge)?;
+        invalid
+            .into_iter()
+            .try_for_each(|path| ConstGauge::new(1_u64).encode(family.encode_family(&[("file", path)])?))
     }
 }
 

@@ -11,4 +11,5 @@ pub mod metrics;
 mod page;
 pub mod ready;
 pub mod report;
+pub mod roster;
 pub mod text;

@@ -21,6 +21,8 @@ pub struct Report {
     #[serde(default)]
     pub now: u64,
     pub pipelines: Vec<PipelineReport>,
+    #[serde(default)]
+    pub invalid_files: Vec<super::roster::InvalidFile>,
 }
 
 /// The status report of one pipeline.
@@ -235,6 +237,7 @@ impl Report {
                 .into_iter()
                 .map(|status| PipelineReport::of(status, bounds))
                 .collect(),
+            invalid_files: Vec::new(),
         }
     }
 

@@ -10,7 +10,7 @@ const WIDTH: usize = 18;
 
 /// Renders each pipeline as a headline followed by aligned lines of details.
 pub fn render(report: &Report) -> String {
-    if report.pipelines.is_empty() {
+    if report.pipelines.is_empty() && report.invalid_files.is_empty() {
         return "no pipelines\n".to_owned();
     }
     let pipelines = report.pipelines.iter().map(|pipeline| {
@@ -21,7 +21,11 @@ pub fn render(report: &Report) -> String {
         }
         text
     });
-    pipelines.collect::<Vec<_>>().join("\n")
+    let invalid = report.invalid_files.iter().map(|file| {
+        let errors: String = file.errors.iter().map(|line| format!("  {line}\n")).collect();
+        format!("{}: invalid, so its change has no effect\n{errors}", file.path)
+    });
+    pipelines.chain(invalid).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]

@@ -198,7 +198,9 @@ fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Schema
 
 /// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
 fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: String) -> Read<PayloadSchemas> {
-    PayloadSchemas::read(&reader.folder.join(folder)).map_err(|faults| {
+    let folder = reader.folder.join(folder);
+    reader.environment.will_read(&folder);
+    PayloadSchemas::read(&folder).map_err(|faults| {
         let mut reported = None;
         for fault in faults {
             reported = Some(reader.refuse(field, fault.to_string()));

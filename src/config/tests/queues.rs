@@ -50,11 +50,7 @@ fn a_setting_that_cannot_work_is_refused_without_showing_the_password() {
             "url: 'nats://h', jetstream: false, stream: S",
             "stream: has no effect",
         ),
-        (
-            "nats",
-            "url: 'nats://h', tls: {ca: a}",
-            "begin `url` with `tls://`",
-        ),
+        ("nats", "url: 'nats://h', tls: {ca: a}", "begin `url` with `tls://`"),
         (
             "rabbitmq",
             "url: 'amqp://u:hush@h', password: hush",

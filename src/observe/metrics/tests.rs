@@ -5,6 +5,14 @@ use super::*;
 use crate::model::skip::SkipReason;
 use crate::observe::report::tests::eventful;
 
+fn render(pipelines: &[std::sync::Arc<PipelineStatus>], prefix: &MetricPrefix) -> String {
+    let roster = Roster {
+        pipelines: pipelines.to_vec(),
+        ..Roster::default()
+    };
+    super::render(&roster, prefix)
+}
+
 /// The name and label names of each sample, for a pipeline that has a value for every metric.
 pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let text = render(&[eventful()], &MetricPrefix::default());

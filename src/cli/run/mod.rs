@@ -1,31 +1,34 @@
 //! `tailpost run`: runs several independent pipelines in one process.
 
+mod changes;
+mod pipelines;
+mod signals;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use secrecy::SecretString;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
-use crate::config::Loaded;
+use crate::config::{Loaded, PipelineFiles};
 use crate::model::error_text::error_chain;
-use crate::model::status::PipelineStatus;
 use crate::observe::http::{Access, Endpoints};
 use crate::observe::logs::LogFormat;
 use crate::observe::metrics::MetricPrefix;
 use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadyBounds};
 use crate::observe::{http, logs};
-use crate::relay::supervise::{self, PipelineError, RunOptions};
+use crate::relay::supervise::RunOptions;
 use crate::sources::OperatorWord;
 
 use super::client::parse_token;
+use pipelines::{RunningPipelines, StatusSettings};
+
+pub(super) use signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {
@@ -60,6 +63,9 @@ pub(super) struct RunArguments {
     /// Read the database's log up to the end that it had at startup, then exit.
     #[arg(long)]
     once: bool,
+    /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP does that.
+    #[arg(long, conflicts_with = "once")]
+    watch: bool,
     /// Format of the log lines on stderr.
     #[arg(long, value_enum, default_value = "text")]
     log_format: LogFormat,
@@ -129,8 +135,10 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
 
 async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     let stop = CancellationToken::new();
-    let signals = match stop_on_signals(stop.clone()) {
-        Ok(task) => task,
+    let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
+    let listening = stop_on_signals(stop.clone()).and_then(|task| Ok((task, changes::listen(files, arguments.watch)?)));
+    let (signals, reloads) = match listening {
+        Ok(listening) => listening,
         Err(error) => {
             tracing::error!(error = %error, "cannot listen for signals");
             return ExitCode::from(super::FAILURE);
@@ -145,20 +153,24 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     };
     let stop_http = CancellationToken::new();
     let mut endpoints = None;
-    let statuses = create_statuses(&loaded, arguments.ready_max_dead_letters, exporter.as_ref());
-    let dispatches = match export_dispatches(&loaded, &statuses, arguments.otlp.as_deref()) {
-        Ok(exporters) => exporters,
+    let settings = StatusSettings {
+        max_dead_letters: arguments.ready_max_dead_letters,
+        spans: exporter,
+        dispatches: DispatchExporters::default(),
+        otlp: arguments.otlp.clone(),
+    };
+    let pipelines = match RunningPipelines::new(loaded, arguments.run_options(), settings, stop) {
+        Ok(pipelines) => pipelines,
         Err(error) => {
             tracing::error!(error = %error_chain(&error), "cannot start the export of dispatch records");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
-    let options = arguments.run_options();
     if let HttpAddress(Some(address)) = arguments.http {
         match http::listen(address).await {
             Ok(listener) => {
                 let shown = Endpoints {
-                    pipelines: statuses.clone(),
+                    roster: pipelines.roster(),
                     metrics_prefix: arguments.metrics_prefix,
                     bounds: ReadyBounds {
                         max_lag: arguments.ready_max_lag,
@@ -177,13 +189,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
             }
         }
     }
-    let failed = run_pipelines(loaded, statuses, options, &stop).await;
-    let spans = async {
-        if let Some(exporter) = exporter {
-            exporter.close().await;
-        }
-    };
-    tokio::join!(spans, dispatches.close());
+    let failed = pipelines.run(reloads, arguments.watch).await;
     stop_http.cancel();
     if let Some(endpoints) = endpoints {
         // Wait only briefly, so that an HTTP client with an open connection cannot block the exit.
@@ -195,51 +201,6 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     } else {
         super::SUCCESS
     }
-}
-
-/// Creates the status of each pipeline, in the order of `loaded`.
-fn create_statuses(
-    loaded: &[Loaded],
-    max_dead_letters: Option<MaxDeadLetters>,
-    exporter: Option<&Exporter>,
-) -> Vec<Arc<PipelineStatus>> {
-    let statuses: Vec<_> = loaded
-        .iter()
-        .map(|file| crate::relay::status_of(&file.pipeline))
-        .collect();
-    if let Some(max) = max_dead_letters {
-        statuses.iter().for_each(|status| status.watch_dead_letters(max.within));
-    }
-    if let Some(exporter) = exporter {
-        for (file, status) in loaded.iter().zip(&statuses) {
-            status.trace(exporter.tracer(&file.pipeline));
-        }
-    }
-    statuses
-}
-
-/// Runs each pipeline in its own task until all have ended. Returns `true` if any pipeline failed.
-async fn run_pipelines(
-    loaded: Vec<Loaded>,
-    statuses: Vec<Arc<PipelineStatus>>,
-    options: RunOptions,
-    stop: &CancellationToken,
-) -> bool {
-    let mut pipelines: JoinSet<Result<(), PipelineError>> = JoinSet::new();
-    for (file, status) in loaded.into_iter().zip(statuses) {
-        pipelines.spawn(supervise::run(file.pipeline, options.clone(), status, stop.clone()));
-    }
-    let mut failed = false;
-    while let Some(ended) = pipelines.join_next().await {
-        match ended {
-            Ok(result) => failed |= result.is_err(),
-            Err(error) => {
-                failed = true;
-                tracing::error!(error = %error, "a pipeline's task failed; this is a bug in tailpost");
-            }
-        }
-    }
-    failed
 }
 
 /// Starts the span exporter for the `--otlp` URL, or else for the collector in OpenTelemetry's environment variables.
@@ -257,68 +218,5 @@ fn exporter(url: Option<&str>) -> Result<Option<Exporter>, OtlpError> {
             tracing::warn!(error = %error_chain(&error), "cannot export trace spans to the collector in OTEL_EXPORTER_OTLP_ENDPOINT; continuing without traces");
             Ok(None)
         }
-    }
-}
-
-fn export_dispatches(
-    loaded: &[Loaded],
-    statuses: &[Arc<PipelineStatus>],
-    otlp: Option<&str>,
-) -> Result<DispatchExporters, OtlpError> {
-    let mut exporters = DispatchExporters::default();
-    for (file, status) in loaded.iter().zip(statuses) {
-        if let Some(queue) = exporters.queue(&file.pipeline, otlp)? {
-            status.export_dispatches(queue);
-        }
-    }
-    Ok(exporters)
-}
-
-/// Signals within this interval count as one stop request, because the `timeout` command signals both the process and
-/// its group.
-const SAME_SIGNAL: Duration = Duration::from_secs(1);
-
-/// Starts a task that handles SIGTERM and SIGINT. The first signal drains the pipelines, and the second exits at once.
-pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<JoinHandle<()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(tokio::spawn(async move {
-        let mut first: Option<Instant> = None;
-        loop {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-            if repeats(first, Instant::now()) {
-                continue;
-            }
-            first = Some(Instant::now());
-            if stop.is_cancelled() {
-                tracing::warn!(
-                    "stopped at once by a second signal; unacknowledged events are sent again at the next start"
-                );
-                std::process::exit(i32::from(super::FAILURE));
-            }
-            tracing::info!("stopping: waiting for the events in flight; a second signal stops the process at once");
-            stop.cancel();
-        }
-    }))
-}
-
-/// Whether a signal came so soon after the first one that it counts as the same stop request.
-fn repeats(first: Option<Instant>, now: Instant) -> bool {
-    first.is_some_and(|first| now - first < SAME_SIGNAL)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn two_signals_within_a_second_are_one() {
-        let first = Instant::now();
-        assert!(!repeats(None, first));
-        assert!(repeats(Some(first), first + Duration::from_millis(900)));
-        assert!(!repeats(Some(first), first + Duration::from_millis(1100)));
     }
 }

@@ -1,0 +1,78 @@
+//! Notes which files a pipeline was read from, to find out later whether one of them has changed.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+
+use super::environment::Environment;
+
+/// More than any file that a pipeline may refer to.
+const MOST_BYTES: u64 = 8 << 20;
+/// The depth of a folder with schemas.
+const FOLDER_LEVELS: u8 = 2;
+
+/// Some files and folders, each with a hash of its content. The content counts and not the time, because editors and
+/// Kubernetes replace files in many ways.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct InputFiles(BTreeMap<PathBuf, [u8; 32]>);
+
+impl InputFiles {
+    pub(super) fn add(&mut self, path: &Path) {
+        self.0.entry(path.to_owned()).or_insert_with(|| {
+            let mut hash = Sha256::new();
+            hash_content(&mut hash, path, FOLDER_LEVELS);
+            hash.finalize().into()
+        });
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        for (path, hash) in &other.0 {
+            self.0.entry(path.clone()).or_insert(*hash);
+        }
+    }
+
+    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.0.keys().map(PathBuf::as_path)
+    }
+}
+
+/// Adds nothing for a path that cannot be read. A pipe is not read, because that would consume it.
+fn hash_content(hash: &mut Sha256, path: &Path, levels: u8) {
+    let mut content = Vec::new();
+    if path.is_file() {
+        let read = fs::File::open(path).and_then(|file| file.take(MOST_BYTES).read_to_end(&mut content));
+        if let Ok(length) = read {
+            hash.update(length.to_be_bytes());
+            hash.update(&content);
+        }
+    } else if levels > 0 {
+        let entries = fs::read_dir(path).into_iter().flatten().flatten();
+        let mut names: Vec<_> = entries.map(|entry| entry.file_name()).collect();
+        names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
+        names.sort();
+        for name in names {
+            hash.update(name.as_encoded_bytes());
+            hash_content(hash, &path.join(name), levels - 1);
+        }
+    }
+}
+
+/// An environment that notes each file before it is read. A change after that moment is therefore never missed.
+pub(super) struct NotingEnvironment<'a> {
+    pub(super) variables: &'a dyn Environment,
+    pub(super) inputs: RefCell<InputFiles>,
+}
+
+impl Environment for NotingEnvironment<'_> {
+    fn variable(&self, name: &str) -> Option<String> {
+        self.variables.variable(name)
+    }
+
+    fn will_read(&self, path: &Path) {
+        self.inputs.borrow_mut().add(path);
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads the pipeline files of a running process again. A file that has become invalid keeps its last valid content.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+
+use super::environment::Environment;
+use super::error::{ConfigError, FileProblem};
+use super::inputs::{InputFiles, NotingEnvironment};
+use super::{Loaded, conflicts, files_of, load};
+
+/// The files and folders that a process was started with, and the pipelines that it should run.
+#[derive(Debug)]
+pub struct PipelineFiles {
+    paths: Vec<PathBuf>,
+    accepted: Vec<Loaded>,
+    /// Everything that was read last time, also for the invalid files.
+    seen: InputFiles,
+}
+
+impl PipelineFiles {
+    /// `loaded` is what [`super::load_all`] returned for these paths.
+    pub fn new(paths: Vec<PathBuf>, loaded: Vec<Loaded>) -> Self {
+        let mut seen = InputFiles::default();
+        loaded.iter().for_each(|file| seen.merge(&file.inputs));
+        Self {
+            paths,
+            accepted: loaded,
+            seen,
+        }
+    }
+
+    /// The pipelines that should run.
+    pub fn accepted(&self) -> &[Loaded] {
+        &self.accepted
+    }
+
+    /// Returns the present state of the files if it differs from the state that was read last.
+    pub fn change(&self) -> Option<InputFiles> {
+        let mut now = InputFiles::default();
+        let listed = self.paths.iter().flat_map(|path| files_of(path).unwrap_or_default());
+        listed.for_each(|file| now.add(&file));
+        self.seen.paths().for_each(|file| now.add(file));
+        (now != self.seen).then_some(now)
+    }
+
+    /// Reads all files, and returns the errors of those that were not accepted.
+    pub fn reload(&mut self, environment: &dyn Environment) -> Vec<ConfigError> {
+        let (mut wanted, mut errors) = self.read(environment);
+        let before = std::mem::take(&mut self.accepted);
+        let is_new = |file: &Loaded| before.iter().all(|old| old.inputs != file.inputs);
+        let mut refused = 0;
+        loop {
+            for error in &errors[refused..] {
+                wanted.retain(|file| !file.path.starts_with(&error.path));
+                wanted.extend(before.iter().filter(|old| old.path.starts_with(&error.path)).cloned());
+            }
+            refused = errors.len();
+            // A conflict is blamed on the later file. The old files do not conflict, so this loop ends.
+            wanted.sort_by_cached_key(is_new);
+            errors.extend(conflicts(&wanted));
+            if errors.len() == refused {
+                break;
+            }
+        }
+        wanted.sort_by_cached_key(|file| {
+            let argument = self.paths.iter().position(|path| file.path.starts_with(path));
+            (argument, file.path.clone())
+        });
+        self.accepted = wanted;
+        errors
+    }
+
+    fn read(&mut self, environment: &dyn Environment) -> (Vec<Loaded>, Vec<ConfigError>) {
+        let (mut loaded, mut errors, mut files) = (Vec::new(), Vec::new(), Vec::new());
+        for path in &self.paths {
+            match files_of(path) {
+                Ok(listed) => files.extend(listed),
+                // Removing the last file stops the last pipeline.
+                Err(FileProblem::EmptyFolder) => {}
+                Err(problem) => errors.push(ConfigError::of_path(path, problem)),
+            }
+        }
+        // A file may be named and also lie in a named folder.
+        files.sort();
+        files.dedup();
+        self.seen = InputFiles::default();
+        for file in files {
+            let (result, inputs) = load_noting(&file, environment);
+            self.seen.merge(&inputs);
+            match result {
+                Ok(file) => loaded.push(file),
+                Err(error) => errors.push(error),
+            }
+        }
+        (loaded, errors)
+    }
+}
+
+/// Reads one pipeline file, and also returns the files that were read for it.
+pub(super) fn load_noting(path: &Path, variables: &dyn Environment) -> (Result<Loaded, ConfigError>, InputFiles) {
+    let environment = NotingEnvironment {
+        variables,
+        inputs: RefCell::default(),
+    };
+    environment.will_read(path);
+    let result = load(path, &environment);
+    let inputs = environment.inputs.into_inner();
+    let result = result.map(|file| Loaded {
+        inputs: inputs.clone(),
+        ..file
+    });
+    (result, inputs)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::fs;
+
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::config::load_all;
+
+    struct Folder(TempDir, PipelineFiles);
+
+    fn text(name: &str, slot: &str) -> String {
+        format!(
+            "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {{name: {name}}}\nspec:\n  source: {{type: postgres, config: \
+             {{id: s, dsn: host=h, slot: '{slot}', publication: p, tables: [t]}}}}\n  sinks: [{{type: stdout, config: {{id: o}}}}]\n"
+        )
+    }
+
+    impl Folder {
+        /// A folder with the pipelines `b` and `c` in `b.yaml` and `c.yaml`.
+        fn new() -> Self {
+            let folder = tempfile::tempdir().unwrap();
+            for name in ["b", "c"] {
+                fs::write(folder.path().join(format!("{name}.yaml")), text(name, name)).unwrap();
+            }
+            let paths = vec![folder.path().to_owned()];
+            let loaded = load_all(&paths, &BTreeMap::new()).unwrap();
+            Self(folder, PipelineFiles::new(paths, loaded))
+        }
+
+        fn write(&self, file: &str, text: &str) {
+            fs::write(self.0.path().join(file), text).unwrap();
+        }
+
+        /// Returns each accepted file with its pipeline, and then each refused file.
+        fn reload(&mut self) -> String {
+            assert!(self.1.change().is_some(), "the change is seen");
+            let errors = self.1.reload(&BTreeMap::new());
+            assert_eq!(self.1.change(), None);
+            let stem = |path: &Path| path.file_stem().unwrap().to_string_lossy().into_owned();
+            let accepted = self.1.accepted().iter();
+            let accepted = accepted.map(|file| format!("{}={}", stem(&file.path), file.pipeline.name));
+            let refused = errors.iter().map(|error| format!("!{}", stem(&error.path)));
+            accepted.chain(refused).collect::<Vec<_>>().join(" ")
+        }
+    }
+
+    #[test]
+    fn an_invalid_file_keeps_its_pipeline_and_holds_no_other_change_back() {
+        let mut folder = Folder::new();
+        folder.write("b.yaml", &text("b", "b"));
+        assert_eq!(folder.1.change(), None, "the content is the same");
+        folder.write("b.yaml", "spec: [");
+        folder.write("a.yaml", &text("a", "a"));
+        assert_eq!(folder.reload(), "a=a b=b c=c !b");
+        fs::remove_file(folder.0.path().join("c.yaml")).unwrap();
+        assert_eq!(folder.reload(), "a=a b=b !b");
+        folder.write("b.yaml", &text("other", "b"));
+        assert_eq!(folder.reload(), "a=a b=other");
+    }
+
+    #[test]
+    fn a_conflict_is_blamed_on_the_file_that_changed() {
+        let mut folder = Folder::new();
+        folder.write("a.yaml", &text("b", "a"));
+        assert_eq!(folder.reload(), "b=b c=c !a");
+        // `b.yaml` falls back to its old name, which `a.yaml` therefore cannot have either.
+        folder.write("b.yaml", &text("c", "b"));
+        assert_eq!(folder.reload(), "b=b c=c !b !a");
+    }
+
+    #[test]
+    fn a_secret_file_is_a_part_of_its_pipeline() {
+        let mut folder = Folder::new();
+        let secret = folder.0.path().join("slot");
+        folder.write("b.yaml", &text("b", &format!("${{file:{}}}", secret.display())));
+        assert_eq!(folder.reload(), "b=b c=c !b");
+        folder.write("slot", "first");
+        assert_eq!(folder.reload(), "b=b c=c");
+        let before = folder.1.accepted().to_vec();
+        folder.write("slot", "second");
+        folder.reload();
+        let is_same = |index: usize| before[index].inputs == folder.1.accepted()[index].inputs;
+        assert_eq!((is_same(0), is_same(1)), (false, true));
+    }
+
+    #[test]
+    fn a_folder_that_is_gone_stops_nothing_and_an_empty_one_stops_all() {
+        let mut folder = Folder::new();
+        fs::remove_dir_all(folder.0.path()).unwrap();
+        assert!(folder.reload().starts_with("b=b c=c !"));
+        fs::create_dir(folder.0.path()).unwrap();
+        assert_eq!(folder.1.reload(&BTreeMap::new()), []);
+        assert!(folder.1.accepted().is_empty());
+    }
+}

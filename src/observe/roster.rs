@@ -1,0 +1,20 @@
+//! What a process runs at this moment. It changes when the pipeline files are read again.
+
+use std::sync::Arc;
+
+use crate::model::status::PipelineStatus;
+
+#[derive(Debug, Clone, Default)]
+pub struct Roster {
+    pub pipelines: Vec<Arc<PipelineStatus>>,
+    /// The pipeline files whose present content was refused.
+    pub invalid_files: Vec<InvalidFile>,
+}
+
+/// A pipeline file that is not in effect. If it was valid before, its pipeline still runs with the old content.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct InvalidFile {
+    pub path: String,
+    /// One line for each violation.
+    pub errors: Vec<String>,
+}

@@ -1,0 +1,153 @@
+//! Pipeline files change while the process runs.
+
+use std::fs;
+use std::path::Path;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::support::mysql::Flavor;
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::target::{Answer, Target};
+use crate::support::{Bed, DEADLINE, Db, Event, eventually, heavy};
+
+const PIPELINE: &str = "
+apiVersion: tailpost/v1
+kind: Pipeline
+metadata: {name: <name>-NAME}
+spec:
+  source: {type: <type>, config: {<source>, outbox: {<outbox>}}}
+  processors: [{type: outbox, raw_payload: true}]
+  sinks: [{type: http, config: {id: target, url: 'URL'}}]
+";
+
+/// A process that runs a folder of pipelines. All read one MySQL outbox, and each sends to its own path of one target.
+struct Folder {
+    relay: Relay,
+    target: Target,
+    bed: Bed,
+}
+
+impl Folder {
+    fn new(bed: Bed) -> Self {
+        let relay = bed.relay("");
+        fs::remove_file(relay.pipeline_file()).unwrap();
+        fs::create_dir(relay.pipeline_file()).unwrap();
+        let target = Target::new(|_, _| Answer::Status(200));
+        Self { relay, target, bed }
+    }
+
+    fn write(&self, name: &str, path: &str) {
+        let url = format!("{}/{path}", self.target.url());
+        self.write_text(
+            name,
+            &self.bed.fill(PIPELINE).replace("NAME", name).replace("URL", &url),
+        );
+    }
+
+    /// Replaces the file in one step, as Kubernetes does.
+    fn write_text(&self, name: &str, text: &str) {
+        let new = self.relay.pipeline_file().join(".new");
+        fs::write(&new, text).unwrap();
+        fs::rename(&new, new.with_file_name(Path::new(name).with_extension("yaml"))).unwrap();
+    }
+
+    /// Waits until the pipelines have begun to read `starts` times in all, and `count` pipelines are ready.
+    fn wait_started(&mut self, starts: usize, count: usize) {
+        eventually(4 * DEADLINE, &format!("{starts} starts, {count} pipelines"), || {
+            self.relay.count_log(": streaming") >= starts
+                && self.relay.status()["pipelines"].as_array().unwrap().len() == count
+        });
+        self.relay.wait_ready();
+        assert_eq!(self.relay.count_log(": streaming"), starts);
+    }
+
+    /// Commits an event, waits until the target has got `total` requests, and returns the paths that got this event.
+    fn paths_of_event(&self, payload: &str, total: usize) -> Vec<String> {
+        self.bed.app().emit(&Event::of(payload));
+        let requests = self.target.wait(total);
+        let requests = requests.iter().filter(|request| request.text() == payload);
+        let mut paths: Vec<String> = requests.map(|request| request.path.clone()).collect();
+        paths.sort();
+        paths
+    }
+}
+
+#[test]
+fn only_the_pipelines_whose_files_changed_are_started_restarted_and_stopped() {
+    let mut folder = Folder::new(Bed::new(Db::Mysql));
+    folder.write("a", "a");
+    folder.write("b", "b");
+    folder.relay.expect_error("its change has no effect");
+    folder.relay.start_with(&["--watch"]);
+    folder.wait_started(2, 2);
+    assert_eq!(folder.paths_of_event("1", 2), ["/a", "/b"]);
+
+    folder.write("b", "new");
+    folder.wait_started(3, 2);
+    assert_eq!(folder.paths_of_event("2", 4), ["/a", "/new"]);
+
+    folder.write_text("a", "spec: {sinks: 7}");
+    folder.relay.wait_log("the pipeline file is invalid");
+    let invalid = &folder.relay.status()["invalid_files"][0];
+    assert!(invalid["errors"].to_string().contains("a.yaml:1:"), "{invalid}");
+    assert_eq!(folder.relay.metric("tailpost_invalid_pipeline_file", &[]), 1.0);
+    assert_eq!(folder.paths_of_event("3", 6), ["/a", "/new"]);
+
+    // The new pipeline also sends the three earlier events.
+    fs::remove_file(folder.relay.pipeline_file().join("b.yaml")).unwrap();
+    folder.write("a", "a");
+    folder.write("c", "c");
+    folder.wait_started(4, 2);
+    assert_eq!(folder.paths_of_event("4", 11), ["/a", "/c"]);
+    assert_eq!(folder.relay.status()["invalid_files"], Value::Array(Vec::new()));
+    folder.relay.stop();
+    assert_eq!(folder.target.wait(11).len(), 11, "nothing came twice");
+}
+
+#[test]
+fn sighup_reads_the_files_again_keeps_a_pause_and_starts_a_failed_pipeline() {
+    let mut folder = Folder::new(Bed::new(Db::Mysql));
+    let blocked = folder.relay.state_dir().join(format!("{}-b.json", folder.bed.name));
+    fs::create_dir_all(folder.relay.state_dir()).unwrap();
+    fs::write(&blocked, "no checkpoint").unwrap();
+    folder.write("a", "a");
+    folder.write("b", "b");
+    folder.relay.expect_error("pipeline failed");
+    folder.relay.start();
+    folder.relay.wait_log("pipeline failed");
+    folder.relay.wait_log(": streaming");
+    let (name, http) = (format!("{}-a", folder.bed.name), folder.relay.http());
+    assert_eq!(crate::support::cli::tailpost(["pause", &name, "--http", &http]).code, 0);
+
+    fs::remove_file(blocked).unwrap();
+    folder.write("a", "new");
+    folder.relay.signal(Signal::HUP);
+    assert_eq!(folder.paths_of_event("1", 1), ["/b"]);
+    assert_eq!(folder.relay.status()["pipelines"][0]["paused"], true);
+    assert_eq!(
+        crate::support::cli::tailpost(["resume", &name, "--http", &http]).code,
+        0
+    );
+    assert_eq!(folder.target.wait(2)[1].path, "/new");
+    folder.relay.stop();
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn one_of_a_hundred_files_changes_and_the_others_do_not_notice() {
+    let _alone = heavy();
+    let server = OwnServer::mysql(Flavor::Mysql, "--max-connections=500");
+    let mut folder = Folder::new(Bed::on(Db::Mysql, &server));
+    (0..100).for_each(|number| folder.write(&format!("p{number:02}"), &format!("p{number:02}")));
+    folder.relay.start_with(&["--watch"]);
+    folder.wait_started(100, 100);
+    assert_eq!(folder.paths_of_event("1", 100).len(), 100);
+    folder.write("p42", "new");
+    folder.wait_started(101, 100);
+    let paths = folder.paths_of_event("2", 200);
+    assert_eq!((paths.len(), paths[0].as_str()), (100, "/new"));
+    assert_eq!(folder.relay.count_log("pipeline stopped"), 1);
+    folder.relay.stop();
+}
