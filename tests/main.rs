@@ -58,6 +58,7 @@ mod kafka_rights;
 mod letter_notices;
 mod line_sinks;
 mod lock_postgres;
+mod logins;
 mod managed_services;
 mod masking;
 mod memory;

@@ -6,6 +6,8 @@ mod proxy;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder};
@@ -26,6 +28,24 @@ pub enum HttpClientError {
     Tls(#[from] TlsSetupError),
     #[error("cannot set up the HTTP client")]
     Client(#[from] reqwest::Error),
+}
+
+/// The characters that a value in a query or a form must have percent-encoded: all but the unreserved ones of RFC 3986.
+pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// Maximum number of bytes of an answer to read.
+const MAX_ANSWER: usize = 1 << 20;
+
+/// Reads an answer, and cuts it off after [`MAX_ANSWER`] bytes.
+pub(crate) async fn read_bounded(
+    mut answer: reqwest::Response,
+) -> Result<(reqwest::StatusCode, Bytes), reqwest::Error> {
+    let mut body = Vec::new();
+    while body.len() < MAX_ANSWER
+        && let Some(chunk) = answer.chunk().await?
+    {
+        body.extend_from_slice(&chunk);
+    }
+    Ok((answer.status(), Bytes::from(body)))
 }
 
 /// A builder for an HTTP client that trusts the system's root certificates.

@@ -6,6 +6,7 @@ pub mod http;
 pub mod kafka;
 pub(crate) mod nats;
 pub mod otlp;
+pub mod password;
 pub(crate) mod redis;
 pub mod schema_registry;
 pub mod tls;

@@ -50,14 +50,15 @@ pub use inputs::InputFiles;
 pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
-    Audit, AuditNames, AwsConfig, AwsService, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic, CloudEvents,
-    CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile, DeadLetterPlace,
-    DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File, Filter, FurtherSink, GtidStart,
-    HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka, KeyAs, Method, Mysql, MysqlStart, NatsBucket, NatsConfig,
-    NatsLogin, Notify, OnFenced, OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter,
-    PayloadAs, Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig,
-    RedisConfig, RedisEntry, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace,
-    SinkConfig, SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TopicRule, hash_tag,
+    Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic,
+    CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile,
+    DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File, Filter,
+    FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka, KafkaLogin, KeyAs, Method, Mysql,
+    MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced, OnMissing, OnNull, OnUpdate,
+    Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs, Pipeline, Postgres, Processor,
+    QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisTopology,
+    RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace, SinkConfig, SinkPayload, SourceConfig, Ssl,
+    SslMode, Start, StateTable, StatusSet, Stdout, TopicRule, hash_tag,
 };
 pub use reload::PipelineFiles;
 pub use route::{Rewrite, Route};

@@ -6,6 +6,7 @@
 mod audit;
 mod envelope;
 mod filter;
+mod login;
 mod mask;
 mod outbox;
 mod queue;
@@ -25,6 +26,7 @@ use secrecy::SecretString;
 
 pub use envelope::{ChangeTypes, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use filter::{Comparison, Condition, Demand, Filter, KeptTables, Literal, Test};
+pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use mask::{Mask, MaskAction, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{
     Columns, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate,
@@ -489,7 +491,7 @@ pub enum SslMode {
 }
 
 /// The TLS settings of a connection.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ssl {
     pub mode: SslMode,
     /// The file with trusted CA certificates. `None` uses the system's certificates.

@@ -70,6 +70,7 @@ pub(super) fn sink(topic: Option<&str>, key: Option<&str>) -> pipeline::Kafka {
         transactional_id: "tailpost-p".to_owned(),
         on_fenced: pipeline::OnFenced::StandBy,
         create_topics: None,
+        auth: None,
         client_conf: Vec::new(),
     }
 }

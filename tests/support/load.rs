@@ -37,7 +37,7 @@ struct Gate {
     raised: Condvar,
     taken: AtomicU64,
     committed: AtomicU64,
-    messages: u64,
+    messages: AtomicU64,
 }
 
 /// The messages that one connection wrote: the numbers `0..committed`. These include transactions whose COMMIT got no
@@ -62,7 +62,7 @@ impl Load {
             raised: Condvar::new(),
             taken: AtomicU64::new(0),
             committed: AtomicU64::new(0),
-            messages: plan.messages,
+            messages: AtomicU64::new(plan.messages),
         });
         let writers = (0..plan.connections).zip(doors.iter().cycle());
         let writers = writers.map(|(connection, door)| {
@@ -108,6 +108,15 @@ impl Load {
         self.gate.committed.load(Ordering::Relaxed)
     }
 
+    /// Ends the load after the messages that were allowed so far.
+    pub fn stop(self) -> Committed {
+        let allowed = self.gate.allowed.lock().unwrap();
+        self.gate.messages.fetch_min(*allowed, Ordering::Relaxed);
+        drop(allowed);
+        self.gate.raised.notify_all();
+        self.finish()
+    }
+
     /// Waits until the writers have finished.
     pub fn finish(self) -> Committed {
         let writers = self.writers.into_iter();
@@ -120,9 +129,12 @@ impl Gate {
     fn take(&self, wanted: u64) -> u64 {
         let mut allowed = self.allowed.lock().unwrap();
         loop {
-            let taken = self.taken.load(Ordering::Relaxed);
-            let now = wanted.min(allowed.min(self.messages) - taken);
-            if now > 0 || taken == self.messages {
+            let (taken, messages) = (
+                self.taken.load(Ordering::Relaxed),
+                self.messages.load(Ordering::Relaxed),
+            );
+            let now = wanted.min(allowed.min(messages) - taken);
+            if now > 0 || taken == messages {
                 self.taken.store(taken + now, Ordering::Relaxed);
                 return now;
             }

@@ -45,6 +45,7 @@ impl<'a> Positions<'a> {
             transactional_id: format!("{}-{pipeline}", self.topic),
             on_fenced: OnFenced::StandBy,
             create_topics: None,
+            auth: None,
             client_conf: Vec::new(),
         };
         let topic = CheckpointTopic {

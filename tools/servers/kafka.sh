@@ -3,6 +3,7 @@
 #
 # There are always four listeners on 127.0.0.1: plain, TLS (a client certificate is optional), SASL with TLS, and SASL without
 # TLS. SASL accepts SCRAM-SHA-512, SCRAM-SHA-256 and PLAIN. The user is kafka, the password kafka-pw.
+# With KAFKA_TOKENS=1, SASL without TLS accepts only OAUTHBEARER: see TokenCheck.java.
 
 kafka_name() { echo "$1"; }
 kafka_pid() { cat "$dir/pid"; }
@@ -74,7 +75,7 @@ kafka_run() {
 }
 
 kafka_start() {
-  local jars java label ready child
+  local jars java label ready child classes=
   jars=$(kafka_bin)
   command -v java >/dev/null || "$tools/setup.sh" kafka
   java=(java -XX:+UseSerialGC -Xshare:auto -cp "$jars/*" -Dorg.slf4j.simpleLogger.showDateTime=true
@@ -88,7 +89,12 @@ kafka_start() {
     [ "$(id -u)" != 0 ] || chown -R "$user" "$dir/data"
   fi
   [ ! -e "$dir/log" ] || mv "$dir/log" "$dir/log.before"
-  kafka_run -XX:SharedArchiveFile="$ready/classes.jsa"
+  if [ -n "$(option TOKENS)" ]; then
+    command -v javac >/dev/null || "$tools/setup.sh" package openjdk-17-jdk-headless
+    javac -J-XX:TieredStopAtLevel=1 -proc:none -cp "$jars/*" -d "$dir/classes" "$tools/servers/TokenCheck.java"
+    classes=:$dir/classes
+  fi
+  kafka_run -XX:SharedArchiveFile="$ready/classes.jsa" -cp "$jars/*$classes"
 }
 
 kafka_settings() {
@@ -142,6 +148,13 @@ listener.name.$l.scram-sha-256.sasl.jaas.config=$m.scram.ScramLoginModule requir
 listener.name.$l.plain.sasl.jaas.config=$m.plain.PlainLoginModule required user_kafka="kafka-pw";
 SETTINGS
   done
+  [ -z "$(option TOKENS)" ] || cat <<SETTINGS
+listener.name.sasl_plaintext.sasl.enabled.mechanisms=OAUTHBEARER
+listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config=$m.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="broker";
+listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class=TokenCheck
+# A connection must log in again before its token ends.
+listener.name.sasl_plaintext.oauthbearer.connections.max.reauth.ms=3600000
+SETTINGS
   option OPTS | tr -s ' ' '\n' # last, so that they override the settings above
 }
 

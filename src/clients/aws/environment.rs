@@ -119,7 +119,7 @@ impl CredentialRequests {
         }
         *request.timeout_mut() = Some(REQUEST);
         let origin = request.url().origin().ascii_serialization();
-        let answer = async { super::read(client.execute(request).await?).await };
+        let answer = async { http_client::read_bounded(client.execute(request).await?).await };
         let (status, body) = answer.await.map_err(reqwest::Error::without_url).inspect_err(|error| {
             self.last_failure.note(format!("{origin}: {}", error_chain(error)));
         })?;

@@ -1,22 +1,22 @@
 //! Signed requests to one AWS service.
 
 mod environment;
+mod search;
+pub(crate) mod tokens;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use reqsign_aws_v4::{Credential, DefaultCredentialProvider, IMDSv2RegionProvider, RequestSigner, SharedConfig};
-use reqsign_core::{Context, Signer};
+use reqsign_aws_v4::{Credential, RequestSigner};
+use reqsign_core::Signer;
 use reqwest::{Client, Url};
 
 use super::http as http_client;
 use crate::config::AwsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::error_text::error_chain;
-use environment::{CredentialRequests, LastFailure};
-
-/// Maximum number of bytes of an answer to read.
-const MAX_ANSWER: usize = 1 << 20;
+use environment::LastFailure;
+use search::{CredentialSearch, no_credentials};
 
 #[derive(Debug)]
 pub(crate) struct AwsClient {
@@ -48,21 +48,18 @@ impl AwsClient {
             .retry(reqwest::retry::never())
             .connect_timeout(config.connect_timeout);
         let http = builder.build().map_err(|error| unusable(error.into()))?;
-        let requests = CredentialRequests::new(http.clone()).map_err(|error| unusable(error.into()))?;
-        let last_failure = requests.last_failure();
-        let context = environment::context(requests);
-        let region = region(config, &context).await?;
-        let mut chain = DefaultCredentialProvider::builder();
-        if let Some(profile) = &config.profile {
-            // As with `aws --profile`, a named profile wins over the keys in the environment.
-            chain = chain.with_profile(profile).no_env();
-        }
+        let CredentialSearch {
+            region,
+            context,
+            sources,
+            last_failure,
+        } = CredentialSearch::new(&config.identity, http.clone()).await?;
         let endpoint = match config.endpoint.clone().or_else(|| environment::endpoint_of(service)) {
             Some(endpoint) => endpoint,
             None => default_endpoint(service, &region)?,
         };
         Ok(Self {
-            signer: Signer::new(context, chain.build(), RequestSigner::new(service, &region)),
+            signer: Signer::new(context, sources, RequestSigner::new(service, &region)),
             region,
             endpoint,
             http,
@@ -83,7 +80,7 @@ impl AwsClient {
     pub(crate) async fn post(&self, headers: &[(&str, &str)], body: Vec<u8>) -> Result<(u16, Bytes), AwsFailure> {
         let request = self.signed(headers, &body).await.map_err(AwsFailure::Unsent)?;
         let request = self.http.post(self.endpoint.clone()).headers(request.headers);
-        let answer = async { read(request.body(body).send().await?).await };
+        let answer = async { http_client::read_bounded(request.body(body).send().await?).await };
         let (status, body) = answer.await.map_err(|error| {
             let (origin, is_unsent) = (self.endpoint.origin().ascii_serialization(), error.is_connect());
             let why = error_chain(&error.without_url());
@@ -112,32 +109,9 @@ impl AwsClient {
         let (mut request, ()) = request.into_parts();
         match Box::pin(self.signer.sign(&mut request, None)).await {
             Ok(()) => Ok(request),
-            // A service that hands out credentials may be away for a moment, so this is no reason to stop.
-            Err(error) => Err(DeliveryError::unavailable(format!(
-                "found no valid AWS credentials ({}), expected them in the environment, a profile, a web identity \
-                 token, or the container's or instance's role: give tailpost one of these",
-                self.last_failure.take().unwrap_or_else(|| error.to_string())
-            ))),
+            Err(error) => Err(no_credentials(&self.last_failure, &error.to_string())),
         }
     }
-}
-
-async fn region(config: &AwsConfig, context: &Context) -> Result<String, DeliveryError> {
-    if let Some(region) = &config.region {
-        return Ok(region.clone());
-    }
-    let mut files = SharedConfig::new().with_imds(IMDSv2RegionProvider::new());
-    if let Some(profile) = &config.profile {
-        files = files.with_profile(profile);
-    }
-    let why = match Box::pin(files.resolve_region(context)).await {
-        Ok(Some(region)) => return Ok(region),
-        Ok(None) => String::new(),
-        Err(error) => format!(" ({error})"),
-    };
-    Err(DeliveryError::refused(format!(
-        "found no AWS region{why}, expected one in the sink, the environment or the profile: set `region` of the sink"
-    )))
 }
 
 fn default_endpoint(service: &str, region: &str) -> Result<Url, DeliveryError> {
@@ -147,15 +121,4 @@ fn default_endpoint(service: &str, region: &str) -> Result<Url, DeliveryError> {
     url.ok().filter(|_| is_plain).ok_or_else(|| {
         DeliveryError::refused("the AWS region is invalid: expected a name such as `eu-west-1`".to_owned())
     })
-}
-
-/// Reads an answer, and cuts it off after [`MAX_ANSWER`] bytes.
-async fn read(mut answer: reqwest::Response) -> Result<(http::StatusCode, Bytes), reqwest::Error> {
-    let mut body = Vec::new();
-    while body.len() < MAX_ANSWER
-        && let Some(chunk) = answer.chunk().await?
-    {
-        body.extend_from_slice(&chunk);
-    }
-    Ok((answer.status(), Bytes::from(body)))
 }

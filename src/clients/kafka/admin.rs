@@ -21,6 +21,7 @@ use crate::model::delivery::DeliveryError;
 
 use super::asking::Asking;
 use super::connection::client_config;
+use super::login::TokenClient;
 use super::metadata::{REQUEST, first_broker, lists, unavailable};
 use super::obstacle::LookupError;
 use super::service::KafkaService;
@@ -30,7 +31,7 @@ const KEPT: Duration = Duration::from_secs(10);
 
 /// A client that reads topic settings and creates topics, over its own connections.
 pub(crate) struct Admin {
-    pub(crate) client: AdminClient<DefaultClientContext>,
+    pub(crate) client: TokenClient<AdminClient<DefaultClientContext>>,
     asking: Asking,
 }
 
@@ -41,7 +42,7 @@ impl Admin {
     /// When librdkafka rejects `client_conf`.
     pub(crate) fn new(kafka: &config::Kafka) -> KafkaResult<Self> {
         Ok(Self {
-            client: AdminClient::from_config(&client_config(kafka))?,
+            client: TokenClient::new(AdminClient::from_config(&client_config(kafka))?, kafka),
             asking: Asking::new(&kafka.brokers),
         })
     }

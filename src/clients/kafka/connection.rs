@@ -4,8 +4,10 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use secrecy::ExposeSecret;
 
+use crate::clients::kafka::login;
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
+use crate::model::delivery::DeliveryErrorKind;
 
 /// Builds the settings that all clients of this cluster share.
 pub(crate) fn client_config(kafka: &config::Kafka) -> ClientConfig {
@@ -17,6 +19,11 @@ pub(crate) fn client_config(kafka: &config::Kafka) -> ClientConfig {
         // With the default of 10 s, the client would be slow to notice that a broker is back.
         .set("reconnect.backoff.max.ms", "2000")
         .set_log_level(RDKafkaLogLevel::Warning);
+    if kafka.auth.is_some() {
+        client
+            .set("security.protocol", "SASL_SSL")
+            .set("sasl.mechanism", "OAUTHBEARER");
+    }
     for (name, value) in &kafka.client_conf {
         client.set(name, value.expose_secret());
     }
@@ -41,7 +48,14 @@ impl Trouble {
             .any(|cause| reason.contains(cause));
         let remedy = match error.rdkafka_error_code()? {
             RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed if !broke => {
-                KafkaService::of_addresses(brokers).login_remedy()
+                match login::failure(brokers) {
+                    Some(error) if error.kind == DeliveryErrorKind::Refused => return Some(Self::Refused(error.text)),
+                    _ if login::may_have_expired(brokers) => return Some(Self::Unreachable),
+                    _ if login::is_used_for(brokers) => {
+                        "check the sink's `auth`, and that the brokers trust its issuer and know its identity"
+                    }
+                    _ => KafkaService::of_addresses(brokers).login_remedy(),
+                }
             }
             // Only certificate errors count as a refusal. Other TLS failures also happen while a broker restarts.
             RDKafkaErrorCode::SSL if reason.contains("certificate") => {
@@ -60,6 +74,10 @@ impl Trouble {
 
 /// The error text that is shown while no broker answers.
 pub(crate) fn no_answer(brokers: &str) -> String {
+    // A client without a token does not connect.
+    if let Some(error) = login::failure(brokers) {
+        return error.text;
+    }
     format!(
         "no Kafka broker answers at {brokers}, expected at least one: start the brokers, or check `brokers` in the \
          pipeline file"

@@ -22,6 +22,8 @@ pub struct MysqlDsn {
     pub user: String,
     /// `None` if the account has no password.
     pub password: Option<SecretString>,
+    /// The key `auth` beside the DSN.
+    pub auth: Option<crate::config::PasswordSource>,
     /// The servers to try; never empty. Several servers replicate from one another, and the first writable server is
     /// used.
     pub hosts: Vec<MysqlHost>,
@@ -315,6 +317,7 @@ impl MysqlDsnBuilder {
             Some(user) if self.errors.is_empty() => Ok(MysqlDsn {
                 user,
                 password: self.password,
+                auth: None,
                 hosts: hosts(self.hosts, self.ports, self.socket),
                 database: self.database,
                 connect_timeout: self.connect_timeout,

@@ -24,6 +24,8 @@ pub struct PostgresDsn {
     pub ssl: Ssl,
     /// `target_session_attrs=prefer-standby`, which `config` cannot hold.
     pub prefers_standby: bool,
+    /// The key `auth` beside the DSN.
+    pub auth: Option<crate::config::PasswordSource>,
 }
 
 const OPTIONS: [&str; 24] = [
@@ -428,6 +430,7 @@ impl PostgresDsnBuilder {
             config: self.config,
             ssl,
             prefers_standby: self.prefers_standby,
+            auth: None,
         })
     }
 }

@@ -11,6 +11,7 @@ mod errors;
 mod facts;
 mod filter;
 mod http_client;
+mod login;
 mod mask;
 mod order;
 mod outbox;

@@ -139,12 +139,9 @@ pub struct AwsConfig {
     pub service: AwsService,
     /// The 12-digit account that owns the queues or topics. Always set for SNS.
     pub account: Option<String>,
-    /// `None` takes the region from the environment or the profile.
-    pub region: Option<String>,
+    pub identity: super::AwsIdentity,
     /// `None` takes the endpoint from the environment, or uses the region's.
     pub endpoint: Option<Url>,
-    /// The profile in the AWS configuration files; `None` for the default.
-    pub profile: Option<String>,
     pub tls: Ssl,
     pub connect_timeout: Duration,
     /// The size limit for one message with its attributes, and for all messages of a request.

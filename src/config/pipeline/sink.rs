@@ -171,6 +171,8 @@ pub struct Kafka {
     pub on_fenced: OnFenced,
     /// How tailpost creates missing topics. `None` leaves this to the broker's own settings.
     pub create_topics: Option<CreateTopics>,
+    /// The login with tokens. Any other login is in `client_conf`.
+    pub auth: Option<super::KafkaLogin>,
     /// Extra librdkafka properties, in the order of the file. No property overlaps with a tailpost option. Values can
     /// be secrets.
     pub client_conf: Vec<(String, SecretString)>,

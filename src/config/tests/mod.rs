@@ -8,6 +8,7 @@ mod expansion;
 mod files;
 mod filter;
 mod idempotency;
+mod logins;
 mod mask;
 mod mysql;
 mod outbox;

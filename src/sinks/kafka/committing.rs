@@ -88,13 +88,13 @@ impl Call {
 
     fn make(self, producer: &Producer, timeout: Duration) -> Result<(), TransactionError> {
         match self {
-            Self::Init => transaction::init(producer, timeout),
+            Self::Init => transaction::init(&**producer, timeout),
             Self::Commit { .. } => {
                 // Flush and check `unwritten` first: librdkafka would commit records that it only assumes were
                 // delivered.
-                transaction::flush(producer, timeout)?;
+                transaction::flush(&**producer, timeout)?;
                 match producer.context().unwritten.load(Ordering::Acquire) {
-                    false => transaction::commit(producer, timeout),
+                    false => transaction::commit(&**producer, timeout),
                     true => Err(TransactionError {
                         kind: TransactionErrorKind::Abortable,
                         code: RDKafkaErrorCode::Inconsistent,
@@ -171,7 +171,7 @@ impl Transactions {
         let cause = match code {
             // A failed transaction accepts no more records. Trying to begin a new transaction returns the cause of the
             // failure.
-            Some(RDKafkaErrorCode::State | RDKafkaErrorCode::Fatal) => transaction::begin(&**producer).err(),
+            Some(RDKafkaErrorCode::State | RDKafkaErrorCode::Fatal) => transaction::begin(&***producer).err(),
             _ => None,
         };
         let cause = cause.unwrap_or_else(|| error.into());
@@ -217,7 +217,7 @@ impl Transactions {
             if known.is_ok() && is_reported {
                 context.report(None);
             }
-            known.and_then(|()| transaction::begin(&*producer))
+            known.and_then(|()| transaction::begin(&**producer))
         });
         self.under_way = Some(UnderWay { call, task });
     }
@@ -277,7 +277,7 @@ impl Transactions {
         }
         let producer = Arc::clone(producer);
         let aborted = tokio::task::spawn_blocking(move || {
-            transaction::abort(&*producer, deadline.saturating_duration_since(Instant::now()))
+            transaction::abort(&**producer, deadline.saturating_duration_since(Instant::now()))
         });
         match aborted.await {
             Ok(Ok(())) => {}

@@ -8,6 +8,7 @@ use rdkafka::producer::{BaseProducer, Producer as _};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::clients::kafka::login::TokenClient;
 use crate::config;
 use crate::model::acks::Acks;
 use crate::model::status::PipelineStatus;
@@ -26,7 +27,7 @@ const PROBE: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// The Kafka producer. [`Reports`] polls its delivery reports.
-pub(super) type Producer = BaseProducer<SinkContext>;
+pub(super) type Producer = TokenClient<BaseProducer<SinkContext>>;
 
 /// A producer that is shared with the threads that make blocking calls to the brokers.
 pub(super) type SharedProducer = Arc<Producer>;
@@ -55,10 +56,10 @@ impl ProducerSettings {
             self.transactional,
             self.names_partitions,
         );
-        let producer: Producer = producer_config(&self.config, self.max_events, batch_size, self.transactional)
+        let producer = producer_config(&self.config, self.max_events, batch_size, self.transactional)
             .create_with_context(context)
             .map_err(|error| client_error(&error, &self.config))?;
-        let producer = Arc::new(producer);
+        let producer: SharedProducer = Arc::new(TokenClient::new(producer, &self.config));
         let reports = Reports::of(&producer).map_err(|error| KafkaSinkError::Client {
             reason: error.to_string(),
         })?;

@@ -11,6 +11,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::metadata::{Metadata, MetadataBroker};
 use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerContext};
 
+use crate::clients::kafka::login::TokenClient;
 use crate::config;
 
 use super::error::client_error;
@@ -58,6 +59,7 @@ pub(super) fn metadata(kafka: &config::Kafka, patience: Duration) -> Result<Meta
     let client: BaseProducer<_> = client_config(kafka)
         .create_with_context(watch)
         .map_err(|error| client_error(&error, kafka).to_string())?;
+    let client = TokenClient::new(client, kafka);
     let reports = Queue::main(client.client());
     let (deadline, mut limit) = (Instant::now() + patience, FIRST_ATTEMPT);
     while !limit.is_zero() {

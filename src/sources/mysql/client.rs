@@ -30,6 +30,7 @@ use x509_cert::der::Decode;
 use x509_cert::der::asn1::{AnyRef, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
+use crate::clients::password::{self, PasswordError};
 use crate::clients::tls::is_tls_verdict;
 use crate::config::{MysqlDsn, MysqlHost, SslMode};
 use crate::sources::transport::Transport;
@@ -41,6 +42,7 @@ use super::packet::{
 };
 use super::server::plain_version;
 
+const ACCESS_DENIED: u16 = 1045;
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one SQL statement. All of tailpost's statements are small.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,14 +84,20 @@ impl MysqlClient {
     pub(super) async fn connect(dsn: &MysqlDsn, host: &MysqlHost, tls: &Arc<ClientConfig>) -> Result<Self, MysqlError> {
         let given = dsn.connect_timeout.filter(|limit| !limit.is_zero());
         let limit = given.unwrap_or(DEFAULT_CONNECT_TIMEOUT);
-        timeout(limit, Self::connect_unbounded(dsn, host, tls))
-            .await
-            .unwrap_or_else(|_| {
-                Err(MysqlError::ConnectTimeout {
-                    address: host.to_string(),
-                    timeout: limit,
-                })
-            })
+        let dsn = password::for_mysql(dsn, host).await?;
+        match (
+            timeout(limit, Self::connect_unbounded(&dsn, host, tls)).await,
+            &dsn.auth,
+        ) {
+            (Ok(Err(MysqlError::Server { source, .. })), Some(auth)) if source.code == ACCESS_DENIED => {
+                Err(PasswordError::refused(auth, &source.message).into())
+            }
+            (Ok(result), _) => result,
+            (Err(_), _) => Err(MysqlError::ConnectTimeout {
+                address: host.to_string(),
+                timeout: limit,
+            }),
+        }
     }
 
     async fn connect_unbounded(dsn: &MysqlDsn, host: &MysqlHost, tls: &Arc<ClientConfig>) -> Result<Self, MysqlError> {

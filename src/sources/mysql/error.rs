@@ -45,6 +45,8 @@ pub enum MysqlError {
     AuthenticationMethod { method: String },
     #[error("cannot authenticate to the server: {reason}; check the password")]
     Authentication { reason: String },
+    #[error(transparent)]
+    Password(#[from] crate::clients::password::PasswordError),
     #[error("cannot {action}")]
     Server {
         action: &'static str,
@@ -350,6 +352,7 @@ impl MysqlError {
                 Recovery::Halt
             }
             Self::ConnectTimeout { .. }
+            | Self::Password(_)
             | Self::ReadOnly
             | Self::OtherNode { .. }
             | Self::NoServer { .. }

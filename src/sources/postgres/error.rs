@@ -45,8 +45,10 @@ pub enum PostgresError {
          pg_hba.conf"
     )]
     AuthenticationMethod { method: &'static str },
-    #[error("the server asks for a password and the DSN has none: add one to the DSN")]
+    #[error("the server asks for a password and the DSN has none: add one to the DSN, or set `auth`")]
     PasswordMissing,
+    #[error(transparent)]
+    Password(#[from] crate::clients::password::PasswordError),
     #[error("the DSN sets channel_binding=require, but channel binding is not possible on this connection: {reason}")]
     ChannelBinding { reason: &'static str },
     #[error("SCRAM authentication with PostgreSQL failed")]
@@ -326,6 +328,7 @@ impl PostgresError {
             Self::ConnectTimeout { .. }
             | Self::Connect { .. }
             | Self::NoProcess
+            | Self::Password(_)
             | Self::Io { .. }
             | Self::Closed
             | Self::ShuttingDown

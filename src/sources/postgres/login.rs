@@ -18,6 +18,7 @@ use super::endpoint::{PostgresEndpoint, open, with_fallback};
 use super::error::PostgresError;
 use super::pooler;
 use super::scram::{Binding, PLAIN_MECHANISM, PLUS_MECHANISM, ScramError, ScramExchange};
+use crate::clients::password::{self, PasswordError};
 use crate::clients::tls::{is_tls_verdict, server_end_point};
 use crate::config::PostgresDsn;
 use crate::sources::transport::Transport;
@@ -62,13 +63,21 @@ pub(super) async fn connect(
     tls: &Arc<ClientConfig>,
     kind: ConnectionKind,
 ) -> Result<Backend, PostgresError> {
+    let with_password = password::for_postgres(dsn, &endpoint.host, endpoint.port).await?;
+    let dsn = &*with_password;
     let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
     let limit = given.copied().unwrap_or(DEFAULT_CONNECT_TIMEOUT);
     let connecting = with_fallback(dsn, |mode| async move {
         let mut backend = Backend::new(open(dsn, endpoint, tls, mode).await?);
-        match log_in(&mut backend, dsn, kind).await {
-            Ok(()) => Ok(backend),
-            Err(error) => Err(with_address(error, endpoint.address(), kind)),
+        match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
+            (Ok(()), _) => Ok(backend),
+            // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
+            (Err(PostgresError::Server { source, .. }), Some(auth))
+                if source.code == "28P01" || source.message.contains("PAM") =>
+            {
+                Err(PasswordError::refused(auth, &source.message).into())
+            }
+            (Err(error), _) => Err(with_address(error, endpoint.address(), kind)),
         }
     });
     timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| {

@@ -18,6 +18,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DeadLetterId, ListedDeadLetter, Replay, StoredDeadLetter};
 use crate::clients::kafka::connection::{client_config, no_answer};
+use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::client_reason;
 use crate::config::pipeline::{HeaderNames, HeadersAs, Processor};
 use crate::config::{self, Pipeline};
@@ -305,7 +306,7 @@ impl ClientContext for QuietTopicContext {
 
 impl ConsumerContext for QuietTopicContext {}
 
-fn consumer(kafka: &config::Kafka) -> Result<BaseConsumer<QuietTopicContext>, DeadLetterTopicError> {
+fn consumer(kafka: &config::Kafka) -> Result<TokenClient<BaseConsumer<QuietTopicContext>>, DeadLetterTopicError> {
     let mut settings = client_config(kafka);
     settings
         // librdkafka needs a group id to assign partitions. Nothing joins this group or commits offsets to it.
@@ -315,6 +316,7 @@ fn consumer(kafka: &config::Kafka) -> Result<BaseConsumer<QuietTopicContext>, De
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "earliest");
     let made = settings.create_with_context(QuietTopicContext);
+    let made = made.map(|consumer| TokenClient::new(consumer, kafka));
     made.map_err(|error| DeadLetterTopicError::Client {
         reason: client_reason(&error, kafka),
     })

@@ -5,6 +5,7 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, Row, Ss
 use secrecy::ExposeSecret;
 
 use super::{Shelf, StateServer};
+use crate::clients::password::{self, PasswordError};
 use crate::clients::tls;
 use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode, StateTable};
 use crate::model::delivery::DeliveryError;
@@ -12,6 +13,7 @@ use crate::model::delivery::DeliveryError;
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
                        ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+const ACCESS_DENIED: u16 = 1045;
 const NO_SUCH_TABLE: u16 = 1146;
 
 #[derive(Debug)]
@@ -28,16 +30,21 @@ impl MysqlState {
         let mut last =
             DeliveryError::unavailable("each server is read-only, expected a primary: correct `dsn`".to_owned());
         for host in &dsn.hosts {
-            match writable(dsn, host).await {
-                Ok(Some(connection)) => {
+            let with_password = password::for_mysql(dsn, host).await;
+            let with_password = with_password.map_err(|error| DeliveryError::unavailable(error.to_string()))?;
+            match (writable(&with_password, host).await, &dsn.auth) {
+                (Ok(Some(connection)), _) => {
                     return Ok(Self {
                         connection,
                         table: table.quoted('`'),
                         pipeline: pipeline.to_owned(),
                     });
                 }
-                Ok(None) => {}
-                Err(error) => last = failure(error),
+                (Ok(None), _) => {}
+                (Err(Error::Server(answer)), Some(auth)) if answer.code == ACCESS_DENIED => {
+                    last = DeliveryError::unavailable(PasswordError::refused(auth, &answer.message).to_string());
+                }
+                (Err(error), _) => last = failure(error),
             }
         }
         Err(last)
@@ -133,6 +140,8 @@ async fn writable(dsn: &MysqlDsn, host: &MysqlHost) -> Result<Option<Conn>, Erro
         .pass(dsn.password.as_ref().map(ExposeSecret::expose_secret))
         .db_name(dsn.database.as_ref())
         .prefer_socket(false)
+        // Tokens go in clear text, so only to a verified server.
+        .enable_cleartext_plugin(matches!(dsn.ssl.mode, SslMode::VerifyCa | SslMode::VerifyFull))
         // A save that writes the same document again must still count its row.
         .client_found_rows(true)
         .init(vec!["SET autocommit = 1"]);
@@ -192,7 +201,7 @@ fn failure(error: Error) -> DeliveryError {
     };
     let message = error.message;
     match error.code {
-        1045 | 1049 => DeliveryError::refused(format!("{message}, expected a login: correct `dsn`")),
+        ACCESS_DENIED | 1049 => DeliveryError::refused(format!("{message}, expected a login: correct `dsn`")),
         1044 | 1142 | 1143 => DeliveryError::refused(format!(
             "{message}, expected the rights for the table: grant the user CREATE, SELECT, INSERT, UPDATE and DELETE on it"
         )),

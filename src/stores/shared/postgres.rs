@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio_postgres::config::TargetSessionAttrs;
+use tokio_postgres::config::{Host, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Row};
@@ -10,6 +10,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Shelf, StateServer};
+use crate::clients::password::{self, PasswordError};
 use crate::clients::tls;
 use crate::config::{PostgresDsn, StateTable};
 use crate::model::delivery::DeliveryError;
@@ -36,13 +37,24 @@ impl PostgresState {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
         let tls =
             tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        let mut config = dsn.config.clone();
+        // A token for RDS is for one server, which is then the only one.
+        let host = dsn.config.get_hosts().first().cloned();
+        let host = host.unwrap_or_else(|| Host::Tcp("localhost".to_owned()));
+        let port = dsn.config.get_ports().first().copied().unwrap_or(5432);
+        let with_password = password::for_postgres(dsn, &host, port).await;
+        let with_password = with_password.map_err(|error| DeliveryError::unavailable(error.to_string()))?;
+        let mut config = with_password.config.clone();
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             config.host_path("/var/run/postgresql");
         }
         let connected = config.connect(MakeRustlsConnect::new(Arc::unwrap_or_clone(tls))).await;
-        let (client, connection) = connected.map_err(failure)?;
+        let (client, connection) = connected.map_err(|error| match (error.as_db_error(), &dsn.auth) {
+            (Some(answer), Some(auth)) if answer.code().code().starts_with("28") => {
+                DeliveryError::unavailable(PasswordError::refused(auth, answer.message()).to_string())
+            }
+            _ => failure(error),
+        })?;
         let state = Self {
             client,
             _connection: AbortOnDropHandle::new(tokio::spawn(connection)),

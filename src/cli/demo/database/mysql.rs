@@ -188,6 +188,7 @@ pub(super) fn dsn(socket: &Path) -> MysqlDsn {
     MysqlDsn {
         user: USER.to_owned(),
         password: None,
+        auth: None,
         hosts: vec![MysqlHost::Socket(socket.to_owned())],
         database: None,
         connect_timeout: None,

@@ -6,8 +6,9 @@ use reqwest::Url;
 
 use super::queue::{self, RequestSizes};
 use crate::config::file::http_client::{base_url, tls};
-use crate::config::key::{Key, Section, ValueType, checked, filled, fixed, keys, like, size};
-use crate::config::pipeline::{AwsConfig, AwsService, QueueTarget, SinkConfig, Ssl};
+use crate::config::file::login::aws_identity;
+use crate::config::key::{Key, Section, ValueType, checked, fixed, keys, like, size};
+use crate::config::pipeline::{AwsConfig, AwsIdentity, AwsService, QueueTarget, SinkConfig, Ssl};
 
 const SIZES: RequestSizes = RequestSizes {
     batch: 10,
@@ -19,10 +20,7 @@ keys! {
     struct AwsKeys(service: AwsService, account: Section<Option<String>>, largest: &'static str) -> AwsConfig {
         service: AwsService = fixed(service),
         account: Option<String> = account,
-        /// The AWS region.
-        region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
-        /// The profile in the AWS configuration files. See [credentials](queues.md#aws-credentials).
-        profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
+        identity: AwsIdentity = aws_identity(),
         /// The service's URL, for a VPC endpoint or a compatible server.
         endpoint: Option<Url> = base_url("an http or https URL", "the URL contains credentials: remove them")
             .optional()
@@ -61,13 +59,4 @@ fn account() -> ValueType<String> {
         "an account id of 12 digits, in quotes",
         |id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_digit()),
     )
-}
-
-fn region() -> ValueType<String> {
-    checked(like("text", "^[a-z0-9-]+$"), "a region such as `eu-west-1`", |name| {
-        !name.is_empty()
-            && name
-                .bytes()
-                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-    })
 }

@@ -125,18 +125,12 @@ fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<V
         })
         .collect();
     match missing_mechanism(&properties).zip(mechanism_field) {
-        Some((mechanism, field)) => Err(reader.refuse(
-            &field,
-            format!(
-                "this build does not support the SASL mechanism {mechanism}: expected PLAIN, SCRAM-SHA-256 or \
-                 SCRAM-SHA-512"
-            ),
-        )),
+        Some((message, field)) => Err(reader.refuse(&field, message)),
         None => properties.into_iter().collect(),
     }
 }
 
-/// Returns the configured SASL mechanism if this build does not support it.
+/// Returns the message for a SASL mechanism that `client_conf` cannot set up.
 fn missing_mechanism(properties: &[Read<(String, SecretString)>]) -> Option<&'static str> {
     let value = |wanted: &str| {
         let (_, value) = properties.iter().flatten().find(|(name, _)| name == wanted)?;
@@ -144,9 +138,15 @@ fn missing_mechanism(properties: &[Read<(String, SecretString)>]) -> Option<&'st
     };
     value("security.protocol").filter(|protocol| protocol.starts_with("SASL"))?;
     match value("sasl.mechanism").or_else(|| value("sasl.mechanisms"))?.as_str() {
-        "GSSAPI" => Some("GSSAPI"),
+        "GSSAPI" if !cfg!(feature = "gssapi") => Some(
+            "this build does not support the SASL mechanism GSSAPI: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or a \
+             build with the feature `gssapi`",
+        ),
         // OAUTHBEARER does work with unsigned tokens, because librdkafka creates those itself.
-        "OAUTHBEARER" if value("enable.sasl.oauthbearer.unsecure.jwt").is_none() => Some("OAUTHBEARER"),
+        "OAUTHBEARER" if value("enable.sasl.oauthbearer.unsecure.jwt").is_none() => Some(
+            "the SASL mechanism OAUTHBEARER needs the sink's key `auth` instead: expected PLAIN, SCRAM-SHA-256 or \
+             SCRAM-SHA-512 here",
+        ),
         _ => None,
     }
 }

@@ -1,13 +1,14 @@
 //! The keys of a sink of type `kafka`.
 
-use secrecy::SecretString;
+use secrecy::{ExposeSecret, SecretString};
 
 use super::client_conf::client_conf;
 use crate::config::error::FileProblem;
 use crate::config::file::ignored;
+use crate::config::file::login::kafka_login;
 use crate::config::file::template::{change_topic, record_topic};
 use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
-use crate::config::pipeline::{CreateTopics, Envelope, Kafka, OnFenced, SinkConfig, SinkPayload};
+use crate::config::pipeline::{CreateTopics, Envelope, Kafka, KafkaLogin, OnFenced, SinkConfig, SinkPayload};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::template::Template;
 
@@ -23,6 +24,7 @@ keys! {
         /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
         /// whether a topic is created.
         create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().build()).optional(),
+        auth: Option<KafkaLogin> = kafka_login(),
         /// Additional librdkafka properties, such as `security.protocol`. A property that conflicts with a setting of
         /// tailpost is refused, and the error names both.
         client_conf: Vec<(String, SecretString)> = client_conf().or_empty(),
@@ -62,9 +64,22 @@ pub(super) fn section() -> Section<SinkConfig> {
             facts.transaction_keys.extend(keys.transactional_id.at().cloned());
             facts.transaction_keys.extend(keys.on_fenced.at().cloned());
         })
+        .check(check_one_login)
         .build()
         .also([encoding, ignored("send_timeout_secs")])
         .map(SinkConfig::Kafka)
+}
+
+/// Rejects `auth` if `client_conf` asks for another login, or for none.
+fn check_one_login(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut KafkaKeys) {
+    let clashes = |(name, value): &&(String, SecretString)| match name.as_str() {
+        "security.protocol" => !value.expose_secret().to_ascii_uppercase().starts_with("SASL"),
+        name => name.contains("sasl."),
+    };
+    if let Some((name, _)) = keys.client_conf.value.iter().flatten().find(clashes) {
+        let message = format!("clashes with `{name}` in `client_conf`: remove that property");
+        keys.auth.allow_if(false, reader, &message);
+    }
 }
 
 /// Kafka accepts any text as a transactional id, but our limits leave room for a suffix and keep the broker's log lines

@@ -6,7 +6,7 @@ use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
-    Key, Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
+    Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
 };
 use crate::config::pattern::NamePattern;
 use crate::config::pipeline::{GtidStart, Mysql, MysqlStart, OnUpdate, SourceConfig, StateTable};
@@ -50,8 +50,8 @@ keys! {
     }
 }
 
-pub(in crate::config::file) fn dsn() -> Key<MysqlDsn> {
-    super::dsn(DSN, MysqlDsn::parse)
+pub(in crate::config::file) fn dsn() -> Section<MysqlDsn> {
+    crate::config::file::login::with_mysql_auth(super::dsn(DSN, MysqlDsn::parse))
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";

@@ -4,7 +4,7 @@ use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    Key, Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
+    Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
 };
 use crate::config::pattern::{NamePattern, PrefixPattern};
 use crate::config::pipeline::{OnUpdate, OutboxSelection, Postgres, SourceConfig, Start, StateTable};
@@ -54,8 +54,8 @@ keys! {
     }
 }
 
-pub(in crate::config::file) fn dsn() -> Key<PostgresDsn> {
-    super::dsn(DSN, PostgresDsn::parse)
+pub(in crate::config::file) fn dsn() -> Section<PostgresDsn> {
+    crate::config::file::login::with_postgres_auth(super::dsn(DSN, PostgresDsn::parse))
 }
 
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";

@@ -1,6 +1,6 @@
 //! The requests of SNS, which takes forms and answers in XML.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -8,8 +8,7 @@ use super::BatchAnswer;
 use super::entry::AwsEntry;
 use super::errors::{AwsError, CallError};
 use crate::clients::aws::AwsClient;
-
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+use crate::clients::http::RESERVED;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -57,7 +56,7 @@ impl SnsForm {
 
     fn add(&mut self, name: &str, value: &str) {
         self.0.extend(["&", name, "="]);
-        self.0.extend(utf8_percent_encode(value, ENCODED));
+        self.0.extend(utf8_percent_encode(value, RESERVED));
     }
 }
 

@@ -11,6 +11,7 @@ use rdkafka::bindings;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
 
+use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::queue::Queue;
 
 /// The result of one poll.
@@ -36,12 +37,12 @@ pub(super) struct PolledRecord {
 pub(super) struct PolledConsumer<C: ConsumerContext + 'static> {
     // Declared first, so that the queue is dropped before its consumer.
     queue: Queue,
-    consumer: BaseConsumer<C>,
+    consumer: TokenClient<BaseConsumer<C>>,
 }
 
 impl<C: ConsumerContext + 'static> PolledConsumer<C> {
     /// Returns `None` if the consumer has no group, without which it cannot be assigned partitions.
-    pub(super) fn new(consumer: BaseConsumer<C>) -> Option<Self> {
+    pub(super) fn new(consumer: TokenClient<BaseConsumer<C>>) -> Option<Self> {
         let queue = Queue::of_consumer(consumer.client())?;
         Some(Self { queue, consumer })
     }

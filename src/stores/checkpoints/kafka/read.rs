@@ -20,6 +20,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use crate::clients::kafka::connection::{client_config, no_answer};
+use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
@@ -107,7 +108,7 @@ fn consumer(kafka: &config::Kafka, isolation: &str) -> Result<CheckpointConsumer
         .map_err(|error| KafkaStoreError::Client {
             reason: client_reason(&error, kafka),
         })?;
-    CheckpointConsumer::new(made).ok_or_else(|| KafkaStoreError::Client {
+    CheckpointConsumer::new(TokenClient::new(made, kafka)).ok_or_else(|| KafkaStoreError::Client {
         reason: "the consumer has no group id".to_owned(),
     })
 }

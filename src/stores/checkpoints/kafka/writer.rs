@@ -14,6 +14,7 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config, no_answer};
+use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
 use crate::clients::kafka::replicas::shortage_of;
 use crate::clients::kafka::transaction::{
@@ -36,7 +37,7 @@ const SAVE: &str = "save checkpoint";
 
 /// Writes checkpoints in transactions. All its calls block.
 pub(super) struct PositionWriter {
-    producer: ThreadedProducer<CheckpointContext>,
+    producer: TokenClient<ThreadedProducer<CheckpointContext>>,
     kafka: config::Kafka,
     topic: String,
     transactional_id: String,
@@ -99,7 +100,7 @@ impl PositionWriter {
                 reason: client_reason(&error, kafka),
             })?;
         let writer = Self {
-            producer,
+            producer: TokenClient::new(producer, kafka),
             kafka: kafka.clone(),
             topic: topic.to_owned(),
             transactional_id: transactional_id.to_owned(),
@@ -120,7 +121,7 @@ impl PositionWriter {
     /// When the checkpoint was not saved or the outcome is unknown. The next save settles the transaction.
     pub(super) fn save(&mut self, record: &PositionRecord) -> Result<(), KafkaStoreError> {
         self.settle()?;
-        begin(&self.producer).map_err(|error| self.failure(SAVE, error))?;
+        begin(&*self.producer).map_err(|error| self.failure(SAVE, error))?;
         self.pending = Some(PendingWrite::Commit);
         let message = BaseRecord::to(&self.topic)
             .partition(PARTITION)

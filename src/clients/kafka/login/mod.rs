@@ -1,0 +1,261 @@
+//! Keeps Kafka clients supplied with tokens for SASL `OAUTHBEARER`.
+//!
+//! librdkafka asks for a token only while a client is polled, and a client that waits for metadata is not. So one thread
+//! for each login fetches the tokens ahead of time, and hands them to all clients with that login.
+
+mod native;
+mod oauth;
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant, SystemTime};
+
+use rdkafka::admin::AdminClient;
+use rdkafka::bindings::rd_kafka_t;
+use rdkafka::client::ClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::producer::{BaseProducer, Producer, ProducerContext, ThreadedProducer};
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::clients::aws;
+use crate::config::{self, KafkaLogin};
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use native::{KafkaToken, NativeClient};
+
+const FIRST_WAIT: Duration = Duration::from_millis(250);
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// For how long after an expired token was replaced a broker's refusal may still be about that token.
+const LATE_REFUSAL: Duration = Duration::from_secs(30);
+
+static FEEDS: Mutex<Vec<Weak<TokenFeed>>> = Mutex::new(Vec::new());
+
+/// A client of the `rdkafka` crate.
+pub(crate) trait HasNativeClient {
+    fn native(&self) -> *mut rd_kafka_t;
+}
+
+impl<C: ProducerContext> HasNativeClient for BaseProducer<C> {
+    fn native(&self) -> *mut rd_kafka_t {
+        self.client().native_ptr()
+    }
+}
+
+impl<C: ProducerContext + 'static> HasNativeClient for ThreadedProducer<C> {
+    fn native(&self) -> *mut rd_kafka_t {
+        self.client().native_ptr()
+    }
+}
+
+impl<C: ConsumerContext> HasNativeClient for BaseConsumer<C> {
+    fn native(&self) -> *mut rd_kafka_t {
+        self.client().native_ptr()
+    }
+}
+
+impl<C: ClientContext> HasNativeClient for AdminClient<C> {
+    fn native(&self) -> *mut rd_kafka_t {
+        self.inner().native_ptr()
+    }
+}
+
+/// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`.
+pub(crate) struct TokenClient<T> {
+    client: T,
+    feed: Option<(Arc<TokenFeed>, NativeClient)>,
+}
+
+impl<T: HasNativeClient> TokenClient<T> {
+    pub(crate) fn new(client: T, kafka: &config::Kafka) -> Self {
+        let feed = kafka.auth.as_ref().map(|login| {
+            let (feed, native) = (TokenFeed::of(&kafka.brokers, login), NativeClient(client.native()));
+            let mut state = feed.state();
+            state.clients.push(native);
+            state.supply(&[native]);
+            drop(state);
+            (feed, native)
+        });
+        Self { client, feed }
+    }
+}
+
+impl<T> Deref for TokenClient<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.client
+    }
+}
+
+impl<T> Drop for TokenClient<T> {
+    fn drop(&mut self) {
+        if let Some((feed, native)) = &self.feed {
+            feed.state().clients.retain(|client| client != native);
+        }
+    }
+}
+
+/// Why the clients of these brokers have no valid token, if a failure to fetch one is the cause.
+pub(crate) fn failure(brokers: &str) -> Option<DeliveryError> {
+    feeds_of(brokers).iter().find_map(|feed| {
+        let state = feed.state();
+        state.failure.clone().filter(|_| state.valid_token().is_none())
+    })
+}
+
+/// Whether a broker's refusal may be about a token that has expired, which the next token mends.
+pub(crate) fn may_have_expired(brokers: &str) -> bool {
+    feeds_of(brokers).iter().any(|feed| {
+        let state = feed.state();
+        state.valid_token().is_none() || state.replaced_late.is_some_and(|at| at.elapsed() < LATE_REFUSAL)
+    })
+}
+
+/// Whether a client logs in to these brokers with tokens.
+pub(crate) fn is_used_for(brokers: &str) -> bool {
+    !feeds_of(brokers).is_empty()
+}
+
+fn feeds_of(brokers: &str) -> Vec<Arc<TokenFeed>> {
+    let feeds = FEEDS.lock().unwrap_or_else(PoisonError::into_inner);
+    let alive = feeds.iter().filter_map(Weak::upgrade);
+    alive.filter(|feed| feed.brokers == brokers).collect()
+}
+
+/// The tokens of one login. Its thread ends when the last client is gone.
+struct TokenFeed {
+    brokers: String,
+    login: KafkaLogin,
+    state: Mutex<FeedState>,
+    _stop: DropGuard,
+}
+
+#[derive(Default)]
+struct FeedState {
+    /// Each is alive, because [`TokenClient`] removes its client before it destroys it.
+    clients: Vec<NativeClient>,
+    token: Option<KafkaToken>,
+    /// The failure of the last attempt to fetch a token.
+    failure: Option<DeliveryError>,
+    /// When a token was last replaced only at its end, or later.
+    replaced_late: Option<Instant>,
+}
+
+impl FeedState {
+    fn valid_token(&self) -> Option<&KafkaToken> {
+        self.token.as_ref().filter(|token| token.end > SystemTime::now())
+    }
+
+    /// Gives the token to some of `self.clients`. Without a valid token, a final refusal becomes their error.
+    #[expect(unsafe_code, reason = "a client is known only by its address")]
+    fn supply(&self, clients: &[NativeClient]) {
+        for client in clients {
+            match (self.valid_token(), &self.failure) {
+                // SAFETY: the client is in `self.clients`, and the caller holds the lock that its removal needs.
+                (Some(token), _) => unsafe { client.set_token(token) },
+                // SAFETY: as above.
+                (None, Some(error)) if error.kind == DeliveryErrorKind::Refused => unsafe {
+                    client.set_failure(&error.text);
+                },
+                (None, _) => {}
+            }
+        }
+    }
+
+    fn take(&mut self, fetched: Result<KafkaToken, DeliveryError>) {
+        match fetched {
+            Ok(token) => {
+                // The provider counts whole seconds, so its token can end a second before ours.
+                let is_late = |old: &KafkaToken| old.end < SystemTime::now() + Duration::from_secs(1);
+                if self.token.replace(token).as_ref().is_some_and(is_late) {
+                    self.replaced_late = Some(Instant::now());
+                }
+                if self.failure.take().is_some() {
+                    tracing::info!("got a token for Kafka again");
+                }
+            }
+            Err(error) => {
+                let text = format!("cannot get a token for Kafka: {}", error.text);
+                if self.failure.as_ref().is_none_or(|known| known.text != text) {
+                    tracing::warn!(error = text, "the login to Kafka has no new token");
+                }
+                self.failure = Some(DeliveryError { text, ..error });
+            }
+        }
+        self.supply(&self.clients);
+    }
+}
+
+impl TokenFeed {
+    fn of(brokers: &str, login: &KafkaLogin) -> Arc<Self> {
+        let mut feeds = FEEDS.lock().unwrap_or_else(PoisonError::into_inner);
+        feeds.retain(|feed| feed.strong_count() > 0);
+        let mut alive = feeds.iter().filter_map(Weak::upgrade);
+        if let Some(feed) = alive.find(|feed| feed.brokers == brokers && feed.login == *login) {
+            return feed;
+        }
+        let stop = CancellationToken::new();
+        let feed = Arc::new(Self {
+            brokers: brokers.to_owned(),
+            login: login.clone(),
+            state: Mutex::default(),
+            _stop: stop.clone().drop_guard(),
+        });
+        feeds.push(Arc::downgrade(&feed));
+        // Clients are also made and used where no runtime is, or where it is blocked.
+        let renewing = stop.run_until_cancelled_owned(renew(Arc::downgrade(&feed), login.clone()));
+        let thread = std::thread::Builder::new().name("kafka-tokens".to_owned());
+        let known = Arc::downgrade(&feed);
+        let started = thread.spawn(move || match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(renewing).unwrap_or_default(),
+            Err(error) => known.upgrade().into_iter().for_each(|feed| feed.cannot_start(&error)),
+        });
+        if let Err(error) = started {
+            feed.cannot_start(&error);
+        }
+        feed
+    }
+
+    fn cannot_start(&self, error: &std::io::Error) {
+        let text = format!("cannot start the thread that fetches tokens: {error}");
+        self.state().take(Err(DeliveryError::refused(text)));
+    }
+
+    fn state(&self) -> MutexGuard<'_, FeedState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Fetches a new token whenever half of the last one's life is over.
+async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
+    let mut wait = FIRST_WAIT;
+    loop {
+        let asked = SystemTime::now();
+        let (fetched, extensions) = match &login {
+            KafkaLogin::Oauth(client) => (Box::pin(oauth::token(client)).await, client.extensions.clone()),
+            KafkaLogin::AwsIam(identity) => (Box::pin(aws::tokens::for_msk(identity)).await, Vec::new()),
+        };
+        let next = match &fetched {
+            Ok((_, life)) => asked + *life / 2,
+            Err(_) => SystemTime::now() + wait,
+        };
+        wait = match fetched {
+            Ok(_) => FIRST_WAIT,
+            Err(_) => LONGEST_WAIT.min(wait * 2),
+        };
+        let token = fetched.map(|(value, life)| KafkaToken {
+            value,
+            end: asked + life,
+            extensions,
+        });
+        match feed.upgrade() {
+            Some(feed) => feed.state().take(token),
+            None => return,
+        }
+        // Tokens end by the wall clock, which also moves while the machine is suspended.
+        while let Ok(rest) = next.duration_since(SystemTime::now()) {
+            sleep(rest.min(LONGEST_WAIT)).await;
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Asks an identity provider for a token, by OAuth's grant type `client_credentials`.
+
+use std::time::Duration;
+
+use percent_encoding::utf8_percent_encode;
+use reqwest::StatusCode;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use secrecy::ExposeSecret;
+use serde_json::Value;
+
+use crate::clients::http::{self as http_client, RESERVED};
+use crate::config::OauthClient;
+use crate::model::delivery::DeliveryError;
+use crate::model::error_text::error_chain;
+
+const REQUEST: Duration = Duration::from_secs(10);
+/// The life of a token whose provider does not name one.
+const USUAL_LIFE: Duration = Duration::from_secs(300);
+const LONGEST_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// Returns a token, and how long it is valid.
+pub(super) async fn token(client: &OauthClient) -> Result<(String, Duration), DeliveryError> {
+    let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
+    let http = http_client::builder_with(&client.tls).map_err(unusable)?;
+    let http = http.timeout(REQUEST).build().map_err(|error| unusable(error.into()))?;
+    let own = [
+        ("grant_type", Some("client_credentials")),
+        ("scope", client.scope.as_deref()),
+    ];
+    let own = own.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let more = client.parameters.iter().map(|(name, value)| (&**name, &**value));
+    let encoded = |text| utf8_percent_encode(text, RESERVED);
+    let form = own
+        .chain(more)
+        .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
+    let request = http
+        .post(client.token_url.clone())
+        // Not percent-encoded, as with Kafka's own clients.
+        .basic_auth(&client.client_id, Some(client.client_secret.expose_secret()))
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .header(ACCEPT, "application/json")
+        .body(form.collect::<Vec<_>>().join("&"));
+    let answer = async { http_client::read_bounded(request.send().await?).await };
+    let (status, body) = answer.await.map_err(|error| {
+        DeliveryError::unavailable(format!(
+            "cannot reach {} ({}), expected a token: check the network and `auth.token_url`",
+            client.token_url,
+            error_chain(&error.without_url())
+        ))
+    })?;
+    read_answer(client.token_url.as_str(), status, &body)
+}
+
+fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Duration), DeliveryError> {
+    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+    // These are the characters that RFC 7628 allows.
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
+    let token = answer["access_token"].as_str();
+    if let Some(token) = token.filter(|token| status.is_success() && !token.is_empty() && token.bytes().all(is_allowed))
+    {
+        // Some providers write the number as text.
+        let life = &answer["expires_in"];
+        let life = life.as_u64().or_else(|| life.as_str()?.parse().ok());
+        let life = life.filter(|life| *life > 0).map_or(USUAL_LIFE, Duration::from_secs);
+        return Ok((token.to_owned(), life.min(LONGEST_LIFE)));
+    }
+    let words = ["error", "error_description"].map(|name| answer[name].as_str());
+    let words = words.into_iter().flatten().collect::<Vec<_>>().join(": ");
+    let words: String = words.replace(char::is_control, " ").chars().take(300).collect();
+    let said = match words.as_str() {
+        "" => format!("{url} answers {} without a usable `access_token`", status.as_u16()),
+        words => format!("{url} answers {} (`{words}`)", status.as_u16()),
+    };
+    Err(match status.as_u16() {
+        400 | 401 | 403 => DeliveryError::refused(format!(
+            "{said}, expected a token: correct `client_id`, `client_secret` or `scope` in the sink's `auth`"
+        )),
+        _ => DeliveryError::unavailable(format!(
+            "{said}, expected a token: check the identity provider and `auth.token_url`"
+        )),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::delivery::DeliveryErrorKind::{Refused, Unavailable};
+
+    fn read(status: u16, body: &str) -> Result<(String, Duration), DeliveryError> {
+        read_answer("url", StatusCode::from_u16(status).unwrap(), body.as_bytes())
+    }
+
+    #[test]
+    fn a_token_s_life_is_a_number_a_text_or_the_usual_one() {
+        for (life, seconds) in [("10", 10), ("\"3599\"", 3599), ("null", 300), ("0", 300), ("-1", 300)] {
+            let token = read(200, &format!(r#"{{"access_token": "a.b-c", "expires_in": {life}}}"#));
+            assert_eq!(token.unwrap(), ("a.b-c".to_owned(), Duration::from_secs(seconds)));
+        }
+    }
+
+    #[test]
+    fn only_a_refusal_of_the_client_is_final() {
+        for (status, body, kind, text) in [
+            (
+                401,
+                r#"{"error": "invalid_client", "error_description": "a\nb"}"#,
+                Refused,
+                "`invalid_client: a b`",
+            ),
+            (503, "<html>", Unavailable, "answers 503"),
+            (429, "", Unavailable, "answers 429"),
+            (
+                200,
+                r#"{"access_token": "hush \u0000"}"#,
+                Unavailable,
+                "without a usable `access_token`",
+            ),
+        ] {
+            let error = read(status, body).unwrap_err();
+            assert!(error.kind == kind && error.text.contains(text), "{error:?}");
+            assert!(!error.text.contains("hush"));
+        }
+    }
+}

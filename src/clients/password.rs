@@ -1,0 +1,169 @@
+//! Fetches a database's password for one connection, as the key `auth` says.
+
+use std::borrow::Cow;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+use tokio::time::timeout;
+use tokio_postgres::config::Host;
+
+use super::aws;
+use crate::config::{MysqlDsn, MysqlHost, PasswordSource, PostgresDsn};
+
+/// Far more than any token has.
+const MOST_BYTES: u64 = 64 << 10;
+/// How much of a command's error output a message shows.
+const SHOWN_CHARACTERS: usize = 300;
+
+/// A password could not be fetched, or the server refused it. The next one may work, so neither ends a pipeline.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct PasswordError(String);
+
+impl PasswordError {
+    /// `answer` is the server's message.
+    pub(crate) fn refused(source: &PasswordSource, answer: &str) -> Self {
+        Self(format!(
+            "the server refuses the password from {source} ({answer}), expected a login: check `auth` and the user in \
+             `dsn`; tailpost fetches a new password and tries again"
+        ))
+    }
+}
+
+/// The DSN with a password for the server at `host` and `port`.
+pub(crate) async fn for_postgres<'a>(
+    dsn: &'a PostgresDsn,
+    host: &Host,
+    port: u16,
+) -> Result<Cow<'a, PostgresDsn>, PasswordError> {
+    let Some(source) = &dsn.auth else {
+        return Ok(Cow::Borrowed(dsn));
+    };
+    let user = dsn.config.get_user().unwrap_or("postgres");
+    let address = match host {
+        Host::Tcp(name) => format!("{name}:{port}"),
+        Host::Unix(_) => format!("localhost:{port}"),
+    };
+    let password = Box::pin(fetch(source, &address, user)).await?;
+    let mut dsn = dsn.clone();
+    dsn.config.password(password);
+    Ok(Cow::Owned(dsn))
+}
+
+/// The DSN with a password for this server.
+pub(crate) async fn for_mysql<'a>(dsn: &'a MysqlDsn, host: &MysqlHost) -> Result<Cow<'a, MysqlDsn>, PasswordError> {
+    let Some(source) = &dsn.auth else {
+        return Ok(Cow::Borrowed(dsn));
+    };
+    let password = Some(Box::pin(fetch(source, &host.to_string(), &dsn.user)).await?.into());
+    Ok(Cow::Owned(MysqlDsn {
+        password,
+        ..dsn.clone()
+    }))
+}
+
+async fn fetch(source: &PasswordSource, address: &str, user: &str) -> Result<String, PasswordError> {
+    let fetched = match source {
+        PasswordSource::File(path) => read_file(path).await.and_then(one_line),
+        PasswordSource::Command { run, timeout } => output_of(run, *timeout).await.and_then(one_line),
+        PasswordSource::AwsIam(identity) => {
+            let token = aws::tokens::for_rds(identity, address, user).await;
+            token.map_err(|error| error.text)
+        }
+    };
+    fetched.map_err(|why| PasswordError(format!("cannot get the password from {source}: {why}")))
+}
+
+async fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let reading = async { read_bounded(Some(tokio::fs::File::open(path).await?)).await };
+    let unreadable = |error| format!("{error}; correct `auth.path`, or let tailpost's user read the file");
+    reading.await.map_err(unreadable)
+}
+
+async fn read_bounded(reader: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(reader) = reader {
+        reader.take(MOST_BYTES + 1).read_to_end(&mut bytes).await?;
+    }
+    Ok(bytes)
+}
+
+async fn output_of(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
+    let (program, arguments) = run.split_first().ok_or("`auth.run` is empty")?;
+    let running = async {
+        let mut command = Command::new(program);
+        command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let outputs = tokio::try_join!(read_bounded(child.stdout.take()), read_bounded(child.stderr.take()))?;
+        std::io::Result::Ok((child.wait().await?, outputs))
+    };
+    match timeout(limit, running).await {
+        Ok(Ok((status, (output, _)))) if status.success() => Ok(output),
+        Ok(Ok((status, (_, errors)))) => {
+            let errors = String::from_utf8_lossy(&errors).trim().replace(char::is_control, " ");
+            let errors: String = errors.chars().take(SHOWN_CHARACTERS).collect();
+            Err(format!(
+                "it ended with {status} (`{errors}`), expected 0: run it by hand as tailpost's user"
+            ))
+        }
+        Ok(Err(error)) => Err(format!("{error}; correct `auth.run`")),
+        Err(_) => Err(format!(
+            "it did not end within {limit:?}: find out why, or raise `auth.timeout`"
+        )),
+    }
+}
+
+/// Removes what editors and programs put around a password. No message shows the content.
+fn one_line(bytes: Vec<u8>) -> Result<String, String> {
+    let found = match (bytes.len() as u64 <= MOST_BYTES).then(|| String::from_utf8(bytes)) {
+        None => "more than 64 KiB",
+        Some(Err(_)) => "bytes that are not UTF-8",
+        Some(Ok(text)) => match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+            "" => "nothing",
+            line if line.contains(['\n', '\0']) => "several lines, or text that is not UTF-8",
+            line => return Ok(line.to_owned()),
+        },
+    };
+    Err(format!("found {found}, expected one line with the password"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_one_line_however_it_was_saved() {
+        for saved in [" pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n\r\n"] {
+            assert_eq!(one_line(saved.into()).as_deref(), Ok(" pä ss "));
+        }
+        for saved in [&b"\n"[..], b"hush\nhush", b"\xff\xfeh\0", b"h\0u\0", &[b'h'; 70_000]] {
+            assert!(one_line(saved.into()).is_err_and(|why| !why.contains("hush")));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_command_that_fails_is_told_with_its_cause_and_without_its_output() {
+        let failure = async |run: &[&str], timeout| {
+            let run = run.iter().map(|word| (*word).to_owned()).collect();
+            let source = PasswordSource::Command { run, timeout };
+            fetch(&source, "h:1", "u").await.unwrap_err().to_string()
+        };
+        let long = Duration::from_secs(60);
+        let failed = failure(&["sh", "-c", "echo hush; echo not logged in >&2; exit 3"], long).await;
+        assert!(
+            failed.contains("3 (`not logged in`)") && !failed.contains("hush"),
+            "{failed}"
+        );
+        assert!(
+            failure(&["/no/such/program"], long)
+                .await
+                .contains("correct `auth.run`")
+        );
+        assert!(failure(&["yes"], long).await.contains("the command `yes`"));
+        let endless = failure(&["sleep", "600"], Duration::from_millis(1)).await;
+        assert!(endless.contains("did not end within"), "{endless}");
+    }
+}

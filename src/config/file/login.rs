@@ -1,0 +1,160 @@
+//! The key `auth` of a database and of a Kafka sink, and the keys that select AWS credentials.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use reqwest::Url;
+use secrecy::SecretString;
+
+use super::http_client::{base_url, tls};
+use crate::config::dsn::{MysqlDsn, PostgresDsn};
+use crate::config::key::{
+    Choice, HOUR, Key, SECOND, Section, TypeKey, ValueType, checked, duration, entries, file_path, filled, keys, like,
+    list, pairs, secret, text,
+};
+use crate::config::pipeline::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource, Ssl};
+
+keys! {
+    struct AwsIdentityKeys -> AwsIdentity {
+        /// The AWS region.
+        region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
+        /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
+        profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
+    }
+}
+
+pub(super) fn aws_identity() -> Section<AwsIdentity> {
+    AwsIdentityKeys::section().build()
+}
+
+fn region() -> ValueType<String> {
+    checked(like("text", "^[a-z0-9-]+$"), "a region such as `eu-west-1`", |name| {
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        !name.is_empty() && name.bytes().all(is_allowed)
+    })
+}
+
+keys! {
+    struct PasswordFileKeys {
+        /// The file with the password. A line break at its end is not a part of the password.
+        path: PathBuf = file_path().required(),
+    }
+}
+
+keys! {
+    struct PasswordCommandKeys {
+        /// The program that prints the password, and its arguments. No shell is used.
+        run: Vec<String> = list("list of texts", secret("text")).not_empty("a program and its arguments").required(),
+        /// How long the program may take.
+        timeout: Duration = duration(SECOND..=HOUR).default("30s"),
+    }
+}
+
+fn password_source() -> Key<Option<PasswordSource>> {
+    let file = PasswordFileKeys::section().then(|_, _, keys| keys.path.value.map(PasswordSource::File));
+    let command = PasswordCommandKeys::section().then(|_, _, keys| {
+        let (run, timeout) = (keys.run.value?, keys.timeout.value?);
+        Ok(PasswordSource::Command { run, timeout })
+    });
+    let types = TypeKey {
+        what: "authentication",
+        meaning: "Where the password comes from.",
+        choices: vec![
+            Choice::new(&["file"], file),
+            Choice::new(&["command"], command),
+            Choice::new(&["aws-iam"], aws_identity().map(PasswordSource::AwsIam)),
+        ],
+        unsupported: &[],
+        guess: |_| None,
+    };
+    let meaning =
+        "Fetches the [password or token](logins.md#databases) for each connection. `dsn` then has no password.";
+    types.mapping().optional().meaning(meaning)
+}
+
+keys! {
+    struct PostgresLoginKeys(given: Key<PostgresDsn>) {
+        dsn: PostgresDsn = given,
+        auth: Option<PasswordSource> = password_source(),
+    }
+}
+
+keys! {
+    struct MysqlLoginKeys(given: Key<MysqlDsn>) {
+        dsn: MysqlDsn = given,
+        auth: Option<PasswordSource> = password_source(),
+    }
+}
+
+const TWO_PASSWORDS: &str = "clashes with the password in `dsn`: remove one of the two";
+
+/// Adds the key `auth` to the key `dsn`.
+pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> {
+    PostgresLoginKeys::section(dsn).then(|reader, _, mut keys| {
+        let dsn = keys.dsn.value?;
+        keys.auth
+            .allow_if(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
+        let auth = keys.auth.value?;
+        Ok(PostgresDsn { auth, ..dsn })
+    })
+}
+
+/// Adds the key `auth` to the key `dsn`.
+pub(super) fn with_mysql_auth(dsn: Key<MysqlDsn>) -> Section<MysqlDsn> {
+    MysqlLoginKeys::section(dsn).then(|reader, _, mut keys| {
+        let dsn = keys.dsn.value?;
+        keys.auth.allow_if(dsn.password.is_none(), reader, TWO_PASSWORDS);
+        let auth = keys.auth.value?;
+        Ok(MysqlDsn { auth, ..dsn })
+    })
+}
+
+keys! {
+    struct OauthKeys -> OauthClient {
+        /// The identity provider's token endpoint.
+        token_url: Url = base_url("an http or https URL", "the URL contains credentials: use `client_secret`").required(),
+        /// The client's id.
+        client_id: String = filled().required(),
+        /// The client's secret. Take it from the environment or a file.
+        client_secret: SecretString = secret("text").map(SecretString::from).expecting("the secret").required(),
+        /// The scopes to ask for, separated by spaces.
+        scope: Option<String> = filled().optional(),
+        /// More parameters of the request for a token, such as `audience`.
+        parameters: Vec<(String, String)> = pairs("`{name: text}`", text()).or_empty(),
+        /// SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.
+        extensions: Vec<(String, String)> = extensions().or_empty(),
+        tls: Ssl = tls().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
+    }
+}
+
+/// RFC 7628 sets these rules.
+fn extensions() -> ValueType<Vec<(String, String)>> {
+    entries("`{name: text}`", filled(), |reader, field, name, values| {
+        let value = values.read(reader, field)?;
+        let is_name = !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        match is_name && value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            true => Ok((name.to_owned(), value)),
+            false => Err(reader.refuse(
+                field,
+                "expected a name of letters that is not `auth`, and a value of printable ASCII characters",
+            )),
+        }
+    })
+}
+
+pub(super) fn kafka_login() -> Key<Option<KafkaLogin>> {
+    let oauth = OauthKeys::section().build().map(Box::new).map(KafkaLogin::Oauth);
+    let types = TypeKey {
+        what: "authentication",
+        meaning: "Where the tokens come from.",
+        choices: vec![
+            Choice::new(&["oauth"], oauth),
+            Choice::new(&["aws-iam"], aws_identity().map(KafkaLogin::AwsIam)),
+        ],
+        unsupported: &[],
+        guess: |_| None,
+    };
+    let meaning = "Logs in with [tokens](logins.md#kafka), by SASL `OAUTHBEARER`. `security.protocol` is then `SASL_SSL` \
+                   by default.";
+    types.mapping().optional().meaning(meaning)
+}
