@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build check bench bench-micro test servers-test test-all test-versions versions-test test-debezium test-targets simulate chaos demo up down
+.PHONY: help setup build check bench bench-micro test servers-test test-all test-chart test-versions versions-test test-debezium test-targets simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -46,13 +46,16 @@ TEST_THREADS ?= 6
 # The demo runs the binary that the tests built. A separate build would compile again, because the tests' dependencies enable
 # more features, in this crate (failpoints) and in others.
 servers-test:
-	@tools/setup.sh chromium queues
+	@tools/setup.sh chromium conda
 	$(TEST) --test main -- --test-threads $(TEST_THREADS)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
 
+test-chart: ## lint and render the Helm chart, and validate the result
+	tools/test-chart.sh
+
 # The three skipped modules download other products, and have their own targets.
-test-all: test ## run test, then each behaviour on the other databases, and the long tests
+test-all: test test-chart ## run test, then each behaviour on the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh with pg mysql mariadb kafka -- \
 	  $(TEST) --test main -- --test-threads 4 --ignored --skip migration:: --skip solr:: --skip rdf4j::

@@ -172,7 +172,7 @@ fetch_once() {
 }
 from_debian() { "$tools/servers/unpack.sh" "${*: -1}" "${@:1:$#-1}"; } # from_debian SUITE BINS PACKAGE... FOLDER
 from_conda() { # from_conda PACKAGE... FOLDER
-  "$tools/setup.sh" queues &&
+  "$tools/setup.sh" conda &&
     micromamba create --quiet --yes --always-copy --prefix "${*: -1}" --override-channels --channel conda-forge "${@:1:$#-1}"
 }
 

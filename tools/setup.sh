@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing tools to build and test tailpost. Quick and silent if nothing is missing.
 #
-#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, queues (default: all of them); valgrind
+#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, conda (default: all of them); valgrind
 #   tools/setup.sh package NAME...  installs more Debian packages, for the other scripts in tools/
 #   tools/setup.sh toolchain        prints the rustup toolchain to use, if the pinned version is installed under another name
 #
@@ -66,9 +66,9 @@ chromium() {
   type -P chromium >/dev/null || need chromium "shows the page of \`tailpost run\` in a test"
 }
 
-queues() { # Debian has no package for micromamba
+conda() { # Debian has no package for micromamba
   have micromamba ||
-    { echo "setup: micromamba is missing, which fetches RabbitMQ and Moto for the tests: see https://mamba.readthedocs.io" >&2; exit 1; }
+    { echo "setup: micromamba is missing, which fetches RabbitMQ, Moto and Helm for the tests: see https://mamba.readthedocs.io" >&2; exit 1; }
 }
 
 valgrind() {
@@ -96,10 +96,10 @@ case ${1:-} in
   toolchain) toolchain; exit ;;
   package) shift; for p; do need "$p" "asked for"; done ;;
   *)
-    [ $# -gt 0 ] || set -- rust build postgres mysql kafka chromium queues
+    [ $# -gt 0 ] || set -- rust build postgres mysql kafka chromium conda
     for part; do
       case $part in
-        rust | build | postgres | mysql | kafka | chromium | queues | valgrind) "$part" ;;
+        rust | build | postgres | mysql | kafka | chromium | conda | valgrind) "$part" ;;
         *) sed -n '2,/^set -/p' "$0" | sed '$d; s/^# \{0,1\}//'; exit 2 ;;
       esac
     done ;;

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: tailpost
+description: Relays transactional outbox events from the log of PostgreSQL, MySQL or MariaDB
+type: application
+version: 0.1.0
+appVersion: 0.1.0
+kubeVersion: ">=1.25.0-0"

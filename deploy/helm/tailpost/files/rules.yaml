@@ -1,0 +1,1 @@
+../../../prometheus/tailpost.rules.yaml

@@ -1,0 +1,32 @@
+{{- /* Kubernetes adds up to 11 characters to a StatefulSet's name in a label, whose limit is 63. */ -}}
+{{- define "tailpost.name" -}}
+{{- $name := contains "tailpost" .Release.Name | ternary .Release.Name (printf "%s-tailpost" .Release.Name) -}}
+{{- $name | trunc 52 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "tailpost.selector" -}}
+app.kubernetes.io/name: tailpost
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "tailpost.labels" -}}
+{{ include "tailpost.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{- /* Fails for a pipeline whose checkpoint the pods would lose, or could not share. Takes the root, a name and a text. */ -}}
+{{- define "tailpost.checkCheckpoint" -}}
+{{- $values := .root.Values -}}
+{{- $pipeline := fromYaml .text -}}
+{{- if hasKey $pipeline "Error" -}}
+{{- fail (printf "pipelines.%s is not valid YAML: %s" .name $pipeline.Error) -}}
+{{- end -}}
+{{- $isShared := ne (dig "spec" "checkpoint" "type" "file" $pipeline) "file" -}}
+{{- range dig "spec" "sinks" list $pipeline -}}
+{{- $isShared = or $isShared (eq (dig "config" "exactly_once" false . | toString) "true") -}}
+{{- end -}}
+{{- if and (not $isShared) (or $values.standby (not $values.persistence.enabled)) -}}
+{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true` and `standby: false`: set spec.checkpoint to Kafka or to a shared store" .name) -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,32 @@
+{{- $name := include "tailpost.name" . }}
+{{- if .Values.podMonitor.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{ merge (include "tailpost.labels" . | fromYaml) .Values.podMonitor.labels | toJson }}
+spec:
+  selector:
+    matchLabels: {{- include "tailpost.selector" . | nindent 6 }}
+  podMetricsEndpoints: [{port: http, path: /metrics}]
+{{- end }}
+{{- if .Values.rules.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $name }}
+  labels: {{ merge (include "tailpost.labels" . | fromYaml) .Values.rules.labels | toJson }}
+spec: {{- .Files.Get "files/rules.yaml" | nindent 2 }}
+{{- end }}
+{{- if .Values.dashboard.enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-dashboard
+  labels: {{ merge (include "tailpost.labels" . | fromYaml) .Values.dashboard.labels | toJson }}
+data:
+  tailpost.json: {{ .Files.Get "files/dashboard.json" | toJson }}
+{{- end }}

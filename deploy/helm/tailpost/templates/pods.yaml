@@ -1,0 +1,107 @@
+{{- $name := include "tailpost.name" . }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tailpost.labels" . | nindent 4 }}
+  annotations: {{- toYaml .Values.serviceAccount.annotations | nindent 4 }}
+automountServiceAccountToken: false
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tailpost.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {{- include "tailpost.selector" . | nindent 4 }}
+  ports: [{name: http, port: 9095, targetPort: http}]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tailpost.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .Values.standby | ternary 2 1 }}
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "tailpost.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "tailpost.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      serviceAccountName: {{ $name }}
+      # A service's variables could be mistaken for tailpost's own.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "tailpost.selector" . | nindent 20 }}
+      containers:
+        - name: tailpost
+          image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" "0.0.0.0:9095") .Values.args | toStrings | toJson }}
+          env: {{ toJson .Values.env }}
+          {{- with .Values.secretVariables }}
+          envFrom:
+            {{- range . }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
+          {{- end }}
+          ports: [{name: http, containerPort: 9095}]
+          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5, failureThreshold: 6}
+          # Not /readyz: a target's outage would then hold back the update that mends it.
+          readinessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
+          resources: {{ toJson .Values.resources }}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: pipelines, mountPath: /etc/tailpost, readOnly: true}
+            - {name: state, mountPath: /var/lib/tailpost}
+            {{- range $index, $secret := .Values.secretFiles }}
+            - {name: secret-{{ $index }}, mountPath: /run/secrets/{{ $secret }}, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: pipelines, configMap: {name: {{ $name }}}}
+        {{- if not .Values.persistence.enabled }}
+        - {name: state, emptyDir: {}}
+        {{- end }}
+        {{- range $index, $secret := .Values.secretFiles }}
+        - {name: secret-{{ $index }}, secret: {secretName: {{ quote $secret }}}}
+        {{- end }}
+  {{- if .Values.persistence.enabled }}
+  volumeClaimTemplates:
+    - metadata: {name: state}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
+  {{- end }}
+{{- if .Values.standby }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tailpost.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "tailpost.selector" . | nindent 6 }}
+{{- end }}

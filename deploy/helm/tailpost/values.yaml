@@ -1,0 +1,49 @@
+image:
+  # Required: the image that you have built from the Dockerfile.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The pipeline files by name, without `.yaml`. Each is a text or a mapping. A change restarts only that pipeline, and no pod.
+pipelines: {}
+
+# Existing secrets whose keys become environment variables, for `${NAME}`. A change needs a restart of the pods.
+secretVariables: []
+# Existing secrets whose keys become the files /run/secrets/SECRET/KEY, for `${file:...}` and `auth`. A change needs no restart.
+secretFiles: []
+# More environment variables, as in a pod.
+env: []
+# More arguments of `tailpost run`.
+args: []
+
+# With true, a second pod takes over each pipeline that the first loses. Each pipeline then needs a checkpoint that is not a file.
+standby: false
+
+# The state directory. Without it, a checkpoint in a file, dead letters in SQLite and an audit log end with the pod.
+persistence:
+  enabled: true
+  size: 1Gi
+  storageClass: ""
+
+# The annotations can give the pods a cloud identity, such as an IAM role.
+serviceAccount:
+  annotations: {}
+
+# Longer than `delivery.drain_timeout`.
+terminationGracePeriodSeconds: 45
+resources:
+  requests: {cpu: 100m, memory: 128Mi}
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+
+# These two need the Prometheus Operator. The labels are those that your Prometheus selects.
+podMonitor: {enabled: false, labels: {}}
+rules: {enabled: false, labels: {}}
+# A ConfigMap with the dashboard, for Grafana's sidecar.
+dashboard:
+  enabled: false
+  labels: {grafana_dashboard: "1"}
