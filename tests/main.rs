@@ -108,6 +108,7 @@ mod rows;
 mod runbook;
 mod schema_registry;
 mod sequences;
+mod service;
 mod several_sinks;
 mod shutdown;
 mod slot;

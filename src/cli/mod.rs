@@ -18,6 +18,7 @@ mod convert;
 mod demo;
 mod dlq;
 mod give_up;
+mod manual;
 mod output;
 mod pause;
 mod position;
@@ -125,6 +126,12 @@ enum Command {
              deletes its files when it ends."
     )]
     Demo(demo::DemoArguments),
+    /// Write the man pages of all commands into a folder.
+    #[command(after_help = "Example:\n  tailpost manual /usr/local/share/man/man1")]
+    Manual(manual::ManualArguments),
+    /// Print the script with which a shell completes commands and options.
+    #[command(after_help = "Example:\n  tailpost completions bash > /etc/bash_completion.d/tailpost")]
+    Completions(manual::CompletionsArguments),
 }
 
 /// Parses the command line, runs the command, and returns its exit code.
@@ -161,6 +168,8 @@ pub fn main() -> ExitCode {
         Command::Audit(arguments) => audit::run(&arguments),
         Command::Convert(arguments) => convert::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
+        Command::Manual(arguments) => manual::write_pages(&arguments),
+        Command::Completions(arguments) => manual::print_completions(&arguments),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Write as _};
+use std::process::ExitCode;
 
 /// Writes text to standard output. A closed pipe, such as after `| head`, is not an error: the command still ends with
 /// its own exit code.
@@ -13,6 +14,17 @@ pub(super) fn print(text: impl AsRef<[u8]>) -> io::Result<()> {
     match out.write_all(text.as_ref()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
+    }
+}
+
+/// Writes the text that a command exists for, and returns the command's exit code.
+pub(super) fn print_result(text: impl AsRef<[u8]>) -> ExitCode {
+    match print(text) {
+        Ok(()) => super::SUCCESS,
+        Err(error) => {
+            complain!("error: cannot write to stdout: {error}");
+            ExitCode::from(super::FAILURE)
+        }
     }
 }
 

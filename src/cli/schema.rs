@@ -5,12 +5,5 @@ use std::process::ExitCode;
 use crate::config::json_schema;
 
 pub(super) fn run() -> ExitCode {
-    let text = format!("{:#}\n", json_schema());
-    match super::output::print(text) {
-        Ok(()) => super::SUCCESS,
-        Err(err) => {
-            complain!("error: cannot write to stdout: {err}");
-            ExitCode::from(super::FAILURE)
-        }
-    }
+    super::output::print_result(format!("{:#}\n", json_schema()))
 }

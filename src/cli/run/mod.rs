@@ -3,6 +3,7 @@
 mod changes;
 mod pipelines;
 mod signals;
+mod systemd;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -159,7 +160,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
         dispatches: DispatchExporters::default(),
         otlp: arguments.otlp.clone(),
     };
-    let pipelines = match RunningPipelines::new(loaded, arguments.run_options(), settings, stop) {
+    let pipelines = match RunningPipelines::new(loaded, arguments.run_options(), settings, stop.clone()) {
         Ok(pipelines) => pipelines,
         Err(error) => {
             tracing::error!(error = %error_chain(&error), "cannot start the export of dispatch records");
@@ -189,6 +190,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
             }
         }
     }
+    tokio::spawn(systemd::report(stop));
     let failed = pipelines.run(reloads, arguments.watch).await;
     stop_http.cancel();
     if let Some(endpoints) = endpoints {
