@@ -70,6 +70,11 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
             AUTO_PURGE,
             "OFF: the server never removes expired binlog files; purge them yourself, or set this variable to ON",
         ),
+        _ if seconds.is_none() && variables.hosting() == Hosting::Azure => Finding::warning(
+            "binlog_expire_logs_seconds",
+            "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is stopped; \
+             set a time that is longer than any outage in the server parameters",
+        ),
         _ => by_age(seconds, size.is_some()),
     }];
     findings.extend(size.map(|(name, bytes)| {
@@ -109,5 +114,22 @@ fn by_age(seconds: Option<f64>, has_size_limit: bool) -> Finding {
             SUBJECT,
             format!("{seconds:.0}: the server may remove binlog files that are older than this number of seconds"),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use super::*;
+
+    #[test]
+    fn no_time_limit_means_for_ever_except_on_azure() {
+        let text = |names: &[&str]| {
+            let zeros = names.iter().map(|name| ((*name).to_owned(), "0".to_owned()));
+            format!("{:?}", by_settings(&Variables::from(zeros.collect::<HashMap<_, _>>())))
+        };
+        assert!(text(&["binlog_expire_logs_seconds"]).contains("never removes"));
+        assert!(text(&["binlog_expire_logs_seconds", "aad_auth_only"]).contains("events are lost"));
     }
 }
