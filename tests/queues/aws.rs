@@ -122,6 +122,7 @@ fn between<'a>(xml: &'a str, tag: &str) -> &'a str {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn sns_takes_the_same_messages_and_only_a_right_signature() {
     let aws = Aws::start("sns");
     messages_have_the_group_of_their_key_and_any_payload(&aws);
