@@ -180,7 +180,7 @@ from_conda() { # from_conda PACKAGE... FOLDER
 launch() {
   local i
   run mkdir -p "$dir/data"
-  run_in=$dir/data become "$@" >"$dir/log" 2>&1 </dev/null 9>&- &
+  run_in=$dir/data become setsid "$@" >"$dir/log" 2>&1 </dev/null 9>&- &
   echo $! >"$dir/pid"
   for ((i = 0; i < 9000; i++)); do
     ! listens "$(port)" || return 0
