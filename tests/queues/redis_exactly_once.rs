@@ -48,7 +48,7 @@ fn nothing_comes_twice_through_kills_a_take_over_and_a_fail_over(db: Db) {
     }
     second.wait_ready();
 
-    let length = |redis: &Redis| redis.run::<u64>(&["XLEN", "orders"]);
+    let length = |redis: &Redis| redis.try_run::<u64>(&["XLEN", "orders"]).unwrap_or(0);
     load.allow(SHARE);
     eventually(DEADLINE, "the new records", || length(&primary) > KILLS * SHARE);
     primary.crash();

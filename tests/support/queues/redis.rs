@@ -43,8 +43,9 @@ impl Redis {
         self.address().rsplit(':').next().unwrap().to_owned()
     }
 
+    /// Empty if the server does not answer. A server closes its connections when its role changes.
     pub fn info(&self) -> String {
-        self.run(&["INFO"])
+        self.try_run(&["INFO"]).unwrap_or_default()
     }
 
     pub fn run<T: FromRedisValue>(&self, command: &[&str]) -> T {
