@@ -1,4 +1,4 @@
-//! What a system's service needs: messages to systemd, man pages and shell completions.
+//! Tests the messages to systemd, the man pages and the shell completions.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;

@@ -1,4 +1,4 @@
-//! What a process runs at this moment. It changes when the pipeline files are read again.
+//! Lists the current pipelines of a process, and its invalid pipeline files. A reload changes both lists.
 
 use std::sync::Arc;
 

@@ -53,7 +53,7 @@ enum TableTarget {
     Url(UrlTemplate<RowPlace>),
 }
 
-/// What a record's value is made of.
+/// Chooses the source of a record's value for a change of this table.
 #[derive(Debug)]
 enum TableValue {
     /// The whole change in the sink's envelope.

@@ -1,4 +1,4 @@
-//! What holds for every queue: nothing is lost, each key keeps its order, and repeats come only where the target allows.
+//! Tests for every queue that nothing is lost, each key keeps its order, and repeats come only where allowed.
 //!
 //! Some servers take long to start, so one test takes a server through all behaviours.
 

@@ -16,7 +16,7 @@ use crate::observe::roster::{InvalidFile, Roster};
 use crate::relay::supervise::{self, PipelineError, RunOptions};
 use crate::sources::OperatorWord;
 
-/// What the command line adds to each pipeline's status.
+/// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
 pub(super) struct StatusSettings {
     pub(super) max_dead_letters: Option<MaxDeadLetters>,
     pub(super) spans: Option<Exporter>,

@@ -163,7 +163,7 @@ pub struct RedisConfig {
     pub exactly_once: bool,
 }
 
-/// What the addresses in [`RedisConfig::servers`] are.
+/// Says whether [`RedisConfig::servers`] lists one server, sentinels, or nodes of a cluster.
 #[derive(Debug, Clone)]
 pub enum RedisTopology {
     /// The primary itself.

@@ -52,7 +52,7 @@ pub(super) trait TargetClient: Send + Sync + 'static {
     /// The target's name in messages about this job.
     fn name(&self, job: &Job) -> String;
 
-    /// What the record adds to a request, for [`BatchLimits::bytes`].
+    /// Returns the record's size in a request. It counts towards [`BatchLimits::bytes`].
     fn bytes_of(&self, record: &Record) -> u64 {
         record.byte_len() as u64
     }

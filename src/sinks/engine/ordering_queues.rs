@@ -19,7 +19,7 @@ use super::retried::RetriedJob;
 pub(in crate::sinks) struct QueuedRecord {
     pub(super) seq: Seq,
     pub(in crate::sinks) record: Record,
-    /// What the record adds to the size of a request.
+    /// The record's size in a request, in bytes.
     pub(super) bytes: u64,
     /// Whether the event must be sent alone, because the target did not accept the batch that contained it.
     pub(super) alone: bool,

@@ -1,4 +1,4 @@
-//! What the result of one attempt means for its records.
+//! A target's client reports these verdicts to the engine after each attempt.
 
 use std::time::Duration;
 

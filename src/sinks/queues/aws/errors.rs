@@ -1,4 +1,4 @@
-//! What the error codes of SQS and SNS mean for a message.
+//! Decides from an error code of SQS or SNS whether to retry a message, reject it, or halt.
 
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;

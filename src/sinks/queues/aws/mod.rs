@@ -28,7 +28,7 @@ pub(super) struct AwsSender {
     queue_urls: Mutex<HashMap<Arc<str>, String>>,
 }
 
-/// What a service says about the entries of a batch, by their ids.
+/// The ids of the entries in a batch that SQS or SNS accepted, and of those that failed.
 #[derive(Debug, Default)]
 struct BatchAnswer {
     accepted: Vec<String>,
