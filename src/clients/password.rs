@@ -12,11 +12,12 @@ use tokio_postgres::config::Host;
 
 use super::aws;
 use crate::config::{MysqlDsn, MysqlHost, PasswordSource, PostgresDsn};
+use crate::model::error_text::shown_text;
 
+/// The error code with which MySQL and MariaDB refuse a login: ER_ACCESS_DENIED_ERROR.
+pub(crate) const MYSQL_ACCESS_DENIED: u16 = 1045;
 /// Far more than any token has.
 const MOST_BYTES: u64 = 64 << 10;
-/// How much of a command's error output a message shows.
-const SHOWN_CHARACTERS: usize = 300;
 
 /// A password could not be fetched, or the server refused it. The next one may work, so neither ends a pipeline.
 #[derive(Debug, thiserror::Error)]
@@ -103,8 +104,7 @@ async fn output_of(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
     match timeout(limit, running).await {
         Ok(Ok((status, (output, _)))) if status.success() => Ok(output),
         Ok(Ok((status, (_, errors)))) => {
-            let errors = String::from_utf8_lossy(&errors).trim().replace(char::is_control, " ");
-            let errors: String = errors.chars().take(SHOWN_CHARACTERS).collect();
+            let errors = shown_text(&errors);
             Err(format!(
                 "it ended with {status} (`{errors}`), expected 0: run it by hand as tailpost's user"
             ))

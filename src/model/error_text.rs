@@ -1,4 +1,4 @@
-//! Writes an error and its causes as one line.
+//! Writes an error with its causes, or the words of another program, as one line.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -17,6 +17,19 @@ pub fn error_chain(error: &dyn Error) -> String {
     }
     // An error text from a server can span several lines, so join them.
     text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
+}
+
+/// Maximum number of bytes of another program's answer to show in an error.
+const MAX_SHOWN: usize = 300;
+
+/// Shortens another program's answer and puts it on one line, for an error message.
+pub fn shown_text(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_SHOWN)]);
+    let text = text.trim().replace(|c: char| c.is_control(), " ");
+    match bytes.len() > MAX_SHOWN {
+        true => format!("{text}…"),
+        false => text,
+    }
 }
 
 #[cfg(test)]

@@ -361,24 +361,11 @@ impl<C: TargetClient> Dispatcher<C> {
         self.troubled.add(trouble);
         self.status.sink_retry(self.troubled.shown(), &why);
         self.status.earliest_retried(self.troubled.earliest());
-        if is_news {
-            tracing::warn!(
-                error = &*why,
-                attempts,
-                most,
-                events,
-                wait_ms,
-                "the delivery failed and will be retried"
-            );
-        } else {
-            tracing::debug!(
-                error = &*why,
-                attempts,
-                most,
-                events,
-                wait_ms,
-                "the delivery failed and will be retried"
-            );
+        // The level of a log line must be a constant.
+        let (error, message) = (&*why, "the delivery failed and will be retried");
+        match is_news {
+            true => tracing::warn!(error, attempts, most, events, wait_ms, "{message}"),
+            false => tracing::debug!(error, attempts, most, events, wait_ms, "{message}"),
         }
         match self.is_withdrawn(&job) {
             true => self.give_up_withdrawn(job),

@@ -33,7 +33,7 @@ use super::{GivenBack, Sink, SinkError};
 use dispatch::{DispatchCommand, Dispatcher};
 
 pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord};
-pub(super) use verdict::{AnswerVerdict, Failed, Verdicts, shown_text};
+pub(super) use verdict::{AnswerVerdict, Failed, Verdicts};
 
 /// The part of a sink that knows its target's protocol.
 pub(super) trait TargetClient: Send + Sync + 'static {

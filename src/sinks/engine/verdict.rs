@@ -1,8 +1,10 @@
 //! A target's client reports these verdicts to the engine after each attempt.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::error_text::shown_text;
 
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +49,12 @@ impl AnswerVerdict {
             after: None,
             how,
         }
+    }
+
+    /// The connection to `target` broke during the attempt.
+    pub(in crate::sinks) fn cut(target: &str, error: &dyn Display) -> Self {
+        let why = format!("the connection to {target} broke ({error}); tailpost connects again");
+        Self::later(Failed::Cut, why)
     }
 
     pub(in crate::sinks) fn refused(fault: RecordFault, why: String) -> Self {
@@ -129,18 +137,5 @@ impl Failed {
             Self::Missing => RecordFault::UnknownTopic,
             _ => RecordFault::Exhausted,
         }
-    }
-}
-
-/// Maximum number of bytes of a target's answer to show in an error.
-const MAX_SHOWN: usize = 300;
-
-/// Shortens a target's answer and puts it on one line, for an error message.
-pub(in crate::sinks) fn shown_text(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_SHOWN)]);
-    let text = text.trim().replace(|c: char| c.is_control(), " ");
-    match bytes.len() > MAX_SHOWN {
-        true => format!("{text}…"),
-        false => text,
     }
 }

@@ -121,7 +121,7 @@ impl NatsClient {
             Err(error) => match error.kind() {
                 RequestErrorKind::NoResponders => None,
                 RequestErrorKind::MaxPayloadExceeded => Some(self.too_large(connection, record)),
-                _ => Some(self.cut(&error)),
+                _ => Some(AnswerVerdict::cut(&self.name, &error)),
             },
         }
     }
@@ -203,13 +203,13 @@ impl NatsClient {
                     Err(error) if error.kind() == PublishErrorKind::MaxPayloadExceeded => {
                         self.too_large(connection, record)
                     }
-                    Err(error) => return Verdicts::All(self.cut(&error)),
+                    Err(error) => return Verdicts::All(AnswerVerdict::cut(&self.name, &error)),
                 },
             );
         }
         match connection.client.flush().await {
             Ok(()) => Verdicts::Each(verdicts),
-            Err(error) => Verdicts::All(self.cut(&error)),
+            Err(error) => Verdicts::All(AnswerVerdict::cut(&self.name, &error)),
         }
     }
 
@@ -244,14 +244,6 @@ impl NatsClient {
             self.name
         );
         AnswerVerdict::refused(RecordFault::TooLarge, why)
-    }
-
-    fn cut(&self, error: &dyn std::fmt::Display) -> AnswerVerdict {
-        let why = format!(
-            "the connection to {} broke ({error}); tailpost connects again",
-            self.name
-        );
-        AnswerVerdict::later(Failed::Cut, why)
     }
 }
 

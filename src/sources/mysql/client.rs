@@ -30,7 +30,7 @@ use x509_cert::der::Decode;
 use x509_cert::der::asn1::{AnyRef, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
-use crate::clients::password::{self, PasswordError};
+use crate::clients::password::{self, MYSQL_ACCESS_DENIED, PasswordError};
 use crate::clients::tls::is_tls_verdict;
 use crate::config::{MysqlDsn, MysqlHost, SslMode};
 use crate::sources::transport::Transport;
@@ -42,7 +42,6 @@ use super::packet::{
 };
 use super::server::plain_version;
 
-const ACCESS_DENIED: u16 = 1045;
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one SQL statement. All of tailpost's statements are small.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,7 +88,7 @@ impl MysqlClient {
             timeout(limit, Self::connect_unbounded(&dsn, host, tls)).await,
             &dsn.auth,
         ) {
-            (Ok(Err(MysqlError::Server { source, .. })), Some(auth)) if source.code == ACCESS_DENIED => {
+            (Ok(Err(MysqlError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
                 Err(PasswordError::refused(auth, &source.message).into())
             }
             (Ok(result), _) => result,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::clients::password::MYSQL_ACCESS_DENIED;
 use crate::config::{self, MysqlStart};
 use crate::model::error_text::error_chain;
 use crate::model::event::Selection;
@@ -30,8 +31,6 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Maximum number of tables whose columns are queried at the start. Other tables are looked up at their first row.
 const MAX_SEEDS: usize = 64;
-/// The error code ER_ACCESS_DENIED_ERROR.
-const ACCESS_DENIED: u16 = 1045;
 
 /// A started binlog stream, with its lock and the facts gathered while opening it.
 #[derive(Debug)]
@@ -189,7 +188,7 @@ pub(super) async fn register(client: &mut MysqlClient, server_id: u32) -> Result
         .await;
     registered.map_err(|error| match error {
         // Here "access denied" does not mean a failed login. It means that the replication privilege is missing.
-        MysqlError::Server { source, .. } if source.code == ACCESS_DENIED => MysqlError::MayNotReplicate {
+        MysqlError::Server { source, .. } if source.code == MYSQL_ACCESS_DENIED => MysqlError::MayNotReplicate {
             code: source.code,
             message: source.message,
         },

@@ -5,7 +5,7 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, Row, Ss
 use secrecy::ExposeSecret;
 
 use super::{Shelf, StateServer};
-use crate::clients::password::{self, PasswordError};
+use crate::clients::password::{self, MYSQL_ACCESS_DENIED, PasswordError};
 use crate::clients::tls;
 use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode, StateTable};
 use crate::model::delivery::DeliveryError;
@@ -13,7 +13,6 @@ use crate::model::delivery::DeliveryError;
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
                        ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
-const ACCESS_DENIED: u16 = 1045;
 const NO_SUCH_TABLE: u16 = 1146;
 
 #[derive(Debug)]
@@ -41,7 +40,7 @@ impl MysqlState {
                     });
                 }
                 (Ok(None), _) => {}
-                (Err(Error::Server(answer)), Some(auth)) if answer.code == ACCESS_DENIED => {
+                (Err(Error::Server(answer)), Some(auth)) if answer.code == MYSQL_ACCESS_DENIED => {
                     last = DeliveryError::unavailable(PasswordError::refused(auth, &answer.message).to_string());
                 }
                 (Err(error), _) => last = failure(error),
@@ -201,7 +200,7 @@ fn failure(error: Error) -> DeliveryError {
     };
     let message = error.message;
     match error.code {
-        ACCESS_DENIED | 1049 => DeliveryError::refused(format!("{message}, expected a login: correct `dsn`")),
+        MYSQL_ACCESS_DENIED | 1049 => DeliveryError::refused(format!("{message}, expected a login: correct `dsn`")),
         1044 | 1142 | 1143 => DeliveryError::refused(format!(
             "{message}, expected the rights for the table: grant the user CREATE, SELECT, INSERT, UPDATE and DELETE on it"
         )),

@@ -12,6 +12,7 @@ use crate::clients::http::{self as http_client, RESERVED};
 use crate::config::OauthClient;
 use crate::model::delivery::DeliveryError;
 use crate::model::error_text::error_chain;
+use crate::model::error_text::shown_text;
 
 const REQUEST: Duration = Duration::from_secs(10);
 /// The life of a token whose provider does not name one.
@@ -66,7 +67,7 @@ fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Du
     }
     let words = ["error", "error_description"].map(|name| answer[name].as_str());
     let words = words.into_iter().flatten().collect::<Vec<_>>().join(": ");
-    let words: String = words.replace(char::is_control, " ").chars().take(300).collect();
+    let words = shown_text(words.as_bytes());
     let said = match words.as_str() {
         "" => format!("{url} answers {} without a usable `access_token`", status.as_u16()),
         words => format!("{url} answers {} (`{words}`)", status.as_u16()),

@@ -2,7 +2,8 @@
 
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;
-use crate::sinks::engine::{AnswerVerdict, Failed, shown_text};
+use crate::model::error_text::shown_text;
+use crate::sinks::engine::{AnswerVerdict, Failed};
 
 /// Why a request failed as a whole.
 #[derive(Debug)]

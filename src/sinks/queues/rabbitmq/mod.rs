@@ -116,7 +116,7 @@ impl RabbitmqClient {
             let failed = verdicts.iter().find(|verdict| **verdict != AnswerVerdict::Accepted);
             let is_cut = matches!(failed, Some(AnswerVerdict::Later { how: Failed::Cut, .. }) | None);
             let unproved = if is_cut {
-                self.cut(&"the channel is closed")
+                AnswerVerdict::cut(&self.name, &"the channel is closed")
             } else {
                 AnswerVerdict::Suspect
             };
@@ -230,7 +230,7 @@ impl RabbitmqClient {
             ErrorKind::ProtocolError(protocol) if error.is_amqp_soft_error() => protocol,
             // The channel was closed because of an earlier message.
             ErrorKind::InvalidChannelState(..) if is_batch => return AnswerVerdict::Suspect,
-            _ => return self.cut(error),
+            _ => return AnswerVerdict::cut(&self.name, error),
         };
         let said = format!("{} answers `{}`", self.name, error.get_message());
         match error.get_id() {
@@ -251,14 +251,6 @@ impl RabbitmqClient {
                 format!("{said}, expected a confirm: check the server's log"),
             ),
         }
-    }
-
-    fn cut(&self, error: &dyn std::fmt::Display) -> AnswerVerdict {
-        let why = format!(
-            "the connection to {} broke ({error}); tailpost connects again",
-            self.name
-        );
-        AnswerVerdict::later(Failed::Cut, why)
     }
 }
 
