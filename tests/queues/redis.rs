@@ -32,6 +32,36 @@ fn an_entry_has_its_fields_and_a_key_of_another_type_refuses_only_its_own_events
 }
 
 #[test]
+fn a_transaction_that_is_sent_in_parts_refuses_only_the_events_of_a_key_of_another_type() {
+    for keys in ["", ", exactly_once: true"] {
+        let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+        redis.run::<()>(&["SET", "taken", "1"]);
+        let mut relay = relay(&bed, &redis, "first", keys, DEAD_LETTERS);
+        relay.run_once();
+        // The later streams are new to the sink when it has already sent several parts.
+        let topic = |number| match number {
+            0..150 => "first",
+            200 => "taken",
+            _ => "second",
+        };
+        let payloads: Vec<String> = (0..300).map(|number| format!("\"{number:01000}\"")).collect();
+        let events = payloads.iter().enumerate();
+        let events: Vec<_> = events
+            .map(|(number, payload)| event(topic(number), "7", payload))
+            .collect();
+        bed.app().emit_all(&events).unwrap();
+        relay.run_once();
+        let numbers = |stream| -> Vec<usize> {
+            let number = |value: &str| value.trim_matches('"').parse().unwrap();
+            values(&redis.read(stream)).into_iter().map(number).collect()
+        };
+        assert_eq!(numbers("first"), Vec::from_iter(0..150), "{keys}");
+        assert_eq!(numbers("second"), Vec::from_iter((150..200).chain(201..300)), "{keys}");
+        assert_eq!(relay.letters("dead.sqlite").len(), 1, "{keys}");
+    }
+}
+
+#[test]
 fn the_example_runs() {
     let redis = Redis::start("redis", "");
     super::example::runs(

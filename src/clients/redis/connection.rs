@@ -1,47 +1,25 @@
-//! One connection to one Redis server, and the meaning of the server's errors.
+//! One connection to one Redis server: the login, commands and transactions.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisResult, ServerError, Value};
+use bytes::Buf;
+use redis::{Cmd, Pipeline, Value};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use secrecy::{ExposeSecret, SecretString};
-use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
 
+use super::failure::RedisFailure;
+use super::socket::RedisSocket;
+use super::wire::{PackedAnswer, PackedCommands};
 use crate::config::{HostPort, RedisWait};
-use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::delivery::DeliveryError;
 
 /// How long the server waits for its replicas or its disk.
 const WAIT: Duration = Duration::from_secs(10);
-/// Keeps an idle connection alive in routers and load balancers.
-const KEEPALIVE: Duration = Duration::from_secs(60);
-
-/// Why a command or a connection failed.
-#[derive(Debug, Clone)]
-pub(crate) struct RedisFailure {
-    pub(crate) error: DeliveryError,
-    /// The first word of the server's error, such as `OOM`; `None` if the server did not answer with an error.
-    pub(crate) code: Option<String>,
-}
-
-impl From<DeliveryError> for RedisFailure {
-    fn from(error: DeliveryError) -> Self {
-        Self { error, code: None }
-    }
-}
-
-impl From<RedisFailure> for DeliveryError {
-    fn from(failure: RedisFailure) -> Self {
-        failure.error
-    }
-}
+const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
 /// How to open a connection.
 #[derive(Debug, Clone, Copy)]
@@ -54,12 +32,11 @@ pub(super) struct RedisLogin<'a> {
     pub(super) timeout: Duration,
 }
 
+/// A cancelled call makes the connection unusable.
 #[derive(Debug)]
 pub(crate) struct RedisConnection {
     pub(crate) address: HostPort,
-    commands: MultiplexedConnection,
-    /// The task that reads and writes the socket. It ends when the server closes the connection.
-    driver: AbortOnDropHandle<()>,
+    socket: RedisSocket,
 }
 
 impl RedisConnection {
@@ -71,39 +48,16 @@ impl RedisConnection {
             ))
         };
         let connecting = async {
-            let opened = Self::open(address, login.tls).await;
-            let mut connection = opened.map_err(|error| unreached(error.to_string()))?;
+            let socket = RedisSocket::connect(address, login.tls).await;
+            let mut connection = Self {
+                address: address.clone(),
+                socket: socket.map_err(|error| unreached(error.to_string()))?,
+            };
             connection.log_in(login).await?;
             Ok(connection)
         };
         let connected = timeout(login.timeout, Box::pin(connecting)).await;
         connected.unwrap_or_else(|_| Err(unreached(format!("no answer within {:?}", login.timeout)).into()))
-    }
-
-    async fn open(address: &HostPort, tls: Option<&Arc<ClientConfig>>) -> RedisResult<Self> {
-        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-        stream.set_nodelay(true)?;
-        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
-        let Some(tls) = tls else {
-            return Self::over(address, stream).await;
-        };
-        let name = ServerName::try_from(address.host.clone()).map_err(std::io::Error::other)?;
-        let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?;
-        Self::over(address, stream).await
-    }
-
-    async fn over(
-        address: &HostPort,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> RedisResult<Self> {
-        let info = RedisConnectionInfo::default().set_skip_set_lib_name();
-        let config = AsyncConnectionConfig::new().set_response_timeout(None);
-        let (commands, driver) = MultiplexedConnection::new_with_config(&info, stream, config).await?;
-        Ok(Self {
-            address: address.clone(),
-            commands,
-            driver: AbortOnDropHandle::new(tokio::spawn(driver)),
-        })
     }
 
     async fn log_in(&mut self, login: RedisLogin<'_>) -> Result<(), RedisFailure> {
@@ -122,8 +76,8 @@ impl RedisConnection {
         self.ask_if_allowed(&redis::cmd("PING")).await.map(drop)
     }
 
-    pub(crate) fn is_open(&self) -> bool {
-        !self.driver.is_finished()
+    pub(crate) fn is_open(&mut self) -> bool {
+        self.socket.is_open()
     }
 
     /// Sends the commands together, and returns their answers.
@@ -131,13 +85,16 @@ impl RedisConnection {
     /// # Errors
     /// The first command that failed, or a broken connection.
     pub(crate) async fn run(&mut self, commands: &Pipeline) -> Result<Vec<Value>, RedisFailure> {
-        let answers = self.commands.send_packed_commands(commands, 0, commands.len()).await;
-        let answers = answers.map_err(|error| {
-            let address = &self.address;
-            DeliveryError::unavailable(format!(
-                "the connection to Redis {address} broke ({error}); tailpost connects again"
-            ))
-        })?;
+        let sent = self
+            .socket
+            .send(&commands.get_packed_pipeline()[..], commands.len())
+            .await;
+        sent.map_err(|error| self.broke(error))?;
+        let mut answers = Vec::new();
+        let received = self.socket.receive(|answer| answers.push(answer.decode())).await;
+        received.map_err(|error| self.broke(error))?;
+        let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
+        let answers = answers.map_err(|error| self.broke(error))?;
         match answers.iter().find_map(|answer| self.failure_in(answer)) {
             Some(failure) => Err(failure),
             None => Ok(answers),
@@ -182,6 +139,64 @@ impl RedisConnection {
         })
     }
 
+    /// Adds commands to a transaction, and does not wait for the server. The first call opens the transaction, and
+    /// only [`Self::execute`] may end it.
+    pub(crate) async fn queue(&mut self, commands: &PackedCommands) -> Result<(), RedisFailure> {
+        self.send_part(commands, None).await
+    }
+
+    /// Runs the queued commands and `last` in one `MULTI`. Returns the commands that failed, by their index; the other
+    /// commands took effect. Returns `None` if a watched key has changed.
+    ///
+    /// # Errors
+    /// The server refused the transaction, or its outcome is unknown.
+    pub(crate) async fn execute(
+        &mut self,
+        last: &PackedCommands,
+    ) -> Result<Option<Vec<(usize, RedisFailure)>>, RedisFailure> {
+        self.send_part(last, Some(EXEC)).await?;
+        // `MULTI` and `EXEC` have answers of their own.
+        let commands = self.socket.unanswered() - 2;
+        // The first error says why the server refuses the transaction. Without such an error, `EXEC` decides.
+        let mut deciding: Option<PackedAnswer> = None;
+        let receiving = self.socket.receive(|answer| {
+            if deciding.as_ref().is_none_or(|earlier| !earlier.has_error) {
+                deciding = Some(answer);
+            }
+        });
+        receiving.await.map_err(|error| self.broke(error))?;
+        let Some(answer) = deciding.filter(|answer| answer.has_error || answer.list_len() != Some(commands)) else {
+            return Ok(Some(Vec::new()));
+        };
+        match answer.decode().map_err(|error| self.broke(error))? {
+            Value::Nil => Ok(None),
+            Value::ServerError(error) => Err(RedisFailure::of_server(&self.address, &error)),
+            Value::Array(answers) if answers.len() == commands => {
+                let failure = |(index, answer)| Some((index, self.failure_in(answer)?));
+                Ok(Some(answers.iter().enumerate().filter_map(failure).collect()))
+            }
+            _ => Err(self.broke("the server does not answer for each command of a transaction")),
+        }
+    }
+
+    async fn send_part(&mut self, commands: &PackedCommands, end: Option<&[u8]>) -> Result<(), RedisFailure> {
+        let start = (self.socket.unanswered() == 0).then_some(MULTI);
+        let count = commands.count() + usize::from(start.is_some()) + usize::from(end.is_some());
+        let bytes = start
+            .unwrap_or_default()
+            .chain(commands.bytes())
+            .chain(end.unwrap_or_default());
+        self.socket.send(bytes, count).await.map_err(|error| self.broke(error))
+    }
+
+    fn broke(&self, why: impl Display) -> RedisFailure {
+        let address = &self.address;
+        DeliveryError::unavailable(format!(
+            "the connection to Redis {address} broke ({why}); tailpost connects again"
+        ))
+        .into()
+    }
+
     /// Waits until this connection's writes have arrived where `wait` asks.
     pub(crate) async fn wait(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         let (wanted, millis) = (i64::from(wait.replicas), WAIT.as_secs() * 1000);
@@ -207,8 +222,7 @@ impl RedisConnection {
             "{text} after {WAIT:?}, expected {wanted} replicas: start the replicas, check their disks, or lower \
              `wait_for_replicas`"
         ));
-        let code = Some("NOREPLICAS".to_owned());
-        Err(RedisFailure { error, code })
+        Err(RedisFailure::of_missing_replicas(error))
     }
 
     /// The failure that an answer stands for, if it is an error.
@@ -217,58 +231,6 @@ impl RedisConnection {
             Value::ServerError(error) => Some(RedisFailure::of_server(&self.address, error)),
             _ => None,
         }
-    }
-}
-
-impl RedisFailure {
-    fn of_server(address: &HostPort, error: &ServerError) -> Self {
-        use DeliveryErrorKind::{Record, Refused, Unavailable};
-        let (code, details) = (error.code(), error.details().unwrap_or_default());
-        // The server repeats the arguments of an unknown command, which can be a payload or a password.
-        let details = details.split(", with args").next().unwrap_or_default();
-        let (kind, advice) = match code {
-            "NOAUTH" | "WRONGPASS" => (Refused, "a login: correct `username` and `password` of the sink"),
-            "NOPERM" => (
-                Refused,
-                "a permission: allow the user that command or key with ACL SETUSER",
-            ),
-            "WRONGTYPE" => (
-                Record(RecordFault::Refused),
-                "a key of tailpost's own type: delete or rename the key",
-            ),
-            "OOM" => (Unavailable, "free memory: trim the streams, or raise `maxmemory`"),
-            "NOREPLICAS" => (
-                Unavailable,
-                "enough replicas: start them, or lower `min-replicas-to-write`",
-            ),
-            "MISCONF" => (Unavailable, "a working disk: make room on the server's disk"),
-            "READONLY" => (
-                Unavailable,
-                "the primary: wait for the fail-over, or correct `url` of the sink",
-            ),
-            "MOVED" | "ASK" | "CROSSSLOT" => (
-                Unavailable,
-                "the key's own node: wait until the slot has moved, and make sure that the sink has `cluster: true`",
-            ),
-            _ => (Unavailable, "no error: check the server; tailpost tries again"),
-        };
-        let text = format!("Redis {address} answers `{code} {details}`, expected {advice}");
-        Self {
-            error: DeliveryError { kind, text },
-            code: Some(code.to_owned()),
-        }
-    }
-
-    /// For a command that only the sink's settings shape: a plain error then means that they do not fit the server.
-    fn of_settings(mut self) -> Self {
-        if self.code.as_deref() == Some("ERR") && !self.error.text.contains("replica instances") {
-            let answer = self.error.text.split("`, expected ").next().unwrap_or_default();
-            let text =
-                format!("{answer}`, expected settings that fit the server: correct the sink's `url` or other keys");
-            self.error = DeliveryError::refused(text);
-            self.code = Some("SETTINGS".to_owned());
-        }
-        self
     }
 }
 

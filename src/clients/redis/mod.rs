@@ -4,7 +4,12 @@
 //! hide their connections and replace them silently, so tailpost finds the primary itself.
 
 mod connection;
+mod failure;
 mod nodes;
+mod socket;
+mod wire;
 
-pub(crate) use connection::{RedisConnection, RedisFailure, text_of};
+pub(crate) use connection::{RedisConnection, text_of};
+pub(crate) use failure::RedisFailure;
 pub(crate) use nodes::{RedisNodes, slot_of};
+pub(crate) use wire::PackedCommands;

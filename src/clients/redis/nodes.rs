@@ -8,7 +8,8 @@ use rand::seq::SliceRandom;
 use redis::Value;
 use tokio::time::timeout;
 
-use super::connection::{RedisConnection, RedisFailure, RedisLogin, text_of};
+use super::connection::{RedisConnection, RedisLogin, text_of};
+use super::failure::RedisFailure;
 use crate::clients::tls;
 use crate::config::{HostPort, RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::DeliveryError;

@@ -34,8 +34,6 @@ pub(crate) struct RedisCheckpoint {
 #[derive(Debug)]
 pub(crate) struct WatchedCheckpoint {
     pub(crate) document: Option<String>,
-    /// The answers to the caller's own commands.
-    pub(crate) answers: Vec<Value>,
 }
 
 impl RedisCheckpoint {
@@ -68,13 +66,13 @@ impl RedisCheckpoint {
         Ok(answers.last().and_then(text_of))
     }
 
-    /// Runs `commands`, and watches the checkpoint. Returns `None` if `owner` is not its owner.
+    /// Watches the checkpoint. Returns `None` if `owner` is not its owner.
     pub(crate) async fn watch(
         &self,
         connection: &mut RedisConnection,
         owner: &str,
-        mut commands: Pipeline,
     ) -> Result<Option<WatchedCheckpoint>, DeliveryError> {
+        let mut commands = Pipeline::new();
         commands.cmd("WATCH").arg(&self.key);
         commands.cmd("HGET").arg(&self.key).arg("document");
         commands.cmd("HGET").arg(&self.key).arg("owner");
@@ -86,7 +84,7 @@ impl RedisCheckpoint {
             connection.transaction(|_| {}).await?;
             return Ok(None);
         }
-        Ok(Some(WatchedCheckpoint { document, answers }))
+        Ok(Some(WatchedCheckpoint { document }))
     }
 
     /// Adds the command that sets or removes the checkpoint.
@@ -161,7 +159,7 @@ impl StateServer for RedisState {
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let checkpoint = &self.checkpoint;
         let connection = connection_for(&mut self.connections, &self.nodes, &checkpoint.key).await?;
-        if checkpoint.watch(connection, owner, Pipeline::new()).await?.is_none() {
+        if checkpoint.watch(connection, owner).await?.is_none() {
             return Ok(false);
         }
         let Some(answers) = connection

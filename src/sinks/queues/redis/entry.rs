@@ -2,9 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use redis::Pipeline;
-
-use crate::clients::redis::{RedisConnection, RedisFailure};
+use crate::clients::redis::{PackedCommands, RedisConnection, RedisFailure};
 use crate::config::{RedisConfig, RedisEntry, RedisTrim};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
@@ -18,40 +16,51 @@ pub(super) fn stream_of(config: &RedisConfig, topic: &str) -> String {
     [&config.prefix, topic].concat()
 }
 
-pub(super) fn add(commands: &mut Pipeline, config: &RedisConfig, record: &Record) {
-    // Room for all arguments at once: a command that grows is copied several times.
-    let mut command = redis::Cmd::with_capacity(10 + 2 * record.headers.len(), record.byte_len() + 128);
-    command.arg("XADD").arg(stream_of(config, &record.topic));
-    match config.trim {
-        None => {}
-        Some(RedisTrim::MaxLength(length)) => _ = command.arg("MAXLEN").arg("~").arg(length),
-        Some(RedisTrim::MaxAge(age)) => {
-            let oldest = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default()
-                .saturating_sub(age);
-            command.arg("MINID").arg("~").arg(oldest.as_secs() * 1000);
-        }
-    }
-    command.arg("*");
+pub(super) fn add(commands: &mut PackedCommands, config: &RedisConfig, record: &Record) {
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
-    match config.entry {
-        RedisEntry::Compact => _ = command.arg(key.unwrap_or(ABSENT)).arg(value.unwrap_or(ABSENT)),
-        RedisEntry::Fields => {
-            if let Some(key) = key {
-                command.arg("key").arg(key);
-            }
-            command.arg("value").arg(value.unwrap_or_default());
-            for header in &record.headers {
-                match (&*header.name, header.value.as_deref()) {
-                    (_, None) => {}
-                    (name @ ("key" | "value"), Some(value)) => _ = command.arg(format!("header:{name}")).arg(value),
-                    (name, Some(value)) => _ = command.arg(name).arg(value),
-                }
-            }
+    let headers = record.headers.iter();
+    let headers = headers.filter_map(|header| Some((&*header.name, header.value.as_deref()?)));
+    let fields = match config.entry {
+        RedisEntry::Compact => 1,
+        RedisEntry::Fields => usize::from(key.is_some()) + 1 + headers.clone().count(),
+    };
+    let trim = config.trim.map(threshold_of);
+    commands.begin(3 + trim.map_or(0, |_| 3) + 2 * fields);
+    commands.argument([b"XADD"]);
+    commands.argument([config.prefix.as_bytes(), record.topic.as_bytes()]);
+    if let Some((strategy, threshold)) = trim {
+        commands.argument([strategy.as_bytes()]).argument([b"~"]);
+        commands.argument([itoa::Buffer::new().format(threshold).as_bytes()]);
+    }
+    commands.argument([b"*"]);
+    if config.entry == RedisEntry::Compact {
+        commands
+            .argument([key.unwrap_or(ABSENT)])
+            .argument([value.unwrap_or(ABSENT)]);
+        return;
+    }
+    if let Some(key) = key {
+        commands.argument([b"key"]).argument([key]);
+    }
+    commands.argument([b"value"]).argument([value.unwrap_or_default()]);
+    for (name, value) in headers {
+        match name {
+            "key" | "value" => commands.argument([b"header:", name.as_bytes()]),
+            _ => commands.argument([name.as_bytes()]),
+        };
+        commands.argument([value]);
+    }
+}
+
+/// The strategy and the threshold by which `XADD` trims a stream now.
+fn threshold_of(trim: RedisTrim) -> (&'static str, u64) {
+    match trim {
+        RedisTrim::MaxLength(length) => ("MAXLEN", length),
+        RedisTrim::MaxAge(age) => {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            ("MINID", now.saturating_sub(age).as_secs() * 1000)
         }
     }
-    commands.add_command(command);
 }
 
 /// The size limit for a record on this server. The server closes a connection that sends a longer text.

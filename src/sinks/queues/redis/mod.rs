@@ -4,6 +4,7 @@ mod entry;
 mod preflight;
 mod streams;
 mod transactions;
+mod writer;
 
 pub(super) use preflight::preflight;
 pub(super) use streams::RedisStreams;

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Mutex, PoisonError};
 
 use super::entry;
-use crate::clients::redis::{RedisConnection, RedisFailure, RedisNodes, slot_of};
+use crate::clients::redis::{PackedCommands, RedisConnection, RedisFailure, RedisNodes, slot_of};
 use crate::config::{RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::sinks::engine::{AnswerVerdict, BatchTopics, Failed, Job, TargetClient, Verdicts};
@@ -86,7 +86,7 @@ impl RedisStreams {
         let slot = slot_of(stream);
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.retain(|primary| primary.connection.is_open());
+            idle.retain_mut(|primary| primary.connection.is_open());
             let has_slot = |primary: &PrimaryConnection| primary.slots.iter().any(|slots| slots.contains(&slot));
             idle.iter().position(has_slot).map(|index| idle.swap_remove(index))
         };
@@ -114,26 +114,30 @@ impl RedisStreams {
             // While replicas are missing, each further attempt would only add the entries once more.
             connection.wait(config.wait).await?;
         }
-        let add =
-            |commands: &mut redis::Pipeline| job.records().for_each(|record| entry::add(commands, config, record));
-        let answers = connection
-            .transaction(add)
-            .await?
-            .filter(|answers| answers.len() == job.items.len());
-        let answers = answers.ok_or_else(|| {
+        let mut entries = PackedCommands::for_a_part();
+        for record in job.records() {
+            if entries.is_full() {
+                connection.queue(&entries).await?;
+                entries.clear();
+            }
+            entry::add(&mut entries, config, record);
+        }
+        let failures = connection.execute(&entries).await?.ok_or_else(|| {
             DeliveryError::unavailable(format!("Redis {} does not answer for each entry", connection.address))
         })?;
         connection.wait(config.wait).await?;
-        let verdict = |answer| {
-            connection
-                .failure_in(answer)
-                .map_or(AnswerVerdict::Accepted, verdict_of)
-        };
-        Ok(Verdicts::Each(answers.iter().map(verdict).collect()))
+        if failures.is_empty() {
+            return Ok(Verdicts::All(AnswerVerdict::Accepted));
+        }
+        let mut verdicts = vec![AnswerVerdict::Accepted; job.items.len()];
+        for (index, failure) in failures {
+            verdicts[index] = verdict_of(failure);
+        }
+        Ok(Verdicts::Each(verdicts))
     }
 }
 
-fn verdict_of(RedisFailure { error, code }: RedisFailure) -> AnswerVerdict {
+fn verdict_of(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerdict {
     if error.kind != DeliveryErrorKind::Unavailable {
         return error.into();
     }

@@ -1,0 +1,94 @@
+//! The meaning of the errors that Redis answers with.
+
+use redis::ServerError;
+
+use crate::config::HostPort;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+
+/// Why a command or a connection failed.
+#[derive(Debug, Clone)]
+pub(crate) struct RedisFailure {
+    pub(crate) error: DeliveryError,
+    /// The first word of the server's error, such as `OOM`; `None` if the server did not answer with an error.
+    pub(crate) code: Option<String>,
+    /// The part of the message that names the server and quotes its error; empty if it did not answer with an error.
+    answer: String,
+}
+
+impl From<DeliveryError> for RedisFailure {
+    fn from(error: DeliveryError) -> Self {
+        Self {
+            error,
+            code: None,
+            answer: String::new(),
+        }
+    }
+}
+
+impl From<RedisFailure> for DeliveryError {
+    fn from(failure: RedisFailure) -> Self {
+        failure.error
+    }
+}
+
+impl RedisFailure {
+    pub(super) fn of_server(address: &HostPort, error: &ServerError) -> Self {
+        use DeliveryErrorKind::{Record, Refused, Unavailable};
+        let (code, details) = (error.code(), error.details().unwrap_or_default());
+        // The server repeats the arguments of an unknown command, which can be a payload or a password.
+        let details = details.split(", with args").next().unwrap_or_default();
+        let (kind, advice) = match code {
+            "NOAUTH" | "WRONGPASS" => (Refused, "a login: correct `username` and `password` of the sink"),
+            "NOPERM" => (
+                Refused,
+                "a permission: allow the user that command or key with ACL SETUSER",
+            ),
+            "WRONGTYPE" => (
+                Record(RecordFault::Refused),
+                "a key of tailpost's own type: delete or rename the key",
+            ),
+            "OOM" => (Unavailable, "free memory: trim the streams, or raise `maxmemory`"),
+            "NOREPLICAS" => (
+                Unavailable,
+                "enough replicas: start them, or lower `min-replicas-to-write`",
+            ),
+            "MISCONF" => (Unavailable, "a working disk: make room on the server's disk"),
+            "READONLY" => (
+                Unavailable,
+                "the primary: wait for the fail-over, or correct `url` of the sink",
+            ),
+            "MOVED" | "ASK" | "CROSSSLOT" => (
+                Unavailable,
+                "the key's own node: wait until the slot has moved, and make sure that the sink has `cluster: true`",
+            ),
+            _ => (Unavailable, "no error: check the server; tailpost tries again"),
+        };
+        let answer = format!("Redis {address} answers `{code} {details}`");
+        let text = format!("{answer}, expected {advice}");
+        Self {
+            error: DeliveryError { kind, text },
+            code: Some(code.to_owned()),
+            answer,
+        }
+    }
+
+    /// Too few replicas have a write. This is handled like the server's own error for that case.
+    pub(super) fn of_missing_replicas(error: DeliveryError) -> Self {
+        Self {
+            code: Some("NOREPLICAS".to_owned()),
+            ..error.into()
+        }
+    }
+
+    /// For a command that only the sink's settings shape: a plain error then means that they do not fit the server.
+    pub(super) fn of_settings(mut self) -> Self {
+        if self.code.as_deref() == Some("ERR") && !self.answer.contains("replica instances") {
+            let answer = &self.answer;
+            let text =
+                format!("{answer}, expected settings that fit the server: correct the sink's `url` or other keys");
+            self.error = DeliveryError::refused(text);
+            self.code = Some("SETTINGS".to_owned());
+        }
+        self
+    }
+}

@@ -1,0 +1,207 @@
+//! The task that writes the transactions of one session with `exactly_once`.
+//!
+//! Redis queues the commands of a `MULTI` and runs none of them before the `EXEC`. So entries are sent as they come, and
+//! Redis parses them while the relay processes the next events.
+
+use std::collections::HashSet;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Pipeline;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::entry;
+use super::transactions::RedisTransactionParts;
+use crate::clients::redis::{PackedCommands, RedisConnection};
+use crate::model::acks::{Acks, Seq};
+use crate::model::dead_letter::DeadLetter;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::failpoint;
+use crate::sinks::dead_letter_store::DeadLetterMedium;
+use crate::sinks::worker::Medium;
+use crate::stores::shared::new_owner;
+
+/// How long Redis may take for one step, including the wait for its replicas.
+const STEP: Duration = Duration::from_secs(30);
+
+/// Receives the result of a request.
+pub(super) type WriterAnswer = oneshot::Sender<Result<(), DeliveryError>>;
+
+pub(super) enum WriterRequest {
+    /// More entries for the open transaction. A failure is the answer to the next request that has one.
+    Entries(PackedCommands),
+    /// Asks whether this topic's key can take entries.
+    LookUp(Arc<str>, WriterAnswer),
+    Commit(Box<RedisCommit>, WriterAnswer),
+}
+
+/// The end of a transaction.
+pub(super) struct RedisCommit {
+    pub(super) seq: Seq,
+    /// The entries that were not sent yet.
+    pub(super) entries: PackedCommands,
+    /// The topics of all entries of the transaction.
+    pub(super) topics: HashSet<Arc<str>>,
+    pub(super) dead_letters: Vec<DeadLetter>,
+    /// The new checkpoint.
+    pub(super) document: String,
+}
+
+pub(super) struct RedisWriter {
+    parts: Arc<RedisTransactionParts>,
+    /// The connection that watches the checkpoint and runs the transactions.
+    connection: RedisConnection,
+    /// A second connection, because Redis answers no question inside a `MULTI`.
+    questions: RedisConnection,
+    owner: String,
+    /// The checkpoint before the open transaction.
+    document: Option<String>,
+    dead_letters: Option<DeadLetterMedium>,
+    acks: Acks,
+}
+
+impl RedisWriter {
+    /// Becomes the owner of the checkpoint. Also returns the server's size limit for a record.
+    pub(super) async fn connect(
+        parts: Arc<RedisTransactionParts>,
+        dead_letters: Option<DeadLetterMedium>,
+        acks: Acks,
+    ) -> Result<(Self, usize), DeliveryError> {
+        within(Box::pin(async move {
+            let owner = new_owner();
+            let (mut connection, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
+            // This also waits for the replicas. An earlier commit may have reached only the primary, and its position
+            // is about to be confirmed to the database.
+            let document = parts.checkpoint.claim(&mut connection, &owner).await?;
+            let (mut questions, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
+            let size_limit = entry::size_limit(&mut questions).await?;
+            let writer = Self {
+                parts,
+                connection,
+                questions,
+                owner,
+                document,
+                dead_letters,
+                acks,
+            };
+            Ok((writer, size_limit))
+        }))
+        .await
+    }
+
+    /// Serves requests until the sink is closed. After a failure it writes nothing more, and answers with that failure.
+    pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<WriterRequest>) {
+        let Err(failure) = self.serve(&mut requests).await else {
+            return;
+        };
+        while let Some(request) = requests.recv().await {
+            if let WriterRequest::LookUp(_, answer) | WriterRequest::Commit(_, answer) = request {
+                let _ = answer.send(Err(of_no_record(failure.clone())));
+            }
+        }
+    }
+
+    // Nobody waits for an answer after the sink is closed, so a failure to send it is ignored.
+    async fn serve(&mut self, requests: &mut mpsc::UnboundedReceiver<WriterRequest>) -> Result<(), DeliveryError> {
+        within(self.watch()).await?;
+        while let Some(request) = requests.recv().await {
+            match request {
+                WriterRequest::Entries(entries) => within(async { Ok(self.connection.queue(&entries).await?) }).await?,
+                WriterRequest::LookUp(topic, answer) => _ = answer.send(within(self.check_types([&topic])).await),
+                WriterRequest::Commit(commit, answer) => {
+                    let committed = self.commit(*commit).await;
+                    let _ = answer.send(committed.clone());
+                    committed?;
+                    // Prepare the next transaction while the relay processes its first events.
+                    within(self.watch()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the next transaction depend on this session's ownership of the checkpoint.
+    async fn watch(&mut self) -> Result<(), DeliveryError> {
+        let watched = self.parts.checkpoint.watch(&mut self.connection, &self.owner).await?;
+        self.document = watched.ok_or_else(fenced)?.document;
+        Ok(())
+    }
+
+    async fn check_types(&mut self, topics: impl IntoIterator<Item = &Arc<str>>) -> Result<(), DeliveryError> {
+        let stream_of = |topic: &Arc<str>| entry::stream_of(&self.parts.nodes.config, topic);
+        let streams: Vec<String> = topics.into_iter().map(stream_of).collect();
+        let mut questions = Pipeline::new();
+        for stream in &streams {
+            questions.cmd("TYPE").arg(stream);
+        }
+        let answers = self.questions.run(&questions).await?;
+        let mut types = streams.iter().zip(&answers);
+        types.try_for_each(|(stream, answer)| entry::check_type(stream, answer))
+    }
+
+    async fn commit(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
+        // Dead letters come first. Storing one twice changes nothing, and the checkpoint must not pass one that is lost.
+        if !commit.dead_letters.is_empty()
+            && let Some(mut store) = self.dead_letters.take()
+        {
+            let dead_letters = std::mem::take(&mut commit.dead_letters);
+            let stored = spawn_blocking(move || store.write(&dead_letters).map(|()| store)).await;
+            self.dead_letters = Some(stored.map_err(|panic| DeliveryError::unavailable(panic.to_string()))??);
+        }
+        let seq = commit.seq;
+        within(self.execute(commit)).await.map_err(of_no_record)?;
+        failpoint::hit("after_commit");
+        self.acks.acked(seq);
+        self.acks.committed_through(seq);
+        Ok(())
+    }
+
+    async fn execute(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
+        // A command that fails inside EXEC does not undo the others, so rule the known cause out first.
+        self.check_types(&commit.topics).await?;
+        let (checkpoint, mut last) = (&self.parts.checkpoint, Pipeline::new());
+        checkpoint.write(&mut last, Some(&commit.document));
+        commit.entries.add(&last);
+        let failures = self.connection.execute(&commit.entries).await?.ok_or_else(fenced)?;
+        if let Some((_, failure)) = failures.first() {
+            let undo = |commands: &mut Pipeline| checkpoint.write(commands, self.document.as_deref());
+            let checkpoint = match self.connection.transaction(undo).await {
+                Ok(_) => "the checkpoint was set back, so the other records of that transaction will come twice",
+                Err(_) => "the checkpoint could not be set back, so records of that transaction are missing",
+            };
+            let text = format!(
+                "an entry failed inside a transaction, and {checkpoint}: {}",
+                failure.error.text
+            );
+            return Err(DeliveryError::refused(text));
+        }
+        Ok(self.connection.wait(self.parts.nodes.config.wait).await?)
+    }
+}
+
+/// Keeps the relay from blaming the record that waits to be sent. The next session finds the record that is at fault.
+fn of_no_record(error: DeliveryError) -> DeliveryError {
+    match error.kind {
+        DeliveryErrorKind::Record(_) => DeliveryError::unavailable(error.text),
+        _ => error,
+    }
+}
+
+fn fenced() -> DeliveryError {
+    DeliveryError {
+        kind: DeliveryErrorKind::Fenced,
+        text: "this instance is fenced: another instance of the pipeline, or an operator, has taken over its checkpoint in \
+               Redis"
+            .to_owned(),
+    }
+}
+
+async fn within<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
+    timeout(STEP, step).await.unwrap_or_else(|_| {
+        let text = format!("Redis did not answer within {STEP:?}, expected an answer: find out why the server is slow");
+        Err(DeliveryError::unavailable(text))
+    })
+}
