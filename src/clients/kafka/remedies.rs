@@ -52,9 +52,16 @@ pub(crate) fn refusal_remedy(code: RDKafkaErrorCode, transactional_id: &str, ser
             Some(service.write_right_remedy().to_owned())
         }
         Code::UnsupportedFeature | Code::UnsupportedVersion if is_event_hubs => Some(
-            "use an Event Hubs tier with transactions, or keep the checkpoint in a file, without exactly_once"
+            "use the Premium or Dedicated tier of Event Hubs, or keep the checkpoint in a file, without exactly_once"
                 .to_owned(),
         ),
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed if service == KafkaService::Msk => {
+            Some(service.write_right_remedy().to_owned())
+        }
+        Code::TransactionalIdAuthorizationFailed if service == KafkaService::Msk => Some(format!(
+            "allow the user to use the transactional id `{transactional_id}` (ACL WRITE and DESCRIBE; with IAM, the \
+             actions kafka-cluster:DescribeTransactionalId and kafka-cluster:AlterTransactionalId)"
+        )),
         Code::TransactionalIdAuthorizationFailed => Some(format!(
             "allow the user to use the transactional id (ACL WRITE and DESCRIBE on TransactionalId \
              `{transactional_id}`)"

@@ -66,7 +66,7 @@ impl KafkaService {
             Self::SelfManaged => "check sasl.mechanism, sasl.username and sasl.password in client_conf",
             Self::Msk => {
                 "in client_conf, set sasl.mechanism to SCRAM-SHA-512, and sasl.username and sasl.password to those of a secret \
-                 that is associated with the MSK cluster"
+                 that is associated with the MSK cluster; or log in with IAM by the sink's `auth: {type: aws-iam}`"
             }
             Self::ConfluentCloud => {
                 "in client_conf, set sasl.mechanism to PLAIN, sasl.username to an API key of this Confluent Cloud cluster, and \
@@ -97,8 +97,12 @@ impl KafkaService {
 
     pub(crate) fn write_right_remedy(self) -> &'static str {
         match self {
-            Self::SelfManaged | Self::Msk => {
+            Self::SelfManaged => {
                 "allow the user to write to the topic (ACL WRITE, and IDEMPOTENT_WRITE on older brokers)"
+            }
+            Self::Msk => {
+                "allow the user to write to the topic (ACL WRITE; with IAM, the actions kafka-cluster:WriteData and \
+                 kafka-cluster:WriteDataIdempotently)"
             }
             Self::ConfluentCloud => {
                 "give the owner of the API key the role DeveloperWrite or the ACL WRITE on the topic"

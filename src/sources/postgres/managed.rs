@@ -69,6 +69,9 @@ pub(super) fn allow_replication(hosting: Hosting) -> &'static str {
             "on Neon, use a role that was created in the console, the CLI or the API: only these roles may replicate"
         }
         Hosting::SelfManaged => "ALTER ROLE ... REPLICATION, or your provider's replication role",
-        Hosting::CloudSql | Hosting::AlloyDb | Hosting::Azure | Hosting::Supabase => "ALTER ROLE ... REPLICATION",
+        Hosting::Supabase => {
+            "ALTER ROLE ... REPLICATION; on Supabase before PostgreSQL 17, log in as `postgres` instead"
+        }
+        Hosting::CloudSql | Hosting::AlloyDb | Hosting::Azure => "ALTER ROLE ... REPLICATION",
     }
 }
