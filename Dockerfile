@@ -1,4 +1,4 @@
-# The image of tailpost: `docker build -t tailpost .`
+# Compiles tailpost into a Debian image, for docker-compose.yml. `make dist` builds a smaller image: see docs/install.md.
 # The compiler's version is that of rust-toolchain.toml, which is not copied: rustup would want more components for it.
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /build
@@ -20,9 +20,6 @@ WORKDIR /var/lib/tailpost
 # Checkpoints are here: without a volume they go when the container goes.
 VOLUME /var/lib/tailpost
 EXPOSE 9095
-# The image has no HTTP client, but bash can open a connection. /healthz tells if the process is alive; /readyz, which a
-# broker's outage turns red, is not for restarts.
-HEALTHCHECK --interval=10s --timeout=3s --start-period=10s \
-    CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9095 && printf 'GET /healthz HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ code _ <&3 && [ \"$code\" = 200 ]"]
+HEALTHCHECK --interval=10s --timeout=3s --start-period=10s CMD ["tailpost", "status", "--alive"]
 ENTRYPOINT ["tailpost"]
 CMD ["run", "/etc/tailpost", "--state-dir", "/var/lib/tailpost", "--http", "0.0.0.0:9095"]

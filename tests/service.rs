@@ -1,11 +1,11 @@
-//! Tests the messages to systemd, the man pages and the shell completions.
+//! Tests the messages to systemd, the health check of the images, the man pages and the shell completions.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use crate::support::cli::tailpost;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
 
 #[test]
 fn systemd_is_told_of_the_start_of_being_alive_and_of_the_stop() {
@@ -26,6 +26,20 @@ fn systemd_is_told_of_the_start_of_being_alive_and_of_the_stop() {
     relay.sigterm();
     assert_eq!(messages.find(|message| message != "WATCHDOG=1").unwrap(), "STOPPING=1");
     assert_eq!(relay.wait_exit(DEADLINE), 0);
+}
+
+#[test]
+fn the_health_check_passes_while_the_process_runs_even_if_it_is_not_ready() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.start_ready();
+    let address = relay.http();
+    let code = |words: &[&str]| tailpost([words, &["--http", &address]].concat()).code;
+    assert_eq!(code(&["pause"]), 0);
+    eventually(DEADLINE, "the pipeline is not ready", || code(&["status"]) == 1);
+    assert_eq!(code(&["status", "--alive"]), 0);
+    relay.stop();
+    assert_eq!(code(&["status", "--alive"]), 1);
 }
 
 #[test]

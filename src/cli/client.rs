@@ -119,6 +119,12 @@ impl ProcessClient {
         Ok((json, report))
     }
 
+    /// Asks `/healthz` whether the process is alive.
+    pub(super) async fn health(&self) -> Result<(), ClientError> {
+        let url = self.server.endpoint(&["healthz"]);
+        accepted(url.clone(), self.http.get(url).send().await).await.map(drop)
+    }
+
     /// Pauses or resumes one pipeline, or all pipelines if `pipeline` is `None`.
     pub(super) async fn hold(
         &self,
@@ -158,6 +164,14 @@ pub(super) fn builder() -> reqwest::ClientBuilder {
 }
 
 async fn read<T: DeserializeOwned>(url: Url, answer: Result<Response, reqwest::Error>) -> Result<T, ClientError> {
+    let read = accepted(url.clone(), answer).await?.json().await;
+    read.map_err(|source| ClientError::Answer {
+        url,
+        source: source.without_url(),
+    })
+}
+
+async fn accepted(url: Url, answer: Result<Response, reqwest::Error>) -> Result<Response, ClientError> {
     let response = match answer {
         Ok(response) => response,
         Err(error) => {
@@ -172,11 +186,7 @@ async fn read<T: DeserializeOwned>(url: Url, answer: Result<Response, reqwest::E
         let code = code.as_u16();
         return Err(ClientError::Refused { url, code, text });
     }
-    let read = response.json().await;
-    read.map_err(|source| ClientError::Answer {
-        url,
-        source: source.without_url(),
-    })
+    Ok(response)
 }
 
 /// Runs a command's HTTP requests to completion on a single-threaded runtime.

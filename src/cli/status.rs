@@ -17,12 +17,22 @@ pub(super) struct StatusArguments {
     /// Print the JSON of the /status endpoint instead of text.
     #[arg(long)]
     json: bool,
+    /// Print nothing, and exit with 0 if the process is alive, even if a pipeline is not ready. For health checks.
+    #[arg(long, conflicts_with = "json")]
+    alive: bool,
 }
 
 pub(super) fn run(arguments: StatusArguments) -> ExitCode {
-    let asked = client::block_on(async { ProcessClient::new(arguments.server.http)?.status().await });
+    let asked = client::block_on(async {
+        let process = ProcessClient::new(arguments.server.http)?;
+        match arguments.alive {
+            true => process.health().await.map(|()| None),
+            false => process.status().await.map(Some),
+        }
+    });
     let (json, report) = match asked {
-        Ok(Ok(answer)) => answer,
+        Ok(Ok(Some(answer))) => answer,
+        Ok(Ok(None)) => return super::SUCCESS,
         Ok(Err(error)) => {
             complain!("error: {}", error_chain(&error));
             return ExitCode::from(super::FAILURE);
