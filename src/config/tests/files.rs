@@ -176,6 +176,7 @@ fn the_ready_files_load_without_a_note() {
         "pipelines/changes-mysql.yaml",
         "pipelines/contracts-postgres.yaml",
         "pipelines/graphdb-postgres.yaml",
+        "pipelines/messages-postgres.yaml",
         "pipelines/orders-postgres.yaml",
         "pipelines/outbox-table-postgres.yaml",
         "pipelines/shop-mysql.yaml",
