@@ -48,7 +48,7 @@ impl SinkParts {
             config::SinkConfig::Queue(queue) => match &queue.target {
                 QueueTarget::Redis(redis) if redis.exactly_once => {
                     let (name, source) = (&pipeline.name, pipeline.source.id());
-                    let parts = RedisTransactionParts::new(redis, queue.sending.batch_size, name, source);
+                    let parts = RedisTransactionParts::new(redis, &queue.sending, name, source);
                     TargetParts::RedisExactlyOnce(Arc::new(parts))
                 }
                 _ => TargetParts::Queue(queue.clone()),

@@ -20,7 +20,8 @@ fn nothing_comes_twice_through_kills_a_take_over_and_a_fail_over(db: Db) {
     let (bed, primary) = (Bed::new(db), Redis::start("redis", ""));
     let replica = Redis::replica_of(&primary);
     let sentinel = Redis::sentinel_of(&primary);
-    let keys = format!("{EXACTLY_ONCE}, sentinel: {{master: main}}, wait_for_replicas: 1, batch_size: 100");
+    let keys =
+        format!("{EXACTLY_ONCE}, sentinel: {{master: main}}, wait_for_replicas: 1, batch_size: 200, concurrency: 1");
     let [mut first, mut second] = [(); 2].map(|()| relay(&bed, &sentinel, "orders", &keys, RESTART));
     first.start_ready();
     let plan = Plan {

@@ -16,7 +16,7 @@ use tracing::Instrument;
 use super::entry;
 use super::writer::{RedisCommit, RedisWriter, WriterAnswer, WriterRequest};
 use crate::clients::redis::{PackedCommands, RedisNodes};
-use crate::config::RedisConfig;
+use crate::config::{QueueSending, RedisConfig};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
@@ -38,17 +38,19 @@ const MOST_KNOWN: usize = 100_000;
 pub(in crate::sinks) struct RedisTransactionParts {
     pub(super) nodes: RedisNodes,
     pub(super) checkpoint: RedisCheckpoint,
-    batch_size: usize,
+    /// The most records and dead letters in one transaction.
+    most_records: usize,
     pipeline: String,
     source: String,
 }
 
 impl RedisTransactionParts {
-    pub(in crate::sinks) fn new(config: &RedisConfig, batch_size: usize, pipeline: &str, source: &str) -> Self {
+    pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSending, pipeline: &str, source: &str) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
             checkpoint: RedisCheckpoint::new(config, pipeline),
-            batch_size,
+            // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
+            most_records: sending.batch_size.saturating_mul(sending.concurrency),
             pipeline: pipeline.to_owned(),
             source: source.to_owned(),
         }
@@ -112,7 +114,7 @@ impl RedisTransactions {
 
     /// Whether the open transaction can take this. If the answer needs Redis, a lookup is started.
     fn admit(&mut self, outgoing: &Outgoing) -> Result<(), NotTaken> {
-        if self.open.count >= self.parts.batch_size || self.open.bytes >= MOST_BYTES {
+        if self.open.count >= self.parts.most_records || self.open.bytes >= MOST_BYTES {
             return Err(NotTaken::CommitFirst);
         }
         let Outgoing::Record(record) = outgoing else {
