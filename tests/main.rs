@@ -49,6 +49,7 @@ mod failpoints;
 mod filters;
 mod gaps;
 mod giving_up;
+mod group;
 mod http_sink;
 mod kafka_check;
 mod kafka_policy;

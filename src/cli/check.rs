@@ -5,7 +5,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use super::group::{self, GroupArguments};
 use super::output::say;
+use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
 use crate::model::event::Flaw;
@@ -26,6 +28,8 @@ pub(super) struct CheckArguments {
     /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
+    #[command(flatten)]
+    group: GroupArguments,
 }
 
 pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
@@ -38,14 +42,25 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
+    let place = match arguments.group.place(&loaded) {
+        Ok(place) => place,
+        Err(code) => return code,
+    };
     let mut worst = Verdict::Good;
-    for file in loaded {
+    let mut show = |finding: Finding| {
+        worst = worst.max(finding.verdict);
+        say(format!("  {finding}\n"));
+    };
+    for file in &loaded {
         say(format!("{} ({})\n", file.pipeline.name, file.path.display()));
-        let findings = runtime.block_on(findings(&file.pipeline, &arguments.state_dir));
-        for finding in findings {
-            worst = worst.max(finding.verdict);
-            say(format!("  {finding}\n"));
-        }
+        let mut findings = runtime.block_on(findings(&file.pipeline, &arguments.state_dir));
+        findings.extend(group::findings(&file.pipeline).filter(|_| place.is_some()));
+        findings.into_iter().for_each(&mut show);
+    }
+    if let Some(place) = &place {
+        say(format!("group {}\n", place.name.as_str()));
+        let pipelines = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
+        show(kafka::group::preflight(place, &pipelines));
     }
     if worst == Verdict::Bad {
         ExitCode::from(super::FAILURE)

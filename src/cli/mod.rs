@@ -18,6 +18,7 @@ mod convert;
 mod demo;
 mod dlq;
 mod give_up;
+mod group;
 mod manual;
 mod output;
 mod pause;

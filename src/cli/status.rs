@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use crate::clients::kafka::group::GroupName;
 use crate::model::error_text::error_chain;
 use crate::observe::text;
 
@@ -20,6 +21,9 @@ pub(super) struct StatusArguments {
     /// Print nothing, and exit with 0 if the process is alive, even if a pipeline is not ready. For health checks.
     #[arg(long, conflicts_with = "json")]
     alive: bool,
+    /// Show only which machine of this group has which pipelines. Any machine of the group can be asked.
+    #[arg(long, value_name = "NAME", conflicts_with = "alive")]
+    group: Option<GroupName>,
 }
 
 pub(super) fn run(arguments: StatusArguments) -> ExitCode {
@@ -39,15 +43,27 @@ pub(super) fn run(arguments: StatusArguments) -> ExitCode {
         }
         Err(code) => return code,
     };
-    let text = match arguments.json {
-        true => format!("{json:#}\n"),
-        false => text::render(&report),
+    let (text, is_ready) = match (&arguments.group, &report.group) {
+        (None, _) if arguments.json => (format!("{json:#}\n"), report.is_ready()),
+        (None, _) => (text::render(&report), report.is_ready()),
+        (Some(name), Some(group)) if name.as_str() == group.name => match arguments.json {
+            true => (format!("{:#}\n", json["group"]), group.not_ready_because.is_none()),
+            false => (text::render_group(group), group.not_ready_because.is_none()),
+        },
+        (Some(name), group) => {
+            let found = group
+                .as_ref()
+                .map_or("no group".to_owned(), |group| format!("the group `{}`", group.name));
+            let name = name.as_str();
+            complain!("error: the process is in {found}, expected `{name}`: pass the address of a member with --http");
+            return ExitCode::from(super::FAILURE);
+        }
     };
     if let Err(error) = output::print(text) {
         complain!("error: cannot write to stdout: {error}");
         return ExitCode::from(super::FAILURE);
     }
-    if report.is_ready() {
+    if is_ready {
         super::SUCCESS
     } else {
         ExitCode::from(super::FAILURE)

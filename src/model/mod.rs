@@ -11,6 +11,7 @@ pub mod error_text;
 pub mod event;
 pub mod failpoint;
 pub mod finding;
+pub mod group;
 pub mod gtid;
 pub mod hex;
 pub mod histogram;

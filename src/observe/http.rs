@@ -84,6 +84,7 @@ impl Endpoints {
     fn report(&self, roster: &Roster) -> Report {
         Report {
             invalid_files: roster.invalid_files.clone(),
+            group: roster.group_view(),
             ..Report::of(roster.pipelines.iter().map(Arc::as_ref), &self.bounds)
         }
     }
@@ -120,13 +121,18 @@ async fn metrics_text(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, OPEN_METRICS)], text)
 }
 
-/// Answers 200 if every pipeline is ready. Otherwise answers 503, with one line for each pipeline that is not ready.
+/// Answers 200 if every pipeline is ready. Otherwise answers 503, with one line for each pipeline that is not ready,
+/// and for a group that does not work.
 async fn ready(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     let report = endpoints.report(&endpoints.roster());
+    let group = report.group.iter();
+    let group =
+        group.filter_map(|group| Some(format!("group {}: {}\n", group.name, group.not_ready_because.as_ref()?)));
     let reasons: String = report
         .pipelines
         .iter()
         .filter_map(|one| Some(format!("{}: {}\n", one.name, one.not_ready_because.as_ref()?)))
+        .chain(group)
         .collect();
     if reasons.is_empty() {
         (StatusCode::OK, "ready\n".to_owned())

@@ -15,6 +15,7 @@ use prometheus_client::registry::Registry;
 use crate::model::dead_letter::DeadLetterReason;
 
 use super::roster::Roster;
+use crate::model::group::GroupView;
 use crate::model::histogram::Histogram;
 use crate::model::status::{PipelineStatus, RetainedLog, SinkSnapshot, Snapshot, State};
 
@@ -136,6 +137,9 @@ impl Collector for PipelineCollector {
             let family = encoder.encode_descriptor(metric.name, metric.help, None, metric.metric_type())?;
             write(metric, family, &readings)
         })?;
+        if let Some(group) = self.0.group_view() {
+            write_group(&mut encoder, &group)?;
+        }
         // One file can have several errors, and Prometheus rejects a scrape that has a sample twice.
         let invalid: BTreeSet<&str> = self.0.invalid_files.iter().map(|file| file.path.as_str()).collect();
         if invalid.is_empty() {
@@ -147,6 +151,26 @@ impl Collector for PipelineCollector {
             .into_iter()
             .try_for_each(|path| ConstGauge::new(1_u64).encode(family.encode_family(&[("file", path)])?))
     }
+}
+
+fn write_group(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::Result {
+    let (is_ready, members) = (group.not_ready_because.is_none(), group.members.len() as u64);
+    for (name, help, value) in [
+        (
+            "group_ready",
+            "1 while this machine is in its group and each pipeline has a machine",
+            is_ready.into(),
+        ),
+        (
+            "group_members",
+            "Machines in the group; 0 while Kafka does not answer",
+            members,
+        ),
+    ] {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        ConstGauge::new(value).encode(family.encode_family(&[("group", group.name.as_str())])?)?;
+    }
+    Ok(())
 }
 
 fn write(metric: &Metric, mut family: MetricEncoder<'_>, readings: &[(&PipelineStatus, Snapshot)]) -> fmt::Result {

@@ -80,6 +80,11 @@ fn main(report: &Report, views: &[PipelineView<'_>], query: PageQuery<'_>) -> St
     if let Some(name) = query.unknown_pipeline(report) {
         text += &format!("<nav>There is no pipeline <b>{}</b>.</nav>", Escaped(name));
     }
+    if let Some(group) = &report.group {
+        let lines = super::text::render_group(group);
+        let lines: Vec<String> = lines.lines().map(|line| Escaped(line).to_string()).collect();
+        text += &format!(r#"<nav aria-label="Group">{}</nav>"#, lines.join("<br>"));
+    }
     if views.len() > 1 {
         text += &overview::render(views, query);
     }

@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::ready::ReadyBounds;
+use crate::model::group::GroupView;
 use crate::model::status::{
     NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot, State,
 };
@@ -23,6 +24,9 @@ pub struct Report {
     pub pipelines: Vec<PipelineReport>,
     #[serde(default)]
     pub invalid_files: Vec<super::roster::InvalidFile>,
+    /// `None` unless the process runs with `--group`. `pipelines` then has only the pipelines of this machine.
+    #[serde(default)]
+    pub group: Option<GroupView>,
 }
 
 /// The status report of one pipeline.
@@ -238,12 +242,17 @@ impl Report {
                 .map(|status| PipelineReport::of(status, bounds))
                 .collect(),
             invalid_files: Vec::new(),
+            group: None,
         }
     }
 
-    /// Whether there is at least one pipeline and all pipelines are ready.
+    /// Whether all pipelines are ready. There must be at least one pipeline, or else a group that works.
     pub fn is_ready(&self) -> bool {
-        !self.pipelines.is_empty() && self.pipelines.iter().all(|pipeline| pipeline.ready)
+        let has_purpose = match &self.group {
+            Some(group) => group.not_ready_because.is_none(),
+            None => !self.pipelines.is_empty(),
+        };
+        has_purpose && self.pipelines.iter().all(|pipeline| pipeline.ready)
     }
 }
 

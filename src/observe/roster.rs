@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
+
+use crate::model::group::GroupView;
 use crate::model::status::PipelineStatus;
 
 #[derive(Debug, Clone, Default)]
@@ -9,6 +12,14 @@ pub struct Roster {
     pub pipelines: Vec<Arc<PipelineStatus>>,
     /// The pipeline files whose present content was refused.
     pub invalid_files: Vec<InvalidFile>,
+    /// `None` unless the process shares its pipelines with other machines.
+    pub group: Option<watch::Receiver<GroupView>>,
+}
+
+impl Roster {
+    pub fn group_view(&self) -> Option<GroupView> {
+        self.group.as_ref().map(|view| view.borrow().clone())
+    }
 }
 
 /// A pipeline file that is not in effect. If it was valid before, its pipeline still runs with the old content.

@@ -4,13 +4,14 @@ use std::fmt::Write as _;
 
 use super::facts::{facts, headline};
 use super::report::Report;
+use crate::model::group::GroupView;
 
 /// Width of the label column, in characters.
 const WIDTH: usize = 18;
 
 /// Renders each pipeline as a headline followed by aligned lines of details.
 pub fn render(report: &Report) -> String {
-    if report.pipelines.is_empty() && report.invalid_files.is_empty() {
+    if report.pipelines.is_empty() && report.invalid_files.is_empty() && report.group.is_none() {
         return "no pipelines\n".to_owned();
     }
     let pipelines = report.pipelines.iter().map(|pipeline| {
@@ -25,7 +26,30 @@ pub fn render(report: &Report) -> String {
         let errors: String = file.errors.iter().map(|line| format!("  {line}\n")).collect();
         format!("{}: invalid, so its change has no effect\n{errors}", file.path)
     });
-    pipelines.chain(invalid).collect::<Vec<_>>().join("\n")
+    let group = report.group.iter().map(render_group);
+    pipelines.chain(invalid).chain(group).collect::<Vec<_>>().join("\n")
+}
+
+/// Renders a headline, and a line for each machine with its pipelines.
+pub fn render_group(group: &GroupView) -> String {
+    let state = match (&group.not_ready_because, group.rebalancing) {
+        (Some(reason), _) => format!("not ready: {reason}"),
+        (None, true) => "Kafka is assigning the pipelines anew".to_owned(),
+        (None, false) => "ready".to_owned(),
+    };
+    let mut text = format!("group {}, as {} sees it: {state}\n", group.name, group.member);
+    for member in &group.members {
+        let pipelines: Vec<&str> = member.pipelines.iter().map(String::as_str).collect();
+        let pipelines = match (pipelines.is_empty(), group.rebalancing) {
+            (false, _) => pipelines.join(", "),
+            (true, false) => "no pipelines".to_owned(),
+            (true, true) => "not known yet".to_owned(),
+        };
+        let machine = format!("{} ({})", member.name, member.host);
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "  {machine:WIDTH$}  {pipelines}");
+    }
+    text
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use clap::Args;
 use secrecy::SecretString;
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::kafka::group::{GroupMembership, GroupPlace};
 use crate::clients::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
 use crate::config::{Loaded, PipelineFiles};
 use crate::model::error_text::error_chain;
@@ -27,6 +28,7 @@ use crate::relay::supervise::RunOptions;
 use crate::sources::OperatorWord;
 
 use super::client::parse_token;
+use super::group::{self, GroupArguments};
 use pipelines::{RunningPipelines, StatusSettings};
 
 pub(super) use signals::stop_on_signals;
@@ -62,11 +64,16 @@ pub(super) struct RunArguments {
     #[arg(long, value_name = "COUNT/TIME")]
     ready_max_dead_letters: Option<MaxDeadLetters>,
     /// Read the database's log up to the end that it had at startup, then exit.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "group")]
     once: bool,
     /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP does that.
     #[arg(long, conflicts_with = "once")]
     watch: bool,
+    #[command(flatten)]
+    group: GroupArguments,
+    /// This machine's name in the group's status. The default is the host name.
+    #[arg(long, value_name = "NAME", requires = "group")]
+    group_member: Option<String>,
     /// Format of the log lines on stderr.
     #[arg(long, value_enum, default_value = "text")]
     log_format: LogFormat,
@@ -76,15 +83,35 @@ pub(super) struct RunArguments {
     otlp: Option<String>,
     /// For this start only: continue although events may be missing, and log the positions of the gap. In a binlog, also
     /// skip unreadable changes up to the binlog's current end, such as rows that were logged as statements.
-    #[arg(long, conflicts_with = "from_slot")]
+    #[arg(long, conflicts_with_all = ["from_slot", "group"])]
     accept_gap: bool,
     /// For this start only: ignore the checkpoint. Continue at the position of the PostgreSQL slot, or begin in the
     /// binlog where `start` in the pipeline file says.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "group")]
     from_slot: bool,
 }
 
 impl RunArguments {
+    /// Returns `None` without `--group`. The error is the exit code; the failure is already reported.
+    fn group_place(&self, files: &[Loaded]) -> Result<Option<GroupPlace>, ExitCode> {
+        let mut place = self.group.place(files);
+        if let Ok(Some(_)) = place {
+            for file in files {
+                if let Some(obstacle) = group::obstacle(&file.pipeline) {
+                    complain!("{}: {obstacle}", file.path.display());
+                    place = Err(ExitCode::from(super::BAD_CONFIG));
+                }
+            }
+        }
+        place
+    }
+
+    fn member_name(&self) -> String {
+        let host = || std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+        let name = self.group_member.clone().or_else(host);
+        name.map_or_else(|| "tailpost".to_owned(), |name| name.trim().to_owned())
+    }
+
     fn run_options(&self) -> RunOptions {
         RunOptions {
             state_dir: self.state_dir.clone(),
@@ -121,6 +148,10 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
+    let place = match arguments.group_place(&loaded) {
+        Ok(place) => place,
+        Err(code) => return code,
+    };
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -128,13 +159,13 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
             return ExitCode::from(super::FAILURE);
         }
     };
-    let code = runtime.block_on(run_all(arguments, loaded));
+    let code = runtime.block_on(run_all(arguments, loaded, place));
     // Do not wait for threads that are still blocked on a Kafka broker.
     runtime.shutdown_background();
     code
 }
 
-async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
+async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupPlace>) -> ExitCode {
     let stop = CancellationToken::new();
     let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
     let listening = stop_on_signals(stop.clone()).and_then(|task| Ok((task, changes::listen(files, arguments.watch)?)));
@@ -160,7 +191,15 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
         dispatches: DispatchExporters::default(),
         otlp: arguments.otlp.clone(),
     };
-    let pipelines = match RunningPipelines::new(loaded, arguments.run_options(), settings, stop.clone()) {
+    let joining = place.map(|place| GroupMembership::start(place, arguments.member_name(), stop.clone()));
+    let (membership, link) = match joining.transpose() {
+        Ok(joining) => joining.unzip(),
+        Err(error) => {
+            tracing::error!(error, "cannot create the Kafka client for the group");
+            return ExitCode::from(super::BAD_CONFIG);
+        }
+    };
+    let pipelines = match RunningPipelines::new(loaded, link, arguments.run_options(), settings, stop.clone()) {
         Ok(pipelines) => pipelines,
         Err(error) => {
             tracing::error!(error = %error_chain(&error), "cannot start the export of dispatch records");
@@ -192,6 +231,9 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>) -> ExitCode {
     }
     tokio::spawn(systemd::report(stop));
     let failed = pipelines.run(reloads, arguments.watch).await;
+    if let Some(membership) = membership {
+        membership.left().await;
+    }
     stop_http.cancel();
     if let Some(endpoints) = endpoints {
         // Wait only briefly, so that an HTTP client with an open connection cannot block the exit.

@@ -1,4 +1,5 @@
-//! The pipelines of one process: starts them, and replaces those whose files have changed.
+//! The pipelines of one process: starts them, replaces those whose files have changed, and follows the assignments
+//! of its group.
 
 use std::sync::Arc;
 
@@ -7,6 +8,8 @@ use tokio::task::{self, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::changes::Reloaded;
+use crate::cli::group;
+use crate::clients::kafka::group::GroupLink;
 use crate::clients::otlp::{DispatchExporters, Exporter, OtlpError};
 use crate::config::Loaded;
 use crate::model::error_text::error_chain;
@@ -53,8 +56,10 @@ impl StatusSettings {
 struct RunningPipeline {
     file: Loaded,
     status: Arc<PipelineStatus>,
-    /// Cancelled if the process stops, or if the pipeline is to be replaced or removed.
+    /// Cancelled if the process stops, or if the pipeline is to be replaced, removed or moved to another machine.
     stop: CancellationToken,
+    /// Whether the pipeline was stopped because its file was changed or removed.
+    is_outdated: bool,
     /// `None` before the start and after the end.
     task: Option<task::Id>,
     has_failed: bool,
@@ -62,8 +67,10 @@ struct RunningPipeline {
 
 pub(super) struct RunningPipelines {
     pipelines: Vec<RunningPipeline>,
-    /// The files that take effect when the outdated pipelines have ended.
-    pending: Option<Vec<Loaded>>,
+    /// The valid files. A changed file takes effect when the outdated pipelines have ended.
+    files: Vec<Loaded>,
+    /// `None` if this process runs all its files.
+    group: Option<GroupLink>,
     tasks: JoinSet<Result<(), PipelineError>>,
     options: RunOptions,
     settings: StatusSettings,
@@ -75,20 +82,26 @@ impl RunningPipelines {
     /// Prepares the pipelines, and starts none yet.
     pub(super) fn new(
         files: Vec<Loaded>,
+        group: Option<GroupLink>,
         options: RunOptions,
         settings: StatusSettings,
         stop: CancellationToken,
     ) -> Result<Self, OtlpError> {
         let mut all = Self {
             pipelines: Vec::new(),
-            pending: None,
+            files: Vec::new(),
             tasks: JoinSet::new(),
             options,
             settings,
-            roster: watch::Sender::default(),
+            roster: watch::Sender::new(Roster {
+                group: group.as_ref().map(|group| group.view.clone()),
+                ..Roster::default()
+            }),
+            group,
             stop,
         };
-        for file in files {
+        all.set_files(files.clone());
+        for file in files.into_iter().filter(|_| all.group.is_none()).collect::<Vec<_>>() {
             let pipeline = all.prepare(file);
             all.settings.apply(&pipeline.file, &pipeline.status)?;
             all.pipelines.push(pipeline);
@@ -101,8 +114,8 @@ impl RunningPipelines {
         self.roster.subscribe()
     }
 
-    /// Runs until all pipelines have ended. With `watches`, it also waits for the process to be stopped, because a
-    /// changed file can start a pipeline. Returns `true` if a pipeline has failed.
+    /// Runs until all pipelines have ended. With `watches` or in a group, it also waits for the process to be
+    /// stopped, because a changed file or the group can start a pipeline. Returns `true` if a pipeline has failed.
     pub(super) async fn run(mut self, mut reloads: mpsc::Receiver<Reloaded>, watches: bool) -> bool {
         for mut pipeline in std::mem::take(&mut self.pipelines) {
             self.start(&mut pipeline);
@@ -110,13 +123,20 @@ impl RunningPipelines {
         }
         // `--accept-gap` and `--from-slot` hold for the first start only.
         self.options.word = OperatorWord::Nothing;
-        while !self.tasks.is_empty() || (watches && !self.stop.is_cancelled()) {
+        let stays = watches || self.group.is_some();
+        while !self.tasks.is_empty() || (stays && !self.stop.is_cancelled()) {
             tokio::select! {
                 Some(ended) = self.tasks.join_next_with_id() => self.note_end(ended),
                 Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated(reloaded),
+                Some(()) = share_changed(&mut self.group) => self.stop_moved(),
                 () = self.stop.cancelled(), if self.tasks.is_empty() => {}
             }
             self.start_pending();
+            if let Some(group) = &self.group {
+                let running = self.pipelines.iter().filter(|pipeline| pipeline.task.is_some());
+                let running = running.map(|pipeline| pipeline.status.name.clone());
+                group.running.send_replace(running.collect());
+            }
         }
         self.settings.close().await;
         self.pipelines.iter().any(|pipeline| pipeline.has_failed)
@@ -127,6 +147,7 @@ impl RunningPipelines {
             status: crate::relay::status_of(&file.pipeline),
             file,
             stop: self.stop.child_token(),
+            is_outdated: false,
             task: None,
             has_failed: false,
         }
@@ -153,10 +174,16 @@ impl RunningPipelines {
 
     fn stop_outdated(&mut self, reloaded: Reloaded) {
         let Reloaded {
-            wanted,
-            invalid,
+            mut wanted,
+            mut invalid,
             is_asked_for,
         } = reloaded;
+        if self.group.is_some() {
+            wanted = wanted
+                .into_iter()
+                .filter_map(|file| self.fit_for_group(file, &mut invalid))
+                .collect();
+        }
         tracing::info!(
             valid = wanted.len(),
             invalid = invalid.len(),
@@ -170,34 +197,73 @@ impl RunningPipelines {
             );
         }
         self.roster.send_modify(|roster| roster.invalid_files = invalid);
-        for pipeline in self.pipelines.iter().filter(|pipeline| !pipeline.stop.is_cancelled()) {
+        for pipeline in self.pipelines.iter_mut().filter(|pipeline| !pipeline.is_outdated) {
             if wanted.iter().all(|file| file.inputs != pipeline.file.inputs) {
                 let name = &pipeline.status.name;
                 tracing::info!(name, "stopping a pipeline whose file was changed or removed");
+                pipeline.is_outdated = true;
                 pipeline.stop.cancel();
             } else if pipeline.has_failed && is_asked_for {
                 pipeline.stop.cancel();
             }
         }
-        self.pending = Some(wanted);
+        self.set_files(wanted);
     }
 
-    /// Starts the new pipelines once all outdated ones have ended. A new one may need any old one's slot or files.
+    /// Returns the file, or its last accepted content if the new content cannot run in a group.
+    fn fit_for_group(&self, file: Loaded, invalid: &mut Vec<InvalidFile>) -> Option<Loaded> {
+        let Some(obstacle) = group::obstacle(&file.pipeline) else {
+            return Some(file);
+        };
+        invalid.push(InvalidFile {
+            path: file.path.display().to_string(),
+            errors: vec![obstacle.to_owned()],
+        });
+        self.files.iter().find(|known| known.path == file.path).cloned()
+    }
+
+    fn set_files(&mut self, files: Vec<Loaded>) {
+        if let Some(group) = &self.group {
+            let names = files.iter().map(|file| file.pipeline.name.clone());
+            group.offered.send_replace(names.collect());
+        }
+        self.files = files;
+    }
+
+    /// Whether this process must run the pipeline with this name.
+    fn is_own(&self, name: &str) -> bool {
+        self.group
+            .as_ref()
+            .is_none_or(|group| group.share.borrow().contains(name))
+    }
+
+    fn stop_moved(&self) {
+        for pipeline in self.pipelines.iter().filter(|pipeline| !pipeline.stop.is_cancelled()) {
+            let name = &pipeline.status.name;
+            if !self.is_own(name) {
+                tracing::info!(name, "stopping a pipeline that the group gives to another machine");
+                pipeline.stop.cancel();
+            }
+        }
+    }
+
+    /// Starts the missing pipelines once all outdated ones have ended. A new one may need any old one's slot or files.
     fn start_pending(&mut self) {
-        let is_ending = |pipeline: &RunningPipeline| pipeline.stop.is_cancelled() && pipeline.task.is_some();
+        let is_ending = |pipeline: &RunningPipeline| pipeline.is_outdated && pipeline.task.is_some();
         if self.stop.is_cancelled() || self.pipelines.iter().any(is_ending) {
             return;
         }
-        let Some(wanted) = self.pending.take() else { return };
-        let mut before = std::mem::take(&mut self.pipelines);
-        for file in wanted {
+        let (files, mut before) = (std::mem::take(&mut self.files), std::mem::take(&mut self.pipelines));
+        for file in &files {
             let old = before.iter().position(|old| old.status.name == file.pipeline.name);
             let pipeline = match old.map(|index| before.swap_remove(index)) {
-                Some(old) if !old.stop.is_cancelled() => old,
-                old => self.start_new(file, old.is_some_and(|old| *old.status.pauses().borrow())),
+                Some(old) if !old.stop.is_cancelled() || old.task.is_some() => old,
+                _ if !self.is_own(&file.pipeline.name) => continue,
+                old => self.start_new(file.clone(), old.is_some_and(|old| *old.status.pauses().borrow())),
             };
             self.pipelines.push(pipeline);
         }
+        self.files = files;
         self.show();
     }
 
@@ -225,4 +291,9 @@ impl RunningPipelines {
         let statuses = self.pipelines.iter().map(|pipeline| Arc::clone(&pipeline.status));
         self.roster.send_modify(|roster| roster.pipelines = statuses.collect());
     }
+}
+
+/// Waits until the group changes this machine's pipelines. Returns `None` without a group. Cancel safe.
+async fn share_changed(group: &mut Option<GroupLink>) -> Option<()> {
+    group.as_mut()?.share.changed().await.ok()
 }

@@ -64,16 +64,26 @@ impl Asking {
             if let Some(service) = KafkaService::of_metadata(metadata) {
                 self.set_service(service);
             }
-            self.failures.store(0, Ordering::Relaxed);
+            self.count_success();
             return answer;
         }
+        self.count_failure(client);
+        answer
+    }
+
+    /// Notes that the client has not reached a broker.
+    pub(crate) fn count_failure<C: ClientContext>(&self, client: &Client<C>) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
         // Add the brokers less and less often: the client keeps a copy of each addition, and an outage can last for
         // days.
         if failures.is_power_of_two() {
             self.add_brokers(client);
         }
-        answer
+    }
+
+    /// Notes that the client has reached a broker.
+    pub(crate) fn count_success(&self) {
+        self.failures.store(0, Ordering::Relaxed);
     }
 
     #[expect(

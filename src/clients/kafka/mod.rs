@@ -5,6 +5,7 @@ pub mod asking;
 pub mod checkpoint_topic;
 pub mod connection;
 pub mod creation;
+pub(crate) mod group;
 pub(crate) mod login;
 pub mod metadata;
 pub mod obstacle;

@@ -1,0 +1,106 @@
+//! The options with which `run` and `check` name a group, and the rules for the pipelines of a group.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::Args;
+
+use crate::clients::kafka::group::{GroupName, GroupPlace};
+use crate::config::{Checkpoint, DeadLetterPlace, Dispatches, Loaded, Pipeline, SinkConfig};
+use crate::model::finding::Finding;
+
+#[derive(Debug, Args)]
+pub(super) struct GroupArguments {
+    /// Share the pipelines with the other machines of this group. Kafka gives each pipeline to one machine.
+    #[arg(long, value_name = "NAME")]
+    group: Option<GroupName>,
+    /// The Kafka cluster that coordinates the group, if the pipelines use several. Give the `brokers` of one sink; the
+    /// group logs in as that sink does.
+    #[arg(long, value_name = "BROKERS", requires = "group")]
+    group_brokers: Option<String>,
+}
+
+impl GroupArguments {
+    /// Finds the group's cluster in the sinks of these files. Returns `None` without `--group`.
+    ///
+    /// # Errors
+    /// The files name no cluster, or several. The failure is already reported, and the error is the exit code.
+    pub(super) fn place(&self, files: &[Loaded]) -> Result<Option<GroupPlace>, ExitCode> {
+        let Some(name) = self.group.clone() else {
+            return Ok(None);
+        };
+        let sinks = files.iter().flat_map(|file| file.pipeline.sinks());
+        let mut sinks = sinks.filter_map(SinkConfig::kafka);
+        let clusters: BTreeSet<&str> = files.iter().flat_map(|file| brokers_of(&file.pipeline)).collect();
+        let chosen = self
+            .group_brokers
+            .as_deref()
+            .or(clusters.first().copied().filter(|_| clusters.len() == 1));
+        if let Some(kafka) = sinks.find(|kafka| Some(kafka.brokers.as_str()) == chosen) {
+            let kafka = Arc::new(kafka.clone());
+            return Ok(Some(GroupPlace { name, kafka }));
+        }
+        let known = clusters.iter().copied().collect::<Vec<_>>().join("`, `");
+        match (clusters.is_empty(), chosen) {
+            (true, _) => complain!(
+                "error: no pipeline has a sink of type `kafka`, and --group needs one to coordinate the machines. Without \
+                 Kafka, leave --group out and run the same files on a second machine, which then stands by"
+            ),
+            (false, None) => complain!(
+                "error: the sinks name several Kafka clusters, expected one for the group: set --group-brokers to one of \
+                 `{known}`"
+            ),
+            (false, Some(brokers)) => {
+                complain!("error: --group-brokers is `{brokers}`, expected the `brokers` of a sink: `{known}`");
+            }
+        }
+        Err(ExitCode::from(super::BAD_CONFIG))
+    }
+}
+
+fn brokers_of(pipeline: &Pipeline) -> impl Iterator<Item = &str> {
+    pipeline.sinks().filter_map(|sink| Some(sink.kafka()?.brokers.as_str()))
+}
+
+/// Why this pipeline must not move to another machine; `None` if it can move.
+pub(super) fn obstacle(pipeline: &Pipeline) -> Option<&'static str> {
+    (pipeline.checkpoint == Checkpoint::File).then_some(
+        "the checkpoint is a file, which the next machine of the group could not read: set spec.checkpoint to Kafka or to \
+         a shared store, and move the position there with `tailpost position export` and `import`",
+    )
+}
+
+/// The findings of `check` for the state that this pipeline keeps on a machine's own disk.
+pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
+    let dead_letters = pipeline.dead_letter.as_ref().map(|config| &config.place);
+    let left_behind = [
+        (
+            matches!(dead_letters, Some(DeadLetterPlace::File(_))),
+            "dead letters in SQLite stay on the machine that stored them: set spec.dead_letter to Kafka or to a shared store",
+        ),
+        (
+            pipeline.keeps_sequences(),
+            "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, and misses a \
+             gap or a repeat that spans the move",
+        ),
+        (
+            pipeline.audit.is_some(),
+            "the audit log stays on the machine: each machine has the lines of its own times, so collect the files of all \
+             machines",
+        ),
+        (
+            matches!(pipeline.dispatches, Some(Dispatches::File(_))),
+            "dispatch records in a file stay on the machine: collect the files of all machines",
+        ),
+        (
+            pipeline.sinks().any(|sink| matches!(sink, SinkConfig::File(_))),
+            "a sink of type `file` writes on the machine that has the pipeline: collect the files of all machines",
+        ),
+    ];
+    let warnings = left_behind.into_iter().filter(|(applies, _)| *applies);
+    let fault = obstacle(pipeline).map(|text| Finding::bad("group", text));
+    fault
+        .into_iter()
+        .chain(warnings.map(|(_, text)| Finding::warning("group", text)))
+}

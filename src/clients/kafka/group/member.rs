@@ -1,0 +1,251 @@
+//! This machine's membership in the group: a consumer that is assigned control topics and never reads them.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rdkafka::client::ClientContext;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::topic_partition_list::TopicPartitionList;
+use rdkafka::types::RDKafkaRespErr;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::monitor::{GroupMonitor, MemberState};
+use super::share::MachineShare;
+use super::{GroupLink, GroupName, GroupPlace};
+use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::asking::Asking;
+use crate::clients::kafka::connection::{Trouble, client_config};
+use crate::clients::kafka::login::TokenClient;
+use crate::clients::kafka::metadata::REQUEST;
+use crate::clients::kafka::remedies::client_reason;
+use crate::model::group::{GroupView, PipelineNames};
+
+/// Kafka gives the pipelines of a silent machine to the others after this time. The databases free a silent client's
+/// lock after the same time.
+const SESSION_MS: &str = "10000";
+/// A machine learns from the answer to a heartbeat that another machine has left.
+const HEARTBEAT_MS: &str = "100";
+/// How often the consumer looks for control topics that were missing.
+const REFRESH_MS: &str = "5000";
+/// How long a pipeline may drain before the group hands it on anyway. Its next machine then stands by until the drain
+/// ends. Without a limit, one stuck sink would hold up all other pipelines that move.
+const HAND_OVER: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(100);
+/// How long the process waits for Kafka to hear that it leaves.
+const LEAVING: Duration = Duration::from_secs(2);
+
+/// The tasks that keep this machine in its group.
+#[derive(Debug)]
+pub(crate) struct GroupMembership {
+    consumer: JoinHandle<()>,
+    _monitor: AbortOnDropHandle<()>,
+}
+
+impl GroupMembership {
+    /// Starts to join the group as `member`. After `stop`, the machine leaves as soon as its pipelines have ended.
+    ///
+    /// # Errors
+    /// The reason why librdkafka rejects the settings.
+    pub(crate) fn start(
+        place: GroupPlace,
+        member: String,
+        stop: CancellationToken,
+    ) -> Result<(Self, GroupLink), String> {
+        let (offered, running) = (watch::Sender::default(), watch::Sender::default());
+        let (subscribed, state) = (watch::Sender::default(), watch::Sender::default());
+        let view = watch::Sender::new(GroupView {
+            name: place.name.0.clone(),
+            member: member.clone(),
+            not_ready_because: Some(super::monitor::JOINING.to_owned()),
+            ..GroupView::default()
+        });
+        let context = MemberContext {
+            group: place.name.clone(),
+            asking: Asking::new(&place.kafka.brokers),
+            share: Mutex::default(),
+            told: watch::Sender::default(),
+            running: running.subscribe(),
+            state: state.clone(),
+            runtime: Handle::current(),
+        };
+        let link = GroupLink {
+            share: context.told.subscribe(),
+            view: view.subscribe(),
+            offered,
+            running,
+        };
+        let rejected = |error| client_reason(&error, &place.kafka);
+        let mut settings = client_config(&place.kafka);
+        settings
+            .set("client.id", member)
+            .set("group.id", place.name.id())
+            .set("group.protocol", "classic")
+            .set("partition.assignment.strategy", "cooperative-sticky")
+            .set("session.timeout.ms", SESSION_MS)
+            .set("heartbeat.interval.ms", HEARTBEAT_MS)
+            .set("topic.metadata.refresh.interval.ms", REFRESH_MS)
+            .set("allow.auto.create.topics", "false")
+            .set("enable.auto.commit", "false");
+        let consumer = TokenClient::new(settings.create_with_context(context).map_err(rejected)?, &place.kafka);
+        let admin = Admin::new(&place.kafka).map_err(rejected)?;
+        let wanted = subscribed.subscribe();
+        let monitor = GroupMonitor::new(
+            place,
+            admin,
+            link.offered.subscribe(),
+            subscribed,
+            state.subscribe(),
+            view,
+        );
+        let membership = Self {
+            consumer: spawn_blocking(move || take_part(&consumer, wanted, &stop)),
+            _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())),
+        };
+        Ok((membership, link))
+    }
+
+    /// Waits until the machine has left the group. Without Kafka's answer, its membership ends by the session timeout.
+    pub(crate) async fn left(self) {
+        let _ = timeout(LEAVING, self.consumer).await;
+    }
+}
+
+/// Polls the consumer until `stop`. Dropping the consumer afterwards revokes its pipelines and leaves the group.
+fn take_part(
+    consumer: &BaseConsumer<MemberContext>,
+    mut wanted: watch::Receiver<PipelineNames>,
+    stop: &CancellationToken,
+) {
+    let (context, mut outside_since) = (consumer.context(), Instant::now());
+    while !stop.is_cancelled() {
+        if wanted.has_changed().unwrap_or(false) {
+            let topic_of = |name: &String| context.group.topic_of(name);
+            let topics: Vec<String> = wanted.borrow_and_update().iter().map(topic_of).collect();
+            if topics.is_empty() {
+                consumer.unsubscribe();
+            } else if let Err(error) = consumer.subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>()) {
+                context.refused(format!("cannot subscribe to the control topics: {error}"));
+            }
+        }
+        // The context has already seen any error that this call returns.
+        let _ = consumer.poll(POLL);
+        // A client can forget all its brokers in an outage, and would then never join again.
+        if context.state.borrow().is_member {
+            context.asking.count_success();
+            outside_since = Instant::now();
+        } else if outside_since.elapsed() >= REQUEST {
+            context.asking.count_failure(consumer.client());
+            outside_since = Instant::now();
+        }
+        context.tell();
+    }
+}
+
+struct MemberContext {
+    group: GroupName,
+    asking: Asking,
+    share: Mutex<MachineShare>,
+    told: watch::Sender<PipelineNames>,
+    running: watch::Receiver<PipelineNames>,
+    state: watch::Sender<MemberState>,
+    runtime: Handle,
+}
+
+impl MemberContext {
+    fn share(&self) -> MutexGuard<'_, MachineShare> {
+        self.share.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes a changed share on to the pipelines.
+    fn tell(&self) {
+        let pipelines = self.share().pipelines(Instant::now());
+        if *self.told.borrow() != pipelines {
+            self.told.send_replace(pipelines);
+        }
+    }
+
+    /// Blocks until these pipelines have ended, but at most for [`HAND_OVER`].
+    fn wait_until_ended(&self, pipelines: &PipelineNames) {
+        let mut running = self.running.clone();
+        let have_ended = |running: &PipelineNames| running.is_disjoint(pipelines);
+        let waiting = async { drop(timeout(HAND_OVER, running.wait_for(have_ended)).await) };
+        self.runtime.block_on(waiting);
+    }
+
+    fn refused(&self, text: String) {
+        let changes = |state: &mut MemberState| state.refusal.replace(text.clone()).as_ref() != Some(&text);
+        self.state.send_if_modified(changes);
+    }
+}
+
+impl ClientContext for MemberContext {
+    // The monitor reports an outage once. The client would report it for each broker and each attempt.
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!(facility, "{message}");
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        tracing::debug!(%error, reason, "the group's Kafka client reports an error");
+        if let Some(Trouble::Refused(text)) = Trouble::of(&error, reason, self.asking.brokers()) {
+            return self.refused(text);
+        }
+        let id = self.group.id();
+        let remedy = match error.rdkafka_error_code() {
+            Some(RDKafkaErrorCode::GroupAuthorizationFailed) => {
+                format!("allow the user to read the group `{id}` (ACL READ)")
+            }
+            Some(RDKafkaErrorCode::InvalidSessionTimeout) => {
+                format!("set group.min.session.timeout.ms of the brokers to at most {SESSION_MS}")
+            }
+            Some(RDKafkaErrorCode::InconsistentGroupProtocol) => {
+                format!("stop the other program that uses the group `{id}`")
+            }
+            _ => return,
+        };
+        self.refused(format!("Kafka does not admit this machine ({reason}): {remedy}"));
+    }
+}
+
+impl ConsumerContext for MemberContext {
+    fn rebalance(&self, consumer: &BaseConsumer<Self>, event: RDKafkaRespErr, partitions: &mut TopicPartitionList) {
+        let elements = partitions.elements();
+        let pipeline_of = |topic| self.group.pipeline_of(topic);
+        let pipelines: PipelineNames = elements
+            .iter()
+            .filter_map(|element| pipeline_of(element.topic()))
+            .collect();
+        // librdkafka waits for this answer. It keeps the group's assignment apart from the partitions that it reads.
+        let nothing = TopicPartitionList::new();
+        let answered = if event == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
+            self.share().assign(pipelines, Instant::now());
+            self.state.send_replace(MemberState {
+                is_member: true,
+                refusal: None,
+            });
+            consumer.incremental_assign(&nothing)
+        } else if consumer.assignment_lost() {
+            tracing::warn!(
+                pipelines = pipelines.len(),
+                "this machine has lost its place in the group; it keeps its pipelines until it has joined again"
+            );
+            self.share().lose(pipelines);
+            self.state.send_modify(|state| state.is_member = false);
+            consumer.incremental_unassign(&nothing)
+        } else {
+            self.share().revoke(&pipelines);
+            self.tell();
+            self.wait_until_ended(&pipelines);
+            consumer.incremental_unassign(&nothing)
+        };
+        if let Err(error) = answered {
+            tracing::debug!(%error, "the Kafka client refuses the answer to an assignment");
+        }
+    }
+}

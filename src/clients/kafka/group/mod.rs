@@ -1,0 +1,95 @@
+//! Spreads pipelines over machines with Kafka's protocol for consumer groups.
+//!
+//! Each pipeline has an empty control topic with one partition, and a machine subscribes to the topics of its pipeline
+//! files. So Kafka spreads the pipelines evenly, and never gives a pipeline to a machine that lacks its file.
+//!
+//! The group only proposes who runs a pipeline. The source's lock and the checkpoint's fence decide, so a wrong proposal
+//! costs a wait and never a second writer.
+
+mod description;
+mod member;
+mod monitor;
+mod share;
+mod topics;
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::config;
+use crate::model::group::{GroupView, PipelineNames};
+
+pub(crate) use member::GroupMembership;
+pub(crate) use topics::preflight;
+
+/// The name of a group, as the user gives it. It has no dot, so that it ends unambiguously in a topic's name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct GroupName(String);
+
+impl FromStr for GroupName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
+        match (1..=63).contains(&text.len()) && text.bytes().all(is_plain) {
+            true => Ok(Self(text.to_owned())),
+            false => Err("expected a name of 1 to 63 characters from a-z, 0-9, `_` and `-`"),
+        }
+    }
+}
+
+impl GroupName {
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The id of the consumer group in Kafka.
+    fn id(&self) -> String {
+        format!("tailpost-group.{}", self.0)
+    }
+
+    fn topic_of(&self, pipeline: &str) -> String {
+        format!("{}.{pipeline}", self.id())
+    }
+
+    /// `None` if the topic is not a control topic of this group.
+    fn pipeline_of(&self, topic: &str) -> Option<String> {
+        Some(topic.strip_prefix(&self.id())?.strip_prefix('.')?.to_owned())
+    }
+}
+
+/// A group, and the cluster that coordinates it.
+#[derive(Debug, Clone)]
+pub(crate) struct GroupPlace {
+    pub(crate) name: GroupName,
+    pub(crate) kafka: Arc<config::Kafka>,
+}
+
+/// The channels between the membership and the pipelines of this process.
+#[derive(Debug)]
+pub(crate) struct GroupLink {
+    /// The pipelines whose files this machine has.
+    pub(crate) offered: watch::Sender<PipelineNames>,
+    /// The pipelines that this machine must run.
+    pub(crate) share: watch::Receiver<PipelineNames>,
+    /// The pipelines that have started and not ended yet.
+    pub(crate) running: watch::Sender<PipelineNames>,
+    pub(crate) view: watch::Receiver<GroupView>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_control_topic_belongs_to_one_group_and_one_pipeline() {
+        let [shop, shops] = ["shop", "shops"].map(|name| name.parse::<GroupName>().unwrap());
+        assert_eq!(shop.topic_of("eu.orders"), "tailpost-group.shop.eu.orders");
+        assert_eq!(shop.pipeline_of(&shop.topic_of("eu.orders")).unwrap(), "eu.orders");
+        assert_eq!(shop.pipeline_of(&shops.topic_of("orders")), None);
+        for name in ["", "shop.eu", "Shop", &"a".repeat(64)] {
+            assert!(name.parse::<GroupName>().is_err(), "{name}");
+        }
+    }
+}

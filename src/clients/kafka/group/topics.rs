@@ -1,0 +1,73 @@
+//! Creates a group's control topics, and checks beforehand whether the group can work.
+
+use rdkafka::error::RDKafkaErrorCode;
+
+use super::GroupPlace;
+use super::description::describe;
+use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::creation::{Creation, WantedTopic, create_topic};
+use crate::clients::kafka::metadata::{first_broker, lists};
+use crate::clients::kafka::remedies::client_reason;
+use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
+use crate::model::group::PipelineNames;
+
+/// Creates the missing topics of these pipelines, and returns their number. This call blocks.
+///
+/// # Errors
+/// The reason why the first topic is still missing. A refusal does not keep the other topics from being created.
+pub(super) fn create_missing(
+    admin: &Admin,
+    place: &GroupPlace,
+    pipelines: &PipelineNames,
+    creation: Creation,
+) -> Result<usize, String> {
+    let metadata = admin.cluster(None).map_err(|error| DeliveryError::from(error).text)?;
+    first_broker(&metadata, admin.brokers()).map_err(|error| error.text)?;
+    let topics = pipelines.iter().map(|name| place.name.topic_of(name));
+    let missing: Vec<String> = topics.filter(|topic| !lists(&metadata, topic)).collect();
+    let mut first_failure = None;
+    for name in &missing {
+        let wanted = WantedTopic {
+            name,
+            partitions: 1,
+            replication_factor: -1,
+            settings: &[],
+        };
+        // Another machine may have been quicker.
+        let created = create_topic(admin, wanted, creation);
+        let Some(error) = created
+            .err()
+            .filter(|error| error.code != RDKafkaErrorCode::TopicAlreadyExists)
+        else {
+            continue;
+        };
+        first_failure.get_or_insert_with(|| {
+            format!(
+                "cannot create the control topic `{name}`: {error}. Create it with one partition, or allow the user to \
+                 create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
+                place.name.topic_of("")
+            )
+        });
+        if error.code == RDKafkaErrorCode::OperationTimedOut {
+            break;
+        }
+    }
+    first_failure.map_or(Ok(missing.len()), Err)
+}
+
+/// Checks that the group's topics exist or can be created. Changes nothing, and blocks.
+pub(crate) fn preflight(place: &GroupPlace, pipelines: &PipelineNames) -> Finding {
+    let check = || {
+        let admin = Admin::new(&place.kafka).map_err(|error| client_reason(&error, &place.kafka))?;
+        let missing = create_missing(&admin, place, pipelines, Creation::Trial)?;
+        let (machines, brokers) = (describe(&admin, place)?.members.len(), admin.brokers());
+        Ok::<_, String>(format!(
+            "at {brokers}; machines in the group: {machines}; control topics to create: {missing}"
+        ))
+    };
+    match check() {
+        Ok(text) => Finding::good("Kafka", text),
+        Err(text) => Finding::bad("Kafka", text),
+    }
+}
