@@ -246,7 +246,10 @@ impl CheckpointStore for KafkaStore {
 
 impl Own {
     fn claim(&self, kafka: &config::Kafka, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
-        ensure_checkpoint_topic(&admin(kafka)?, topic).map_err(DeliveryError::from)?;
+        let admin = admin(kafka)?;
+        ensure_checkpoint_topic(&admin, topic).map_err(DeliveryError::from)?;
+        // Closing the client takes a tenth of a second, which would delay each take-over.
+        tokio::task::spawn_blocking(move || drop(admin));
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         // Drop the producer of the previous session first.
         *writer = None;

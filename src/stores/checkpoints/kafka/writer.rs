@@ -106,6 +106,10 @@ impl PositionWriter {
             transactional_id: transactional_id.to_owned(),
             pending: None,
         };
+        // If no broker is connected yet, librdkafka waits half a second before it looks for the coordinator again. The
+        // first request only learns the brokers, and the second connects to one. A failure shows in the next call.
+        let (asking, client) = (&writer.producer.context().asking, writer.producer.client());
+        let _ = (0..2).try_for_each(|_| asking.metadata(client, Some(topic), ANSWER).map(drop));
         let known = writer.until_known(PATIENCE, init);
         match known {
             Ok(()) => Ok(writer),
