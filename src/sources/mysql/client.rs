@@ -466,9 +466,7 @@ impl Login<'_> {
         match plugin {
             // Any server could ask for the password in clear text. Send it only to a verified or local server.
             AuthPlugin::MysqlClearPassword if !self.verified && !self.local => {
-                return Err(MysqlError::AuthenticationMethod {
-                    method: format!("{} without ssl-mode=verify-ca or verify-identity", name()),
-                });
+                return Err(MysqlError::ClearTextUnverified);
             }
             AuthPlugin::MysqlOldPassword => return Err(MysqlError::AuthenticationMethod { method: name() }),
             _ => {}
@@ -548,5 +546,27 @@ fn writing(source: io::Error) -> MysqlError {
     MysqlError::Io {
         action: "send data to the server",
         source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_goes_in_clear_text_only_to_a_verified_or_local_server() {
+        let sent = |verified, local| {
+            let login = Login {
+                password: b"token",
+                nonce: Vec::new(),
+                tls: true,
+                verified,
+                local,
+            };
+            let begun = login.begin(&AuthPlugin::MysqlClearPassword);
+            begun.map(drop).map_err(|error| error.to_string())
+        };
+        assert_eq!([sent(true, false), sent(false, true)], [Ok(()), Ok(())]);
+        assert!(sent(false, false).unwrap_err().contains("set ssl-mode=verify-ca"));
     }
 }

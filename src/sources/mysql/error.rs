@@ -43,6 +43,11 @@ pub enum MysqlError {
          IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
     )]
     AuthenticationMethod { method: String },
+    #[error(
+        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified: \
+         set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca"
+    )]
+    ClearTextUnverified,
     #[error("cannot authenticate to the server: {reason}; check the password")]
     Authentication { reason: String },
     #[error(transparent)]
