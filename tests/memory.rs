@@ -1,5 +1,6 @@
 //! Memory is bounded by the in-flight window, and does not grow with the backlog in the log.
 
+use std::fs;
 use std::time::Duration;
 
 use crate::support::relay::Relay;
@@ -111,6 +112,29 @@ fn wait_full(relay: &Relay, bed: &Bed) {
         let last = reply();
         eventually(LONG, "another status update", || reply() != last);
     }
+}
+
+#[test]
+fn pipelines_with_the_same_kafka_settings_share_the_client_that_looks_topics_up() {
+    let bed = Bed::new(Db::Mysql);
+    let mut relay = bed.relay("");
+    fs::remove_file(relay.pipeline_file()).unwrap();
+    fs::create_dir(relay.pipeline_file()).unwrap();
+    for (name, conf) in [("a", "one"), ("b", "one"), ("c", "one"), ("d", "other")] {
+        let text = ANY_OUTBOX.replace("name: <name>", &format!("name: <name>-{name}"));
+        let text = text.replace("brokers:", &format!("client_conf: {{client.id: {conf}}}, brokers:"));
+        fs::write(relay.pipeline_file().join(format!("{name}.yaml")), bed.fill(&text)).unwrap();
+    }
+    relay.start_ready();
+    bed.app().emit(&Event::of("1"));
+    // The clients are dropped soon after their last use, so count them the whole time.
+    let mut most = 0;
+    eventually(DEADLINE, "all pipelines have published the event", || {
+        let is_done = relay.published() == 4;
+        most = most.max(relay.threads("admin client po"));
+        is_done
+    });
+    assert_eq!(most, 2);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The Kafka admin client, which is kept only while it is in use.
 //!
 //! An admin client needs as many threads and connections and as much memory as a producer. A pipeline that has looked
-//! up its topics does not need it any more.
+//! up its topics does not need it any more, and sinks with the same connection settings share one client. It holds
+//! no records and no transactional id, so it cannot pass one pipeline's fault on to another.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -28,6 +29,11 @@ use super::service::KafkaService;
 
 /// How long the admin client is kept after its last use. Topic lookups tend to come in bursts.
 const KEPT: Duration = Duration::from_secs(10);
+
+/// The cached admin clients of all sinks in this process.
+static SHARED: Mutex<Vec<(Arc<config::Kafka>, Weak<AdminCache>)>> = Mutex::new(Vec::new());
+
+type AdminCache = Mutex<Option<CachedAdmin>>;
 
 /// A client that reads topic settings and creates topics, over its own connections.
 pub(crate) struct Admin {
@@ -97,7 +103,7 @@ impl Admin {
 #[derive(Clone)]
 pub(crate) struct AdminOnDemand {
     config: Arc<config::Kafka>,
-    kept: Arc<Mutex<Option<CachedAdmin>>>,
+    kept: Arc<AdminCache>,
 }
 
 struct CachedAdmin {
@@ -107,9 +113,17 @@ struct CachedAdmin {
 
 impl AdminOnDemand {
     pub(crate) fn new(config: &Arc<config::Kafka>) -> Self {
+        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.retain(|(_, kept)| kept.strong_count() > 0);
+        let mut alike = shared.iter().filter(|(other, _)| other.connects_like(config));
+        let kept = alike.find_map(|(_, kept)| kept.upgrade()).unwrap_or_else(|| {
+            let kept = Arc::default();
+            shared.push((Arc::clone(config), Arc::downgrade(&kept)));
+            kept
+        });
         Self {
             config: Arc::clone(config),
-            kept: Arc::default(),
+            kept,
         }
     }
 
@@ -137,8 +151,8 @@ impl AdminOnDemand {
     }
 }
 
-/// Drops the admin client once it has been idle long enough. Returns early if the sink is gone.
-async fn drop_when_idle(kept: Weak<Mutex<Option<CachedAdmin>>>, mut until: Instant) {
+/// Drops the admin client once it has been idle long enough. Returns early if its sinks are gone.
+async fn drop_when_idle(kept: Weak<AdminCache>, mut until: Instant) {
     loop {
         sleep_until(until).await;
         let Some(kept) = kept.upgrade() else { return };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use secrecy::SecretString;
+use secrecy::{ExposeSecret, SecretString};
 
 use super::{Envelope, QueueConfig, QueueTarget, RedisConfig, Restart, Ssl};
 use crate::config::template::Template;
@@ -176,6 +176,21 @@ pub struct Kafka {
     /// Extra librdkafka properties, in the order of the file. No property overlaps with a tailpost option. Values can
     /// be secrets.
     pub client_conf: Vec<(String, SecretString)>,
+}
+
+impl Kafka {
+    /// Whether both sinks have the same brokers, login and client properties.
+    pub fn connects_like(&self, other: &Self) -> bool {
+        fn exposed((name, value): &(String, SecretString)) -> (&str, &str) {
+            (name, value.expose_secret())
+        }
+        (&self.brokers, &self.auth) == (&other.brokers, &other.auth)
+            && self
+                .client_conf
+                .iter()
+                .map(exposed)
+                .eq(other.client_conf.iter().map(exposed))
+    }
 }
 
 /// The action to take when Kafka fences this instance again right after it restarted from being fenced.
