@@ -111,7 +111,7 @@ fn kafka_pipelines(bed: &Bed, count: usize) -> Vec<(String, String)> {
     (0..count).map(file).collect()
 }
 
-over_each!(machines_take_over_from_each_other: postgres + mysql, mariadb);
+over_each!(machines_take_over_from_each_other);
 fn machines_take_over_from_each_other(db: Db) {
     take_over_under_load(db, 6);
 }
@@ -274,9 +274,10 @@ fn a_pipeline_without_a_control_topic_is_told_and_holds_no_other_back() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Mysql, None, Some(&broker));
     let topic = format!("tailpost-group.{0}.{0}-p1", bed.name);
+    bed.kafka.create_topic(&topic, 1, &[]);
     acl::allow(&broker.brokers(), &topic, "User:somebody-else");
     let mut machine = Machine::new(&bed, "a", &kafka_pipelines(&bed, 2));
-    let missing = format!("cannot create the control topic `{topic}`");
+    let missing = format!("cannot see or create the control topic `{topic}`");
     let checked = machine.relay.command(&["check"], &["--group", &bed.name]);
     assert!(
         checked.code == 1 && checked.stdout.contains(&missing),
@@ -286,6 +287,8 @@ fn a_pipeline_without_a_control_topic_is_told_and_holds_no_other_back() {
     machine.start();
     eventually(DEADLINE, "the other pipeline", || machine.streaming() == ["p0"]);
     machine.relay.wait_not_ready(&missing);
+    let alerts = tailpost(["alert", "check", "--http", &machine.relay.http()]).stdout;
+    assert!(alerts.contains(&format!("tailpost: group: {missing}")), "{alerts}");
     acl::allow(&broker.brokers(), &topic, "User:ANONYMOUS");
     wait_spread(&[&machine], 2);
     machine.relay.wait_ready();

@@ -29,6 +29,13 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} misses changes of a selected table"
           description: "/readyz and tailpost's log name the table and the remedy. Events may be lost until the problem is fixed."
+      - alert: TailpostGroup
+        expr: tailpost_group_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A machine is not in its group, or a pipeline has no machine
+          description: "/readyz of that machine shows the cause. Events of a pipeline without a machine stay in the database's log."
       - alert: TailpostDeadLetters
         expr: sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m])) >= 1
         labels: {severity: warning}

@@ -64,6 +64,8 @@ pub enum AlertKind {
     Down,
     /// Changes of a selected table do not arrive as the pipeline file asks.
     NotCaptured,
+    /// The machine's group does not work, so a pipeline may be running nowhere.
+    Group,
     DeadLetters,
     Restarts,
     PendingEvents,
@@ -73,11 +75,12 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
         Self::NotCaptured,
+        Self::Group,
         Self::DeadLetters,
         Self::Restarts,
         Self::PendingEvents,
@@ -92,6 +95,7 @@ impl AlertKind {
             Self::Failed => "failed",
             Self::Down => "down",
             Self::NotCaptured => "not_captured",
+            Self::Group => "group",
             Self::DeadLetters => "dead_letters",
             Self::Restarts => "restarts",
             Self::PendingEvents => "pending_events",
@@ -119,11 +123,18 @@ impl Alert {
     }
 }
 
-/// Returns all alerts for a report, in the order of its pipelines.
+/// Returns all alerts for a report, in the order of its pipelines. An alert about the group comes last.
 pub fn check(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
+    let group = report.group.as_ref().and_then(|group| group.not_ready_because.clone());
+    let group = group.map(|text| Alert {
+        alert: AlertKind::Group,
+        pipeline: None,
+        text,
+    });
     let pipelines = report.pipelines.iter();
     pipelines
         .flat_map(|pipeline| check_pipeline(pipeline, report.now, thresholds))
+        .chain(group)
         .collect()
 }
 

@@ -15,7 +15,12 @@ fn render(pipelines: &[std::sync::Arc<PipelineStatus>], prefix: &MetricPrefix) -
 
 /// The name and label names of each sample, for a pipeline that has a value for every metric.
 pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
-    let text = render(&[eventful()], &MetricPrefix::default());
+    let roster = Roster {
+        pipelines: vec![eventful()],
+        group: Some(tokio::sync::watch::channel(GroupView::default()).1),
+        ..Roster::default()
+    };
+    let text = super::render(&roster, &MetricPrefix::default());
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let mut rendered: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for sample in samples {
@@ -61,7 +66,8 @@ fn the_sum_holds_in_every_rendering() {
 #[test]
 fn what_is_rendered_is_what_the_table_says() {
     let rendered = rendered();
-    let mut named = BTreeSet::new();
+    // The table has only the metrics of a pipeline.
+    let mut named = BTreeSet::from(["tailpost_group_ready", "tailpost_group_members"].map(str::to_owned));
     for metric in METRICS {
         let name = metric.full_name(&MetricPrefix::default());
         let suffixes: &[&str] = match metric.kind() {

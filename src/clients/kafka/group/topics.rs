@@ -1,6 +1,8 @@
 //! Creates a group's control topics, and checks beforehand whether the group can work.
 
 use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::metadata::MetadataTopic;
+use rdkafka::types::RDKafkaRespErr;
 
 use super::GroupPlace;
 use super::description::describe;
@@ -34,17 +36,15 @@ pub(super) fn create_missing(
             replication_factor: -1,
             settings: &[],
         };
-        // Another machine may have been quicker.
-        let created = create_topic(admin, wanted, creation);
-        let Some(error) = created
-            .err()
-            .filter(|error| error.code != RDKafkaErrorCode::TopicAlreadyExists)
-        else {
-            continue;
+        let error = match create_topic(admin, wanted, creation) {
+            Ok(()) => continue,
+            // Another machine was quicker.
+            Err(error) if error.code == RDKafkaErrorCode::TopicAlreadyExists && !is_hidden(admin, name) => continue,
+            Err(error) => error,
         };
         first_failure.get_or_insert_with(|| {
             format!(
-                "cannot create the control topic `{name}`: {error}. Create it with one partition, or allow the user to \
+                "cannot see or create the control topic `{name}`: {error}. Create it with one partition, or allow the user to \
                  create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
                 place.name.topic_of("")
             )
@@ -54,6 +54,14 @@ pub(super) fn create_missing(
         }
     }
     first_failure.map_or(Ok(missing.len()), Err)
+}
+
+/// Whether the user may not see this existing topic.
+fn is_hidden(admin: &Admin, name: &str) -> bool {
+    let is_refused =
+        |topic: &MetadataTopic| topic.error() == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
+    let metadata = admin.cluster(Some(name));
+    metadata.is_ok_and(|metadata| metadata.topics().iter().any(is_refused))
 }
 
 /// Checks that the group's topics exist or can be created. Changes nothing, and blocks.
