@@ -88,6 +88,22 @@ fn a_commit_whose_outcome_is_unknown_is_not_repeated() {
 }
 
 #[test]
+fn the_session_goes_on_when_the_server_closes_the_idle_connection_for_questions() {
+    let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let mut relay = relay(&bed, &redis, "orders", EXACTLY_ONCE, "");
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    let clients = redis.run::<String>(&["CLIENT", "LIST"]);
+    let asker = clients.lines().find(|client| client.contains(" cmd=type ")).unwrap();
+    let id = asker.split([' ', '=']).nth(1).unwrap();
+    assert_eq!(redis.run::<u64>(&["CLIENT", "KILL", "ID", id]), 1);
+    bed.app().emit(&event("orders", "7", "2"));
+    relay.wait_published(2);
+    assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
+}
+
+#[test]
 fn an_instance_that_has_lost_the_checkpoint_writes_nothing_more() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let mut relay = relay(&bed, &redis, "orders", EXACTLY_ONCE, RESTART);

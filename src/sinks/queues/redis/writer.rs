@@ -133,9 +133,16 @@ impl RedisWriter {
     async fn check_types(&mut self, topics: impl IntoIterator<Item = &Arc<str>>) -> Result<(), DeliveryError> {
         let stream_of = |topic: &Arc<str>| entry::stream_of(&self.parts.nodes.config, topic);
         let streams: Vec<String> = topics.into_iter().map(stream_of).collect();
+        if streams.is_empty() {
+            return Ok(());
+        }
         let mut questions = Pipeline::new();
         for stream in &streams {
             questions.cmd("TYPE").arg(stream);
+        }
+        // A server may close this connection as idle, while commits of positions keep the other one open.
+        if !self.questions.is_open() {
+            (self.questions, _) = Box::pin(self.parts.nodes.connect(self.parts.checkpoint.key())).await?;
         }
         let answers = self.questions.run(&questions).await?;
         let mut types = streams.iter().zip(&answers);
