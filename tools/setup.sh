@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing tools to build and test tailpost. Quick and silent if nothing is missing.
 #
-#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, conda (default: all of them); valgrind
+#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, conda (default: all of them); valgrind, dist
 #   tools/setup.sh package NAME...  installs more Debian packages, for the other scripts in tools/
 #   tools/setup.sh toolchain        prints the rustup toolchain to use, if the pinned version is installed under another name
 #
@@ -75,6 +75,16 @@ valgrind() {
   type -P valgrind >/dev/null || need valgrind "counts instructions, for bench-micro"
 }
 
+dist() {
+  have rustup || { echo "setup: rustup is missing, which fetches Rust's library for musl: see https://rustup.rs" >&2; exit 1; }
+  have cc || need gcc "links the build scripts"
+  have make || need make "builds librdkafka and OpenSSL"
+  perl -MIPC::Cmd -MTime::Piece -e 1 2>/dev/null || need perl "configures OpenSSL"
+  python3 -c 'import ensurepip' 2>/dev/null || need python3-venv "fetches Zig, and writes the SBOM"
+  have dpkg-deb || need dpkg "builds the .deb"
+  have rpmbuild || need rpm "builds the .rpm"
+}
+
 install() {
   [ ${#packages[@]} -gt 0 ] || return 0
   local as=()
@@ -99,7 +109,7 @@ case ${1:-} in
     [ $# -gt 0 ] || set -- rust build postgres mysql kafka chromium conda
     for part; do
       case $part in
-        rust | build | postgres | mysql | kafka | chromium | conda | valgrind) "$part" ;;
+        rust | build | postgres | mysql | kafka | chromium | conda | valgrind | dist) "$part" ;;
         *) sed -n '2,/^set -/p' "$0" | sed '$d; s/^# \{0,1\}//'; exit 2 ;;
       esac
     done ;;

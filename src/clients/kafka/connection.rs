@@ -27,7 +27,22 @@ pub(crate) fn client_config(kafka: &config::Kafka) -> ClientConfig {
     for (name, value) in &kafka.client_conf {
         client.set(name, value.expose_secret());
     }
+    if cfg!(feature = "static") && !names_authorities(&client) {
+        // The built-in OpenSSL does not know where this system keeps its root certificates.
+        client.set("ssl.ca.location", "probe");
+    }
     client
+}
+
+/// Whether the settings or OpenSSL's environment variables say which certificate authorities are trusted.
+fn names_authorities(client: &ClientConfig) -> bool {
+    let in_settings = ["ssl.ca.location", "ssl.ca.pem"]
+        .iter()
+        .any(|name| client.get(name).is_some());
+    in_settings
+        || ["SSL_CERT_FILE", "SSL_CERT_DIR"]
+            .iter()
+            .any(|name| std::env::var_os(name).is_some())
 }
 
 /// A problem with the connection to the cluster, as librdkafka reports it.
