@@ -21,6 +21,7 @@ helm lint --quiet --strict $chart "${least[@]}"
 helm lint --quiet --strict $chart "${most[@]}"
 helm template shop $chart "${least[@]}" >"$out/least.yaml"
 helm template shop $chart "${most[@]}" >"$out/most.yaml"
+helm template shop $chart "${most[@]}" --set standby=false,group.name=shop >"$out/group.yaml"
 
 # refuses TEXT ARGUMENT...: rendering must fail, with this text in its message.
 refuses() {
@@ -31,6 +32,8 @@ refuses() {
 }
 refuses 'keeps its checkpoint in a file' "${least[@]}" --set standby=true
 refuses 'keeps its checkpoint in a file' "${least[@]}" --set persistence.enabled=false
+refuses 'keeps its checkpoint in a file' "${least[@]}" --set group.name=shop
+refuses 'are both set' "${most[@]}" --set group.name=shop
 refuses '`pipelines` is empty' --set image.repository=example/tailpost
 refuses '`image.repository` is empty' "${least[@]}" --set image.repository=
 
@@ -45,12 +48,13 @@ def rendered(name):
             kubernetes_validate.validate(one, "1.33", strict=True)
     return {(one["kind"], one["metadata"]["name"].removeprefix("shop-tailpost")): one for one in objects}
 
-least, most = rendered("least"), rendered("most")
+least, most, group = rendered("least"), rendered("most"), rendered("group")
 assert least["ConfigMap", ""]["data"] == {"orders.yaml": open("pipelines/orders-postgres.yaml").read()}
-assert [objects["StatefulSet", ""]["spec"]["replicas"] for objects in (least, most)] == [1, 2]
+assert [objects["StatefulSet", ""]["spec"]["replicas"] for objects in (least, most, group)] == [1, 2, 3]
+assert "--group shop" in " ".join(group["StatefulSet", ""]["spec"]["template"]["spec"]["containers"][0]["args"])
 assert most["PrometheusRule", ""]["spec"] == yaml.safe_load(open("deploy/prometheus/tailpost.rules.yaml"))
 assert most["ConfigMap", "-dashboard"]["data"]["tailpost.json"] == open("deploy/grafana/tailpost.json").read()
 labels = most["StatefulSet", ""]["spec"]["template"]["metadata"]["labels"]
 assert most["PodMonitor", ""]["spec"]["selector"]["matchLabels"].items() <= labels.items()
-print(f"test-chart: {len(least) + len(most)} objects are valid")
+print(f"test-chart: {len(least) + len(most) + len(group)} objects are valid")
 PYTHON

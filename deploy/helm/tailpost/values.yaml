@@ -1,5 +1,5 @@
 image:
-  # Required: the image that you have built from the Dockerfile.
+  # Required: the image that you have built: see docs/install.md.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
@@ -20,6 +20,10 @@ args: []
 
 # With true, a second pod takes over each pipeline that the first loses. Each pipeline then needs a checkpoint that is not a file.
 standby: false
+
+# With a name, Kafka spreads the pipelines over this many pods: see docs/groups.md. `standby` must then be false. Each pipeline
+# needs a checkpoint that is not a file.
+group: {name: "", replicas: 3}
 
 # The state directory. Without it, a checkpoint in a file, dead letters in SQLite and an audit log end with the pod.
 persistence:

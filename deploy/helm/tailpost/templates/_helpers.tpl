@@ -26,7 +26,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- range dig "spec" "sinks" list $pipeline -}}
 {{- $isShared = or $isShared (eq (dig "config" "exactly_once" false . | toString) "true") -}}
 {{- end -}}
-{{- if and (not $isShared) (or $values.standby (not $values.persistence.enabled)) -}}
-{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true` and `standby: false`: set spec.checkpoint to Kafka or to a shared store" .name) -}}
+{{- if and (not $isShared) (or $values.standby $values.group.name (not $values.persistence.enabled)) -}}
+{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true`, `standby: false` and no group: set spec.checkpoint to Kafka or to a shared store" .name) -}}
 {{- end -}}
 {{- end -}}

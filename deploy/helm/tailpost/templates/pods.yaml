@@ -1,4 +1,11 @@
 {{- $name := include "tailpost.name" . }}
+{{- $replicas := .Values.standby | ternary 2 1 }}
+{{- $args := .Values.args }}
+{{- with .Values.group.name }}
+{{- if $.Values.standby }}{{ fail "`standby` and `group.name` are both set: in a group, each pod already takes over from the others" }}{{ end }}
+{{- $replicas = int $.Values.group.replicas }}
+{{- $args = concat (list "--group" .) $args }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -24,7 +31,7 @@ metadata:
   labels: {{- include "tailpost.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ .Values.standby | ternary 2 1 }}
+  replicas: {{ $replicas }}
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "tailpost.selector" . | nindent 6 }}
@@ -55,7 +62,7 @@ spec:
         - name: tailpost
           image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" "0.0.0.0:9095") .Values.args | toStrings | toJson }}
+          args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" "0.0.0.0:9095") $args | toStrings | toJson }}
           env: {{ toJson .Values.env }}
           {{- with .Values.secretVariables }}
           envFrom:
@@ -93,7 +100,7 @@ spec:
         {{- end }}
         resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
   {{- end }}
-{{- if .Values.standby }}
+{{- if gt $replicas 1 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
