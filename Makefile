@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build check bench bench-micro test servers-test test-all test-chart test-versions versions-test test-debezium test-targets simulate chaos demo up down
+.PHONY: help setup build dist test-dist check bench bench-micro test servers-test test-all test-chart test-versions versions-test test-debezium test-targets simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -27,6 +27,14 @@ setup: ## install the tools for building and testing; quick if nothing is missin
 build: ## build the release binary
 	@tools/setup.sh rust build
 	cargo build --release $(LOCKED)
+
+ARCHITECTURES ?=
+
+dist: ## build static binaries, packages, the image and SBOMs into target/dist; ARCHITECTURES=x86_64 builds only one
+	tools/dist.sh $(ARCHITECTURES)
+
+test-dist: dist ## install the packages in a private Debian, and run a pipeline under its systemd; needs root
+	tools/servers.sh with pg kafka -- tools/test-dist.sh
 
 check: ## check format, lints and licences, and run the unit tests; needs no servers
 	@tools/setup.sh rust build
@@ -135,6 +143,8 @@ chaos: ## inject random faults on real servers, then count the delivered events:
 PAIRS ?=
 ONLY ?=
 QUICK ?=
+# PEERS=1 also measures Debezium, and downloads about 100 MB for it.
+PEERS ?=
 BENCH_SERVERS ?= $(or $(TMPDIR),/tmp)/tailpost-bench-$(shell id -u)
 BENCH_PG := -c max_replication_slots=300 -c max_wal_senders=300 -c max_connections=500 -c max_wal_size=8GB
 
@@ -143,6 +153,7 @@ bench: build ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	export TAILPOST="$$target/release/tailpost" RESULTS="$(if $(ONLY)$(QUICK),$$target/bench,docs)"; \
 	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
+	$(if $(PEERS),DEBEZIUM=$$(tools/servers/debezium.sh); export DEBEZIUM;) \
 	export KAFKA_JIT=full KAFKA_HEAP=1g KAFKA_OPTS="log.segment.delete.delay.ms=1000"; \
 	for version in 14 15 16 17 18 19; do export "PG$${version}_OPTS=$(BENCH_PG)"; done; \
 	tools/servers.sh with pg mysql mariadb kafka -- "$$target/release/tailpost-bench"

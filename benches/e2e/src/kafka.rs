@@ -93,6 +93,13 @@ impl Broker {
         self.topics(vec![name.to_owned()], PARTITIONS)
     }
 
+    /// The number of records in a topic from [`Self::topic`], if no transaction has written to it.
+    pub fn count(&self, topic: &str) -> Result<u64, BenchError> {
+        let end = |partition| self.admin.inner().fetch_watermarks(topic, partition, ANSWER);
+        let ends = (0..PARTITIONS).map(|partition| end(partition).map(|(_, high)| high.unsigned_abs()));
+        ends.sum::<Result<u64, _>>().tried("ask for offsets")
+    }
+
     /// A reader of committed records, from the beginning of a topic.
     pub fn consumer(&self, topic: &str) -> Result<BaseConsumer, BenchError> {
         let consumer: BaseConsumer = ClientConfig::new()

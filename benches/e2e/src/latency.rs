@@ -59,46 +59,17 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
     let topic = pipeline.topic.clone();
     let pings = format!("{topic}-ping");
     let _topics = bench.broker.topics(vec![topic.clone(), pings.clone()], PARTITIONS)?;
-    let consumer = bench.broker.consumer(&topic)?;
-    let ping_consumer = bench.broker.consumer(&pings)?;
     let pinger = producer::connect(&bench.broker.address, &[("linger.ms", "0")])?;
     let mut ping = |first: u64, past: u64| producer::produce(&pinger, &pings, first..past, payload);
     let running = bench.tailpost.start(&[pipeline])?;
-    let (mut next, mut next_ping) = (0, 0);
-    // Wait for the first event, which shows that the pipeline is running.
-    round(&consumer, &mut next, 1, 1, commit)?;
-    for per_second in [1_000, 10_000] {
-        let batch = per_second / 1_000;
-        let ticks = |length: Duration| {
-            let length = if bench.settings.quick { QUICK_ROUND } else { length };
-            u64::try_from(length.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX)
-        };
-        let mut ours = side("tailpost");
-        let mut pinged = side("ping");
-        let mut settling = Settling::new();
-        let mut is_settled = false;
-        while ours.rounds.len() < bench.settings.pairs {
-            let ticks = ticks(if is_settled { ROUND } else { WARM_UP });
-            let of_us = round(&consumer, &mut next, ticks, batch, commit)?;
-            let of_ping = round(&ping_consumer, &mut next_ping, ticks, batch, &mut ping)?;
-            let note = if is_settled { "" } else { " (warm-up)" };
-            eprintln!("{row} at {per_second}/s{note}: {of_us:?}, ping {of_ping:?}");
-            if is_settled {
-                ours.rounds.push(of_us);
-                pinged.rounds.push(of_ping);
-            }
-            is_settled = is_settled || !settling.goes_on(of_us.p50);
-        }
-        results.latencies.push(Latency {
-            row: row.to_owned(),
-            title: format!("{database}, {per_second} events/s, {batch} a transaction"),
-            per_second,
-            sides: [ours, pinged],
-        });
-    }
+    let mut sides = [
+        Contender::new(bench, "tailpost", &topic, commit)?,
+        Contender::new(bench, "ping", &pings, &mut ping)?,
+    ];
+    results.latencies.extend(in_turn(bench, row, database, &mut sides)?);
     running.stop()?;
     let all = Expected {
-        numbers: 0..next,
+        numbers: 0..sides[0].count,
         payload,
         keyed: true,
     };
@@ -125,11 +96,71 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
     Ok(())
 }
 
-fn side(name: &str) -> LatencySide {
-    LatencySide {
-        name: name.to_owned(),
-        rounds: Vec::new(),
+/// One side of a comparison of latencies.
+pub struct Contender<'a> {
+    name: &'a str,
+    consumer: BaseConsumer,
+    commit: Commit<'a>,
+    /// Number of events that were written so far.
+    pub count: u64,
+}
+
+impl<'a> Contender<'a> {
+    /// Writes the first event and waits for it, which shows that this side is running.
+    pub fn new(bench: &Bench, name: &'a str, topic: &str, commit: Commit<'a>) -> Result<Self, BenchError> {
+        let mut side = Self {
+            name,
+            consumer: bench.broker.consumer(topic)?,
+            commit,
+            count: 0,
+        };
+        side.round(1, 1)?;
+        Ok(side)
     }
+
+    fn round(&mut self, ticks: u64, batch: u64) -> Result<Quantiles, BenchError> {
+        round(&self.consumer, &mut self.count, ticks, batch, self.commit)
+    }
+}
+
+/// Runs rounds of both sides in turn, at 1,000 and at 10,000 events per second.
+pub fn in_turn(
+    bench: &Bench,
+    row: &str,
+    title: &str,
+    sides: &mut [Contender<'_>; 2],
+) -> Result<Vec<Latency>, BenchError> {
+    let ticks = |length: Duration| {
+        let length = if bench.settings.quick { QUICK_ROUND } else { length };
+        u64::try_from(length.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX)
+    };
+    let mut latencies = Vec::new();
+    for per_second in [1_000, 10_000] {
+        let batch = per_second / 1_000;
+        let mut counted = sides.each_ref().map(|side| LatencySide {
+            name: side.name.to_owned(),
+            rounds: Vec::new(),
+        });
+        let (mut settling, mut is_settled) = (Settling::new(), false);
+        while counted[0].rounds.len() < bench.settings.pairs {
+            let ticks = ticks(if is_settled { ROUND } else { WARM_UP });
+            let (ours, theirs) = (sides[0].round(ticks, batch)?, sides[1].round(ticks, batch)?);
+            let note = if is_settled { "" } else { " (warm-up)" };
+            eprintln!("{row} at {per_second}/s{note}: {ours:?}, {} {theirs:?}", sides[1].name);
+            if is_settled {
+                counted[0].rounds.push(ours);
+                counted[1].rounds.push(theirs);
+            }
+            is_settled = is_settled || !settling.goes_on(ours.p50);
+        }
+        latencies.push(Latency {
+            row: row.to_owned(),
+            title: format!("{title}, {per_second} events/s, {batch} a transaction"),
+            per_second,
+            sides: counted,
+        });
+    }
+    Ok(latencies)
 }
 
 /// Runs one round of `ticks` transactions, with event numbers from `next` on.

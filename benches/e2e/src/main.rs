@@ -22,6 +22,7 @@ mod mysql;
 #[path = "../../../tests/support/mysql_conn.rs"]
 #[expect(dead_code, reason = "only the tests use some of the methods")]
 mod mysql_conn;
+mod peers;
 mod pipeline;
 mod plot;
 mod postgres;
@@ -94,6 +95,8 @@ fn measure() -> Result<(), BenchError> {
         so_far(&results)?;
     }
     queues::measure(&bench, &mut results, &server)?;
+    so_far(&results)?;
+    peers::measure(&bench, &mut results, &server)?;
     so_far(&results)?;
     latencies(&bench, &mut results, &server, &mysqls)?;
     so_far(&results)?;

@@ -217,6 +217,11 @@ impl Backlog<'_> {
         Ok(usize::try_from(count).unwrap_or_default())
     }
 
+    /// The connector's server and login, and the database's name.
+    pub fn address(&self) -> (&Address, &str) {
+        (&self.postgres.connector, &self.name)
+    }
+
     /// The connector's DSN.
     pub fn dsn(&self, way: Way) -> String {
         let Postgres { connector, socket, .. } = self.postgres;

@@ -50,9 +50,7 @@ impl Usage {
 /// Runs the command, which must succeed. Its output goes to a file, which an error quotes.
 pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let started_ms = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |now| now.as_millis());
+    let started_ms = now_ms();
     let started = Instant::now();
     let machine_before = machine_cpu_seconds();
     let mut child = start(command, log)?;
@@ -97,11 +95,17 @@ pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
     Ok(Usage {
         seconds,
         exit_seconds: seconds,
-        started_ms: i64::try_from(started_ms).unwrap_or(i64::MAX),
+        started_ms,
         cpu_seconds: cpu_seconds.unwrap_or_default(),
         machine_cpu_seconds,
         ..peak
     })
+}
+
+/// Milliseconds since 1970, as in the broker's timestamps.
+pub fn now_ms() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
 }
 
 fn start(command: &mut Command, log: &Path) -> Result<Child, BenchError> {
@@ -219,7 +223,7 @@ fn cpu_seconds(pid: Pid) -> Option<f64> {
 }
 
 /// Busy time of all cores since boot. Time stolen by a hypervisor counts as busy, because no process here could use it.
-fn machine_cpu_seconds() -> f64 {
+pub fn machine_cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     // user, nice, system, idle, iowait, irq, softirq, steal. Guest time is included in the first two.
     let fields = stat

@@ -27,6 +27,9 @@ with a figure of another machine or another run.
 * **Queues.** The bare loop is tailpost's client library for that target, in a process of its own. It makes the same messages on the spot, with
   tailpost's batch size and concurrency. It reads no database, keeps no order, and does not sign its requests to AWS. Both sides are timed to
   their exit, and the target must then hold each message once. SQS is ElasticMQ and SNS is moto, so these rows say little about AWS itself.
+* **Peers**, with `PEERS=1`. Debezium runs on one standalone Kafka Connect worker with a heap of 2 GB, after one drain that warms its JVM. It
+  reads the same outbox table through its event router, with `max.batch.size` 8192, `max.queue.size` 32768 and batches of 256 KB. For drains it
+  has `poll.interval.ms` 50 and `linger.ms` 5, and for latency 1 and 0. Its drain is timed from its first record, and tailpost's from its start.
 * **A warm broker.** Before the first row the bare producer runs until the broker's CPU per record no longer falls, and before latencies
   count, rounds go by until their median no longer falls: for as long as the broker's compiler is at work, it takes more than all that
   is measured.

@@ -49,7 +49,7 @@ pub struct Latency {
     pub row: String,
     pub title: String,
     pub per_second: u64,
-    /// tailpost, and the ping.
+    /// tailpost, and the ping or a peer.
     pub sides: [LatencySide; 2],
 }
 

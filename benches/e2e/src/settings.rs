@@ -15,6 +15,8 @@ pub struct Settings {
     pub quick: bool,
     /// The release binary.
     pub tailpost: PathBuf,
+    /// The folder with Debezium's jars; `None` if the run has no peers.
+    pub debezium: Option<String>,
     /// Where the results go.
     pub results: PathBuf,
 }
@@ -55,6 +57,7 @@ impl Settings {
             quick,
             // Use an absolute path, because child processes run in other folders.
             tailpost: std::fs::canonicalize(&tailpost).tried(format!("the binary {tailpost}"))?,
+            debezium: text("DEBEZIUM"),
             results: results.into(),
         })
     }

@@ -1,0 +1,132 @@
+//! Debezium on a standalone Kafka Connect worker. The worker outlives its connectors, so that its JVM stays warm.
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::Command;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::wait_until;
+use crate::bench::Bench;
+use crate::error::{BenchError, Tried};
+use crate::postgres::PUBLICATION;
+use crate::process::{Running, Usage};
+use crate::queues::wait_for;
+use crate::servers::Address;
+
+/// A careful user tunes a connector for one of these goals.
+#[derive(Debug, Clone, Copy)]
+pub enum Tuning {
+    Throughput,
+    Latency,
+}
+
+/// The slot that a connector reads, and the topic that it writes.
+#[derive(Debug, Clone, Copy)]
+pub struct Connector<'a> {
+    pub server: &'a Address,
+    pub database: &'a str,
+    pub slot: &'a str,
+    /// This is also the connector's name.
+    pub topic: &'a str,
+    pub tuning: Tuning,
+}
+
+pub struct Debezium {
+    worker: Running,
+    url: String,
+}
+
+impl Debezium {
+    /// `jars` is the folder that `tools/servers/debezium.sh` prints.
+    pub fn start(bench: &Bench, jars: &str) -> Result<Self, BenchError> {
+        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+        let url = format!("http://{}", free.tried("find a free port")?);
+        let settings = format!(
+            "bootstrap.servers={}\n\
+             key.converter=org.apache.kafka.connect.storage.StringConverter\n\
+             value.converter=org.apache.kafka.connect.storage.StringConverter\n\
+             offset.storage.file.filename=offsets\n\
+             offset.flush.interval.ms=1000\n\
+             listeners={url}\n",
+            bench.broker.address
+        );
+        fs::write(bench.folder.path().join("worker.properties"), settings).tried("write the worker's settings")?;
+        let mut command = Command::new("java");
+        // The heap is Kafka Connect's own default.
+        command.args(["-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-cp", &format!("{jars}/*")]);
+        command.args(["org.apache.kafka.connect.cli.ConnectStandalone", "worker.properties"]);
+        let worker = Running::start(command.current_dir(bench.folder.path()), &bench.log("debezium"))?;
+        let mut debezium = Self { worker, url };
+        wait_until("an answer of Kafka Connect", || {
+            debezium.usage()?;
+            Ok(debezium.request(Method::GET, "", None).is_ok())
+        })?;
+        Ok(debezium)
+    }
+
+    /// The worker's CPU time and peak memory since its start.
+    pub fn usage(&mut self) -> Result<Usage, BenchError> {
+        self.worker.usage()
+    }
+
+    /// Starts a connector whose records have the same key, value and number of headers as tailpost's.
+    pub fn add(&self, connector: Connector<'_>) -> Result<(), BenchError> {
+        let (poll_ms, linger_ms) = match connector.tuning {
+            Tuning::Throughput => ("50", "5"),
+            Tuning::Latency => ("1", "0"),
+        };
+        let config = json!({
+            "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
+            "plugin.name": "pgoutput",
+            "database.hostname": connector.server.host,
+            "database.port": connector.server.port,
+            "database.user": connector.server.user,
+            "database.password": connector.server.password,
+            "database.dbname": connector.database,
+            "database.sslmode": "disable",
+            "slot.name": connector.slot,
+            "publication.name": PUBLICATION,
+            "publication.autocreate.mode": "disabled",
+            "table.include.list": "public.outbox",
+            "topic.prefix": connector.topic,
+            "snapshot.mode": "no_data",
+            "max.batch.size": "8192",
+            "max.queue.size": "32768",
+            "poll.interval.ms": poll_ms,
+            "producer.override.linger.ms": linger_ms,
+            "producer.override.batch.size": "262144",
+            "transforms": "outbox",
+            "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
+            "transforms.outbox.route.by.field": "aggregate_type",
+            "transforms.outbox.route.topic.replacement": connector.topic,
+            "transforms.outbox.table.field.event.key": "aggregate_id",
+            "transforms.outbox.table.fields.additional.placement": "aggregate_type:header,aggregate_id:header,event_type:header",
+        });
+        self.request(
+            Method::POST,
+            "",
+            Some(json!({"name": connector.topic, "config": config})),
+        )
+    }
+
+    pub fn remove(&self, name: &str) -> Result<(), BenchError> {
+        self.request(Method::DELETE, &format!("/{name}"), None)
+    }
+
+    fn request(&self, method: Method, path: &str, body: Option<Value>) -> Result<(), BenchError> {
+        wait_for("ask Kafka Connect", async {
+            let client = reqwest::Client::builder().no_proxy().build()?;
+            let mut request = client.request(method, format!("{}/connectors{path}", self.url));
+            if let Some(body) = body {
+                request = request.json(&body);
+            }
+            let answer = request.send().await?;
+            match answer.status().is_success() {
+                true => Ok(()),
+                false => Err(answer.text().await?.into()),
+            }
+        })
+    }
+}
