@@ -101,7 +101,9 @@ impl RunningPipelines {
             stop,
         };
         all.set_files(files.clone());
-        for file in files.into_iter().filter(|_| all.group.is_none()).collect::<Vec<_>>() {
+        // In a group, a pipeline starts only when it is assigned.
+        let own = if all.group.is_none() { files } else { Vec::new() };
+        for file in own {
             let pipeline = all.prepare(file);
             all.settings.apply(&pipeline.file, &pipeline.status)?;
             all.pipelines.push(pipeline);

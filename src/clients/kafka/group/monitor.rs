@@ -132,7 +132,9 @@ impl GroupMonitor {
                 self.place.name.topic_of(name)
             )
         });
-        let problem = state.refusal.or(unanswered).or(missing_topic).or(orphan);
+        // A refusal that has not ended the membership may be long over.
+        let refusal = state.refusal.filter(|_| !state.is_member);
+        let problem = refusal.or(unanswered).or(missing_topic).or(orphan);
         let is_joining = !state.is_member && !offered.is_empty();
         let before = self.view.borrow().not_ready_because.clone();
         match (&problem, before.as_deref()) {
