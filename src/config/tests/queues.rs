@@ -92,7 +92,11 @@ fn exactly_once_with_redis_is_refused_where_it_cannot_be_true() {
         ("cluster: true, prefix: 'a{}'", "", "a text with a hash tag"),
         ("cluster: true, prefix: '{a}'", "", "set `wait_for_replicas`"),
         ("sentinel: {master: m}", "", "set `wait_for_replicas`"),
-        ("concurrency: 2", "", "has no effect with `exactly_once: true`"),
+        (
+            "retry: {max_attempts: 2}",
+            "",
+            "has no effect with `exactly_once: true`",
+        ),
         (
             "prefix: a",
             "  checkpoint: {type: file}\n",
@@ -104,6 +108,7 @@ fn exactly_once_with_redis_is_refused_where_it_cannot_be_true() {
     }
     loaded(&text("cluster: true, prefix: '{a}', wait_for_replicas: 0", ""));
     loaded(&text("sentinel: {master: m}, wait_for_replicas: 1", ""));
+    loaded(&text("concurrency: 1", ""));
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, _: &mu
     if !matches!(reader.facts.sink.exactly_once, Ok(true)) {
         return;
     }
-    let unused = ["concurrency", "ordering", "ordering_key", "retry"];
+    let unused = ["ordering", "ordering_key", "retry"];
     for field in unused.into_iter().filter_map(|name| whole.child(name)) {
         let message = "has no effect with `exactly_once: true`, which writes all records in commit order: remove it";
         reader.refuse_key(&field, message);
