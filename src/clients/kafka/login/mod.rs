@@ -106,10 +106,7 @@ pub(crate) fn failure(brokers: &str) -> Option<DeliveryError> {
 
 /// Whether a broker's refusal may be about a token that has expired, which the next token mends.
 pub(crate) fn may_have_expired(brokers: &str) -> bool {
-    feeds_of(brokers).iter().any(|feed| {
-        let state = feed.state();
-        state.valid_token().is_none() || state.replaced_late.is_some_and(|at| at.elapsed() < LATE_REFUSAL)
-    })
+    feeds_of(brokers).iter().any(|feed| feed.state().may_have_expired())
 }
 
 /// Whether a client logs in to these brokers with tokens.
@@ -138,13 +135,20 @@ struct FeedState {
     token: Option<KafkaToken>,
     /// The failure of the last attempt to fetch a token.
     failure: Option<DeliveryError>,
-    /// When a token was last replaced only at its end, or later.
+    /// When a token was last replaced only at its end, or after a failed attempt.
     replaced_late: Option<Instant>,
 }
 
 impl FeedState {
     fn valid_token(&self) -> Option<&KafkaToken> {
         self.token.as_ref().filter(|token| token.end > SystemTime::now())
+    }
+
+    /// A token that could not be renewed counts too. In its last seconds, a client logs in again and again, and the
+    /// broker refuses that.
+    fn may_have_expired(&self) -> bool {
+        let was_late = self.replaced_late.is_some_and(|at| at.elapsed() < LATE_REFUSAL);
+        self.valid_token().is_none() || self.failure.is_some() || was_late
     }
 
     /// Gives the token to some of `self.clients`. Without a valid token, a final refusal becomes their error.
@@ -168,7 +172,8 @@ impl FeedState {
             Ok(token) => {
                 // The provider counts whole seconds, so its token can end a second before ours.
                 let is_late = |old: &KafkaToken| old.end < SystemTime::now() + Duration::from_secs(1);
-                if self.token.replace(token).as_ref().is_some_and(is_late) {
+                let old = self.token.replace(token);
+                if old.is_some_and(|old| is_late(&old) || self.failure.is_some()) {
                     self.replaced_late = Some(Instant::now());
                 }
                 if self.failure.take().is_some() {
@@ -257,5 +262,27 @@ async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
         while let Ok(rest) = next.duration_since(SystemTime::now()) {
             sleep(rest.min(LONGEST_WAIT)).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_not_final_while_a_token_cannot_be_renewed_nor_just_afterwards() {
+        let token = || KafkaToken {
+            value: "token".to_owned(),
+            end: SystemTime::now() + Duration::from_secs(3600),
+            extensions: Vec::new(),
+        };
+        let mut state = FeedState::default();
+        state.take(Ok(token()));
+        state.take(Ok(token()));
+        assert!(!state.may_have_expired());
+        state.take(Err(DeliveryError::unavailable("away".to_owned())));
+        assert!(state.may_have_expired());
+        state.take(Ok(token()));
+        assert!(state.may_have_expired());
     }
 }
