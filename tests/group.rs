@@ -1,6 +1,5 @@
 //! Several machines share a folder of pipelines with `--group`. A machine is a process with its own state folder.
 
-use std::fs;
 use std::time::Instant;
 
 use rustix::process::Signal;
@@ -41,17 +40,13 @@ struct Machine {
 
 impl Machine {
     fn new(bed: &Bed, name: &str, files: &[(String, String)]) -> Self {
-        let relay = bed.relay("");
-        fs::remove_file(relay.pipeline_file()).unwrap();
-        fs::create_dir(relay.pipeline_file()).unwrap();
+        let relay = bed.relay("").with_folder();
         let arguments = ["--group", &bed.name, "--group-member", name, "--watch"].map(str::to_owned);
         let machine = Self { relay, arguments };
-        files.iter().for_each(|(name, text)| machine.write(name, text));
+        files
+            .iter()
+            .for_each(|(name, text)| machine.relay.write_file(name, text));
         machine
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        fs::write(self.relay.pipeline_file().join(format!("{name}.yaml")), text).unwrap();
     }
 
     fn start(&mut self) {
@@ -194,7 +189,7 @@ fn a_pipeline_goes_only_to_a_machine_with_its_file_and_stays_there_when_it_fails
 
     let failing = pipeline(&bed, "failing", &[TO_KAFKA, IN_KAFKA]).replace("tailpost-pw", "wrong");
     second.relay.expect_error("pipeline failed");
-    second.write("failing", &failing);
+    second.relay.write_file("failing", &failing);
     eventually(DEADLINE, "the failure", || {
         second.pipelines(Some("failed")) == ["failing"]
     });
@@ -210,9 +205,9 @@ fn a_pipeline_goes_only_to_a_machine_with_its_file_and_stays_there_when_it_fails
     // A file that cannot run in a group changes nothing.
     first.relay.expect_error("its change has no effect");
     let own = first.streaming().remove(0);
-    first.write(&own, &pipeline(&bed, &own, &[TO_KAFKA]));
+    first.relay.write_file(&own, &pipeline(&bed, &own, &[TO_KAFKA]));
     first.relay.wait_log("the checkpoint is a file");
-    first.write("failing", &failing);
+    first.relay.write_file("failing", &failing);
     bed.app().emit(&Event::of("1"));
     bed.committed_reader(&[&own]).exactly(1);
     eventually(DEADLINE, "the first machine has read the new file", || {
@@ -309,7 +304,9 @@ fn check_tells_what_stays_on_a_machine_and_run_refuses_what_cannot_work() {
             "{output}"
         );
     };
-    machine.write("a", &pipeline(&bed, "a", &[TO_KAFKA, IN_KAFKA, local]));
+    machine
+        .relay
+        .write_file("a", &pipeline(&bed, "a", &[TO_KAFKA, IN_KAFKA, local]));
     let warnings = [
         "warn  group: dead letters in SQLite",
         "warn  group: the audit log",
@@ -324,16 +321,16 @@ fn check_tells_what_stays_on_a_machine_and_run_refuses_what_cannot_work() {
     );
     answer("run", &["--once"], 2, &["cannot be used with"]);
 
-    machine.write(
+    machine.relay.write_file(
         "b",
         &pipeline(&bed, "b", &[&TO_KAFKA.replace("<brokers>", "127.0.0.1:1"), IN_KAFKA]),
     );
     answer("run", &[], 2, &["several Kafka clusters", "--group-brokers"]);
-    machine.write("b", &pipeline(&bed, "b", &[TO_KAFKA]));
+    machine.relay.write_file("b", &pipeline(&bed, "b", &[TO_KAFKA]));
     answer("run", &[], 2, &["b.yaml: the checkpoint is a file"]);
     answer("check", &[], 1, &["FAIL  group: the checkpoint is a file"]);
     for name in ["a", "b"] {
-        machine.write(
+        machine.relay.write_file(
             name,
             &pipeline(&bed, name, &["  sinks: [{type: stdout, config: {id: out}}]\n"]),
         );

@@ -1,6 +1,5 @@
 //! Memory is bounded by the in-flight window, and does not grow with the backlog in the log.
 
-use std::fs;
 use std::time::Duration;
 
 use crate::support::relay::Relay;
@@ -117,13 +116,11 @@ fn wait_full(relay: &Relay, bed: &Bed) {
 #[test]
 fn pipelines_with_the_same_kafka_settings_share_the_client_that_looks_topics_up() {
     let bed = Bed::new(Db::Mysql);
-    let mut relay = bed.relay("");
-    fs::remove_file(relay.pipeline_file()).unwrap();
-    fs::create_dir(relay.pipeline_file()).unwrap();
+    let mut relay = bed.relay("").with_folder();
     for (name, conf) in [("a", "one"), ("b", "one"), ("c", "one"), ("d", "other")] {
         let text = ANY_OUTBOX.replace("name: <name>", &format!("name: <name>-{name}"));
         let text = text.replace("brokers:", &format!("client_conf: {{client.id: {conf}}}, brokers:"));
-        fs::write(relay.pipeline_file().join(format!("{name}.yaml")), bed.fill(&text)).unwrap();
+        relay.write_file(name, &bed.fill(&text));
     }
     relay.start_ready();
     bed.app().emit(&Event::of("1"));

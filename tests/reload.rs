@@ -1,7 +1,6 @@
 //! Pipeline files change while the process runs.
 
 use std::fs;
-use std::path::Path;
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -31,26 +30,17 @@ struct Folder {
 
 impl Folder {
     fn new(bed: Bed) -> Self {
-        let relay = bed.relay("");
-        fs::remove_file(relay.pipeline_file()).unwrap();
-        fs::create_dir(relay.pipeline_file()).unwrap();
+        let relay = bed.relay("").with_folder();
         let target = Target::new(|_, _| Answer::Status(200));
         Self { relay, target, bed }
     }
 
     fn write(&self, name: &str, path: &str) {
         let url = format!("{}/{path}", self.target.url());
-        self.write_text(
+        self.relay.write_file(
             name,
             &self.bed.fill(PIPELINE).replace("NAME", name).replace("URL", &url),
         );
-    }
-
-    /// Replaces the file in one step, as Kubernetes does.
-    fn write_text(&self, name: &str, text: &str) {
-        let new = self.relay.pipeline_file().join(".new");
-        fs::write(&new, text).unwrap();
-        fs::rename(&new, new.with_file_name(Path::new(name).with_extension("yaml"))).unwrap();
     }
 
     /// Waits until the pipelines have begun to read `starts` times in all, and `count` pipelines are ready.
@@ -88,7 +78,7 @@ fn only_the_pipelines_whose_files_changed_are_started_restarted_and_stopped() {
     folder.wait_started(3, 2);
     assert_eq!(folder.paths_of_event("2", 4), ["/a", "/new"]);
 
-    folder.write_text("a", "spec: {sinks: 7}");
+    folder.relay.write_file("a", "spec: {sinks: 7}");
     folder.relay.wait_log("the pipeline file is invalid");
     let invalid = &folder.relay.status()["invalid_files"][0];
     assert!(invalid["errors"].to_string().contains("a.yaml:1:"), "{invalid}");

@@ -110,6 +110,20 @@ impl Relay {
         fs::write(self.folder.path().join("pipeline.yaml"), text).expect("write the pipeline file");
     }
 
+    /// Replaces the pipeline file with an empty folder, which [`Self::write_file`] fills.
+    pub fn with_folder(self) -> Self {
+        fs::remove_file(self.pipeline_file()).expect("remove the pipeline file");
+        fs::create_dir(self.pipeline_file()).expect("create the folder");
+        self
+    }
+
+    /// Writes `NAME.yaml` into the folder in one step, as Kubernetes does.
+    pub fn write_file(&self, name: &str, text: &str) {
+        let new = self.pipeline_file().join(".new");
+        fs::write(&new, text).expect("write a pipeline file");
+        fs::rename(&new, new.with_file_name(format!("{name}.yaml"))).expect("rename a pipeline file");
+    }
+
     pub fn state_dir(&self) -> PathBuf {
         self.folder.path().join("state")
     }
