@@ -1,6 +1,6 @@
 //! The options with which `run` and `check` name a group, and the rules for the pipelines of a group.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -31,17 +31,19 @@ impl GroupArguments {
             return Ok(None);
         };
         let sinks = files.iter().flat_map(|file| file.pipeline.sinks());
-        let mut sinks = sinks.filter_map(SinkConfig::kafka);
-        let clusters: BTreeSet<&str> = files.iter().flat_map(|file| brokers_of(&file.pipeline)).collect();
-        let chosen = self
-            .group_brokers
-            .as_deref()
-            .or(clusters.first().copied().filter(|_| clusters.len() == 1));
-        if let Some(kafka) = sinks.find(|kafka| Some(kafka.brokers.as_str()) == chosen) {
+        // The first sink of each cluster, by its brokers.
+        let mut clusters = BTreeMap::new();
+        for kafka in sinks.filter_map(SinkConfig::kafka) {
+            clusters.entry(kafka.brokers.as_str()).or_insert(kafka);
+        }
+        let known: Vec<&str> = clusters.keys().copied().collect();
+        let only = known.first().copied().filter(|_| known.len() == 1);
+        let chosen = self.group_brokers.as_deref().or(only);
+        if let Some(&kafka) = chosen.and_then(|brokers| clusters.get(brokers)) {
             let kafka = Arc::new(kafka.clone());
             return Ok(Some(GroupPlace { name, kafka }));
         }
-        let known = clusters.iter().copied().collect::<Vec<_>>().join("`, `");
+        let known = known.join("`, `");
         match (clusters.is_empty(), chosen) {
             (true, _) => complain!(
                 "error: no pipeline has a sink of type `kafka`, and --group needs one to coordinate the machines. Without \
@@ -57,10 +59,6 @@ impl GroupArguments {
         }
         Err(ExitCode::from(super::BAD_CONFIG))
     }
-}
-
-fn brokers_of(pipeline: &Pipeline) -> impl Iterator<Item = &str> {
-    pipeline.sinks().filter_map(|sink| Some(sink.kafka()?.brokers.as_str()))
 }
 
 /// Why this pipeline must not move to another machine; `None` if it can move.
