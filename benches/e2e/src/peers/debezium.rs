@@ -12,7 +12,7 @@ use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
 use crate::postgres::PUBLICATION;
 use crate::process::{Running, Usage};
-use crate::queues::wait_for;
+use crate::queues::{http, wait_for};
 use crate::servers::Address;
 
 /// A careful user tunes a connector for one of these goals.
@@ -117,8 +117,7 @@ impl Debezium {
 
     fn request(&self, method: Method, path: &str, body: Option<Value>) -> Result<(), BenchError> {
         wait_for("ask Kafka Connect", async {
-            let client = reqwest::Client::builder().no_proxy().build()?;
-            let mut request = client.request(method, format!("{}/connectors{path}", self.url));
+            let mut request = http()?.request(method, format!("{}/connectors{path}", self.url));
             if let Some(body) = body {
                 request = request.json(&body);
             }

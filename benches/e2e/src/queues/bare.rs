@@ -257,7 +257,7 @@ impl QueueServer {
     }
 }
 
-fn http() -> reqwest::Result<reqwest::Client> {
+pub fn http() -> reqwest::Result<reqwest::Client> {
     reqwest::Client::builder().no_proxy().build()
 }
 

@@ -15,6 +15,8 @@ use crate::results::Results;
 use crate::servers::tool;
 use bare::{Failure, QueueServer};
 
+pub use bare::http;
+
 /// The first argument that makes this program run as the bare loop.
 pub const ARGUMENT: &str = "loop";
 const TARGET: f64 = 0.8;
