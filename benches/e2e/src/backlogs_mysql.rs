@@ -10,8 +10,8 @@ use crate::pipeline::{Delivery, Pipeline};
 use crate::producer;
 use crate::results::{Comparison, Results};
 
-/// Target throughput, relative to a bare producer.
-const TARGET: f64 = 0.8;
+/// Numbers of rows in a statement, each with its target throughput relative to a bare producer.
+const TARGETS: [(u64, f64); 2] = [(100, 0.95), (1, 0.8)];
 /// The same padding as in PostgreSQL's payloads.
 const PAD: usize = crate::backlogs_postgres::PAD;
 const EVENTS: u64 = 500_000;
@@ -37,7 +37,7 @@ fn row(flavor: Flavor, batch: u64) -> String {
 
 /// Measures the result rows for one server.
 pub fn of(bench: &Bench, results: &mut Results, server: &Mysql) -> Result<(), BenchError> {
-    for batch in [100, 1] {
+    for (batch, target) in TARGETS {
         let row = row(server.flavor, batch);
         if !bench.settings.wants(&row) {
             continue;
@@ -54,8 +54,11 @@ pub fn of(bench: &Bench, results: &mut Results, server: &Mysql) -> Result<(), Be
         backlog.fill(all.numbers.clone(), batch, PAD)?;
         let title = format!("{}, {batch} a statement", server.flavor.title());
         let comparison = compare(bench, &backlog, &all, &row, &title)?;
-        results.judge_ratio(&comparison, TARGET);
+        results.judge_ratio(&comparison, target);
         results.judge_cpu(&comparison);
+        if batch > 1 {
+            results.judge_cpu_against_producer(&comparison);
+        }
         results.comparisons.push(comparison);
     }
     Ok(())

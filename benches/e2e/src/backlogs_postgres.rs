@@ -13,10 +13,14 @@ use crate::producer;
 use crate::results::{Comparison, Results};
 use crate::settings::Settings;
 use crate::start;
+use crate::targets::RatioTarget;
 
 /// Target throughputs, relative to `pg_recvlogical`.
 const TCP_TARGET: f64 = 1.2;
 const SOCKET_TARGET: f64 = 0.9;
+/// Target throughput, relative to the slower of `pg_recvlogical` and a bare producer.
+const SLOWER_TARGET: f64 = 1.0;
+/// Target throughput, relative to at-least-once delivery.
 const EXACTLY_ONCE_TARGET: f64 = 0.95;
 pub const EVENTS: u64 = 500_000;
 /// A larger backlog, so that start-up time matters less. An exactly-once start takes longer, because it fences other
@@ -183,7 +187,9 @@ pub fn of_batches<'a, 'b: 'a>(
         let title = "PostgreSQL, 100 a transaction, TCP";
         let comparison = waiting(EVENTS).against_recvlogical(bench, "postgres-tcp", title, postgres::Way::Tcp, true)?;
         results.judge_ratio(&comparison, TCP_TARGET);
+        results.judge_against_slower(&comparison, SLOWER_TARGET);
         results.judge_cpu(&comparison);
+        results.judge_cpu_against_producer(&comparison);
         results.comparisons.push(comparison);
     }
     if bench.settings.wants("postgres-socket") {
@@ -195,7 +201,7 @@ pub fn of_batches<'a, 'b: 'a>(
     }
     if bench.settings.wants("exactly-once") {
         let comparison = waiting(MANY).exactly_once(bench)?;
-        results.judge_ratio(&comparison, EXACTLY_ONCE_TARGET);
+        results.judge_throughput(&comparison, RatioTarget::EachAtLeast(EXACTLY_ONCE_TARGET));
         results.comparisons.push(comparison);
     }
     Ok(())

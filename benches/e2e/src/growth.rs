@@ -1,46 +1,33 @@
-//! The same work in growing sizes: backlogs, pipelines in one process, columns and headers. The cost per event should
-//! not grow with the backlog or the number of pipelines. With columns and headers, it should grow no faster than their
-//! bytes.
+//! The same work in growing sizes: backlogs, columns and headers. The cost per event should not grow with the backlog.
+//! With columns and headers, it should grow no faster than their bytes.
 
 use std::cell::RefCell;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use crate::backlogs_postgres::{self, PAD, Waiting};
 use crate::bench::Bench;
 use crate::error::BenchError;
 use crate::event::Expected;
+use crate::many_pipelines;
 use crate::pipeline::{Delivery, Pipeline};
-use crate::postgres::{Backlog, PUBLICATION, Postgres, Way};
+use crate::postgres::{PUBLICATION, Postgres, Way};
 use crate::process::Usage;
-use crate::results::{Growth, RSS_TARGET_MB, Results, Size};
+use crate::results::{Growth, Results, Size};
+use crate::targets::RSS_TARGET_MB;
 
 pub const BACKLOGS: [u64; 4] = [10_000, 100_000, 1_000_000, 5_000_000];
-/// Numbers of pipelines in one process. Together they publish [`PIPELINE_EVENTS`] events.
-const PIPELINES: [u64; 3] = [1, 10, 100];
-const PIPELINE_EVENTS: u64 = 500_000;
 const ROWS: u64 = 100_000;
 const COLUMNS: [u64; 4] = [1, 5, 20, 50];
 const HEADERS: [u64; 3] = [1, 5, 20];
-const IDLE: Duration = Duration::from_secs(5);
-/// Time allowed for all pipelines to start streaming.
-const PATIENCE: Duration = Duration::from_secs(60);
-const IDLE_TARGET_MB: f64 = 100.0;
 const FLAT: f64 = 1.1;
 
-/// Number of events that each of the pipelines publishes.
-pub fn share(pipelines: u64) -> u64 {
-    PIPELINE_EVENTS / pipelines
-}
-
-/// The backlog sizes that this module needs, counted from the end of the log.
+/// The backlog sizes that the rows about growth need, counted from the end of the log.
 pub fn backlogs(bench: &Bench) -> Vec<u64> {
     let mut wanted = Vec::new();
     if bench.settings.wants("growth-backlog") {
         wanted.extend(BACKLOGS);
     }
     if bench.settings.wants("growth-pipelines") {
-        wanted.extend(PIPELINES.map(share));
+        wanted.extend(many_pipelines::backlogs());
     }
     wanted
 }
@@ -108,105 +95,6 @@ fn growth(each: &[f64]) -> f64 {
     })
 }
 
-/// Measures many pipelines in one process, each with its own slot and topic: first idle, then with a backlog of
-/// constant total size.
-pub fn of_pipelines<'a, 'b: 'a>(
-    bench: &Bench,
-    results: &mut Results,
-    waiting: impl Fn(u64) -> Waiting<'a, 'b>,
-) -> Result<(), BenchError> {
-    let mut idle = Vec::new();
-    let mut draining = Vec::new();
-    for count in PIPELINES {
-        let waiting = waiting(share(count));
-        let usage = idling(bench, waiting.backlog, count)?;
-        report("growth-pipelines, idle", count, &usage);
-        let mut size = Size::new(count, 0);
-        size.runs.push(usage);
-        idle.push(size);
-        let mut size = Size::new(count, count * waiting.expected.count());
-        // Creating a hundred slots and reading a hundred topics takes longer than the measurement itself.
-        let rounds = if count < 100 { 3 } else { 2 };
-        for _ in 0..bench.settings.pairs.min(rounds) {
-            let usage = draining_together(bench, &waiting, count)?;
-            report("growth-pipelines", count, &usage);
-            size.runs.push(usage);
-        }
-        draining.push(size);
-    }
-    let resident = idle.last().map(Size::peak_rss).unwrap_or_default();
-    results.judge_most(
-        "100 pipelines, idle: RSS".to_owned(),
-        resident as f64 / 1e6,
-        IDLE_TARGET_MB,
-        "MB",
-        None,
-    );
-    for (title, sizes) in [
-        ("PostgreSQL, 500,000 events in all", draining),
-        ("PostgreSQL, idle for 5 s, memory and CPU of that time", idle),
-    ] {
-        results.growth.push(Growth {
-            row: "growth-pipelines".to_owned(),
-            title: title.to_owned(),
-            of: "pipelines".to_owned(),
-            sizes,
-        });
-    }
-    Ok(())
-}
-
-fn each(backlog: &RefCell<Backlog<'_>>, name: &str, slot: &str, count: u64) -> Result<Vec<Pipeline>, BenchError> {
-    let dsn = backlog.borrow().dsn(Way::Tcp);
-    let names = (0..count).map(|at| format!("{name}p{at}"));
-    names
-        .map(|name| {
-            let twin = backlog.borrow_mut().twin(slot, &name)?;
-            Ok(backlogs_postgres::pipeline(&name, &dsn, &twin, &name))
-        })
-        .collect()
-}
-
-fn draining_together(bench: &Bench, waiting: &Waiting<'_, '_>, count: u64) -> Result<Usage, BenchError> {
-    let pipelines = each(waiting.backlog, &bench.unique_name(), &waiting.slot, count)?;
-    let usage = bench.verified_drain(&pipelines, 1, &waiting.expected)?;
-    waiting.backlog.borrow_mut().drop_slots_of(&pipelines)?;
-    Ok(usage)
-}
-
-fn idling(bench: &Bench, backlog: &RefCell<Backlog<'_>>, count: u64) -> Result<Usage, BenchError> {
-    let name = bench.unique_name();
-    backlog.borrow_mut().slot(&name)?;
-    let pipelines = each(backlog, &name, &name, count)?;
-    let names = pipelines.iter().map(|pipeline| pipeline.topic.clone()).collect();
-    let _topics = bench.broker.topics(names, 1)?;
-    let mut running = bench.tailpost.start(&pipelines)?;
-    let deadline = Instant::now() + PATIENCE;
-    while (backlog.borrow_mut().readers()? as u64) < count {
-        if Instant::now() > deadline {
-            return Err(BenchError::Late {
-                what: format!("{count} pipelines that stream"),
-                seconds: PATIENCE.as_secs(),
-            });
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-    let before = running.usage()?;
-    thread::sleep(IDLE);
-    let after = running.usage()?;
-    let resident = running.resident();
-    running.stop()?;
-    backlog.borrow_mut().drop_slots_of(&pipelines)?;
-    backlog.borrow_mut().drop_own_slot(&name)?;
-    Ok(Usage {
-        seconds: IDLE.as_secs_f64(),
-        cpu_seconds: after.cpu_seconds - before.cpu_seconds,
-        // Use the current memory, not the peak during start-up.
-        peak_rss_bytes: resident,
-        ..after
-    })
-}
-
 /// Measures an outbox table with more and more columns, and with more and more of them sent as headers.
 pub fn of_rows(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(), BenchError> {
     if bench.settings.wants("growth-columns") {
@@ -268,7 +156,7 @@ fn of_table(bench: &Bench, server: &Postgres, columns: u64, headers: &[u64]) -> 
     Ok(sizes)
 }
 
-fn report(row: &str, size: u64, usage: &Usage) {
+pub fn report(row: &str, size: u64, usage: &Usage) {
     eprintln!(
         "{row}: {size}: {:.2} s, CPU {:.2} s, peak {:.1} MB, {} threads",
         usage.seconds,

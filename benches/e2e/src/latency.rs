@@ -20,6 +20,7 @@ use crate::kafka::PARTITIONS;
 use crate::pipeline::Pipeline;
 use crate::producer;
 use crate::results::{Latency, LatencySide, Quantiles, Results};
+use crate::targets::RatioTarget;
 use crate::warm::Settling;
 
 /// Interval between two transactions.
@@ -34,6 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const COLD: usize = 100;
 const P50_TARGET_MS: f64 = 1.0;
 const P99_TARGET_MS: f64 = 5.0;
+/// The p99 at 10,000 events per second, relative to the ping's.
+const BUSY_P99_TARGET: f64 = 2.0;
 
 /// Commits the events in this range of numbers in one transaction, and waits for the commit.
 pub type Commit<'a> = &'a mut dyn FnMut(u64, u64) -> Result<(), BenchError>;
@@ -47,7 +50,7 @@ pub struct Subject<'a> {
     pub commit: Commit<'a>,
 }
 
-/// Measures a pipeline at 1,000 events per second, where the targets apply, and at 10,000.
+/// Measures a pipeline at 1,000 and at 10,000 events per second.
 pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Result<(), BenchError> {
     let Subject {
         row,
@@ -66,7 +69,7 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
         Contender::new(bench, "tailpost", &topic, commit)?,
         Contender::new(bench, "ping", &pings, &mut ping)?,
     ];
-    results.latencies.extend(in_turn(bench, row, database, &mut sides)?);
+    let latencies = in_turn(bench, row, database, &mut sides)?;
     running.stop()?;
     let all = Expected {
         numbers: 0..sides[0].count,
@@ -74,25 +77,19 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
         keyed: true,
     };
     bench.broker.verify(&topic, &all)?;
-    if let Some(latency) = results
-        .latencies
-        .iter()
-        .rev()
-        .find(|latency| latency.per_second == 1_000)
-    {
-        let above = |quantile: fn(&Quantiles) -> f64| latency.above(quantile);
-        let (p50, p99) = (above(|of| of.p50), above(|of| of.p99));
-        let what = format!("{database}, 1,000 events/s");
-        let beside = latency.rounds(|of| of.p99);
-        results.judge_most(format!("{what}: p50 above the ping's"), p50, P50_TARGET_MS, "ms", None);
-        results.judge_most(
-            format!("{what}: p99 above the ping's"),
-            p99,
-            P99_TARGET_MS,
-            "ms",
-            Some(beside),
+    if let [calm, busy] = &latencies[..] {
+        let (p50, p99) = (calm.above(|of| of.p50), calm.above(|of| of.p99));
+        let what = |quantile| format!("{database}, 1,000 events/s: {quantile} above the ping's");
+        results.judge_most(what("p50"), p50, P50_TARGET_MS, "ms", None);
+        results.judge_most(what("p99"), p99, P99_TARGET_MS, "ms", Some(calm.rounds(|of| of.p99)));
+        results.judge_ratios(
+            format!("{database}, 10,000 events/s: p99 against the ping's"),
+            &busy.ratios(|of| of.p99),
+            RatioTarget::MedianAtMost(BUSY_P99_TARGET),
+            busy.rounds(|of| of.p99),
         );
     }
+    results.latencies.extend(latencies);
     Ok(())
 }
 

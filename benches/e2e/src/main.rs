@@ -18,6 +18,7 @@ mod growth;
 mod kafka;
 mod latency;
 mod machine;
+mod many_pipelines;
 mod mysql;
 #[path = "../../../tests/support/mysql_conn.rs"]
 #[expect(dead_code, reason = "only the tests use some of the methods")]
@@ -34,6 +35,7 @@ mod results;
 mod servers;
 mod settings;
 mod start;
+mod targets;
 mod warm;
 
 use std::process::ExitCode;
@@ -143,7 +145,7 @@ fn growing_messages(bench: &Bench, results: &mut Results, server: &Postgres) -> 
         growth::of_backlogs(bench, results, |size| layers.waiting(size))?;
     }
     if bench.settings.wants("growth-pipelines") {
-        growth::of_pipelines(bench, results, |size| layers.waiting(size))?;
+        many_pipelines::measure(bench, results, |size| layers.waiting(size))?;
     }
     Ok(())
 }

@@ -1,14 +1,9 @@
-//! The results as they are stored in JSON, and their comparison with the targets.
+//! The results as they are stored in JSON, and the figures that follow from them.
 
 use serde::Serialize;
 
 use crate::machine::cores;
 use crate::process::Usage;
-
-/// Microseconds of the process's CPU per event.
-const CPU_TARGET: f64 = 4.5;
-/// The memory limit while any backlog is drained.
-pub const RSS_TARGET_MB: f64 = 48.0;
 
 /// All results of a run.
 #[derive(Debug, Default, Serialize)]
@@ -146,7 +141,7 @@ impl Comparison {
     /// Describes the limits of the throughput. The CPU that other processes used gives the best ratio that tailpost
     /// could reach on these cores if it used no CPU itself. Also gives the speed of the sides that do only a part of
     /// its work.
-    fn beside_throughput(&self) -> String {
+    pub fn beside_throughput(&self) -> String {
         let (Some(ours), Some(yardstick)) = (self.sides.first(), self.sides.get(1)) else {
             return String::new();
         };
@@ -174,7 +169,7 @@ impl Comparison {
     }
 
     /// Describes the CPU use of the sides that do only a part of tailpost's work, on the same cores.
-    fn beside_cpu(&self) -> String {
+    pub fn beside_cpu(&self) -> String {
         let others = self.sides.get(1..).unwrap_or_default();
         let others: Vec<String> = others
             .iter()
@@ -210,6 +205,12 @@ impl Latency {
     pub fn above(&self, quantile: fn(&Quantiles) -> f64) -> f64 {
         let pairs = self.sides[0].rounds.iter().zip(&self.sides[1].rounds);
         median(pairs.map(|(ours, ping)| quantile(ours) - quantile(ping)))
+    }
+
+    /// How many times as long tailpost takes as the ping, for each pair of rounds.
+    pub fn ratios(&self, quantile: fn(&Quantiles) -> f64) -> Vec<f64> {
+        let pairs = self.sides[0].rounds.iter().zip(&self.sides[1].rounds);
+        pairs.map(|(ours, ping)| quantile(ours) / quantile(ping)).collect()
     }
 
     /// Lists a quantile for each round of each side, to show how much it varies.
@@ -259,66 +260,6 @@ impl Size {
     }
 }
 
-impl Results {
-    /// Adds the verdict on whether tailpost is at least `target` times as fast as the baseline.
-    pub fn judge_ratio(&mut self, comparison: &Comparison, target: f64) {
-        let ratios = comparison.ratios(1);
-        let (least, most) = ratios.iter().fold((f64::MAX, 0.0_f64), |(least, most), ratio| {
-            (least.min(*ratio), most.max(*ratio))
-        });
-        let ratio = median(ratios.iter().copied());
-        let yardstick = comparison
-            .sides
-            .get(1)
-            .map(|side| side.name.as_str())
-            .unwrap_or_default();
-        self.verdicts.push(Verdict {
-            what: format!("{}: throughput against {yardstick}", comparison.title),
-            target: format!("at least {target:.2} times"),
-            measured: format!("{ratio:.2} ({least:.2} to {most:.2})"),
-            met: ratio >= target,
-            beside: Some(comparison.beside_throughput()),
-        });
-    }
-
-    /// Adds the verdict on tailpost's CPU time per event.
-    pub fn judge_cpu(&mut self, comparison: &Comparison) {
-        let what = format!("{}: CPU of the process per event", comparison.title);
-        self.judge_most(
-            what,
-            comparison.cpu_per_event(),
-            CPU_TARGET,
-            "us",
-            Some(comparison.beside_cpu()),
-        );
-    }
-
-    /// Adds the verdict on the highest peak memory of all drains.
-    pub fn judge_memory(&mut self) {
-        let drains = self.comparisons.iter().filter_map(|comparison| {
-            let ours = comparison.sides.first()?;
-            Some((comparison.title.as_str(), ours.peak_rss() as f64 / 1e6))
-        });
-        if let Some((title, peak)) = drains.max_by(|one, other| one.1.total_cmp(&other.1)) {
-            let what = "Each of the backlogs: peak RSS".to_owned();
-            let beside = format!("the highest of all runs is of: {title}");
-            self.judge_most(what, peak, RSS_TARGET_MB, "MB", Some(beside));
-        }
-    }
-
-    /// Adds the verdict on whether `measured` is at most `target`. `beside` has related measurements that limit the
-    /// result.
-    pub fn judge_most(&mut self, what: String, measured: f64, target: f64, unit: &str, beside: Option<String>) {
-        self.verdicts.push(Verdict {
-            what,
-            target: format!("at most {target} {unit}"),
-            measured: format!("{measured:.2} {unit}"),
-            met: measured <= target,
-            beside,
-        });
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -328,31 +269,5 @@ mod tests {
         assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median([4.0, 1.0, 3.0, 2.0]), 2.5);
         assert_eq!(median([]), 0.0);
-    }
-
-    #[test]
-    fn a_ratio_is_of_pairs_and_above_one_where_tailpost_is_faster() {
-        let side = |name: &str, seconds: [f64; 3]| Side {
-            name: name.to_owned(),
-            runs: seconds
-                .map(|seconds| Usage {
-                    seconds,
-                    ..Usage::default()
-                })
-                .to_vec(),
-        };
-        let comparison = Comparison {
-            row: "row".to_owned(),
-            title: "a row".to_owned(),
-            events: 1,
-            payload_bytes: 1,
-            sides: vec![side("tailpost", [1.0, 10.0, 2.0]), side("other", [2.0, 20.0, 3.0])],
-        };
-        assert_eq!(comparison.ratios(1), [2.0, 2.0, 1.5]);
-        let mut results = Results::default();
-        results.judge_ratio(&comparison, 2.0);
-        assert!(results.verdicts[0].met);
-        results.judge_ratio(&comparison, 2.1);
-        assert!(!results.verdicts[1].met);
     }
 }
