@@ -3,13 +3,16 @@
 //! `postgres-protocol` refuses more than 100,000 iterations and hashes on the caller's thread. Hardened servers ask for 600,000.
 
 use std::str;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use hashlink::LruCache;
 use hmac::{Hmac, KeyInit, Mac};
 use openssl::hash::MessageDigest;
 use openssl::pkcs5::pbkdf2_hmac;
 use sha2::{Digest, Sha256};
+use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
 pub(super) use postgres_protocol::authentication::sasl::{
@@ -19,6 +22,17 @@ pub(super) use postgres_protocol::authentication::sasl::{
 /// The limit on hash iterations, which take a few seconds at this count. The server sets the count before it is
 /// authenticated, and hashing cannot be cancelled.
 const MAX_ITERATIONS: u64 = 10_000_000;
+
+/// The number of salted passwords that are kept.
+const KEPT_KEYS: usize = 256;
+
+/// The salted passwords of earlier log-ins, by a hash of password, salt and iterations. The server sends the same salt
+/// until the password changes, so all connections of a role can share one slow derivation (RFC 5802, section 5.1).
+static SALTED: LazyLock<Mutex<LruCache<[u8; 32], Arc<SaltedPassword>>>> =
+    LazyLock::new(|| Mutex::new(LruCache::new(KEPT_KEYS)));
+
+/// Empty until the first of the log-ins that need it has derived it.
+type SaltedPassword = OnceCell<[u8; 32]>;
 
 /// A SCRAM exchange failed. A wrong password is not such an error: the server reports that itself.
 #[derive(Debug, thiserror::Error)]
@@ -158,8 +172,22 @@ fn parse_challenge<'c>(challenge: &'c str, our_nonce: &str) -> Result<(&'c str, 
     Ok((nonce, salt, iterations.ok_or(ScramError::TooManyIterations { found })?))
 }
 
-/// Hashes on a thread of its own, so that the streams of other pipelines continue.
 async fn salt_password(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
+    let inputs = keyed(&password, &salt)?.chain_update(iterations.to_be_bytes());
+    let kept = {
+        let mut salted = SALTED.lock().unwrap_or_else(PoisonError::into_inner);
+        let inputs = inputs.finalize().into_bytes().into();
+        let kept: Arc<SaltedPassword> = salted.get(&inputs).cloned().unwrap_or_default();
+        salted.insert(inputs, Arc::clone(&kept));
+        kept
+    };
+    kept.get_or_try_init(|| derive(password, salt, iterations))
+        .await
+        .copied()
+}
+
+/// Hashes on a thread of its own, so that the streams of other pipelines continue.
+async fn derive(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
     let hashing = spawn_blocking(move || {
         let mut key = [0; 32];
         pbkdf2_hmac(&password, &salt, iterations, MessageDigest::sha256(), &mut key).map(|()| key)
@@ -251,5 +279,20 @@ mod tests {
             }
             assert!(answering.await.is_ok());
         });
+    }
+
+    #[tokio::test]
+    async fn a_kept_key_serves_only_the_same_password_salt_and_iterations() {
+        let inputs = [
+            ("a", "s", 2),
+            ("b", "s", 2),
+            ("a", "t", 2),
+            ("a", "s", 3),
+            ("a", "s", 2),
+        ];
+        for (password, salt, iterations) in inputs {
+            let kept = salt_password(password.into(), salt.into(), iterations).await.unwrap();
+            assert_eq!(kept, derive(password.into(), salt.into(), iterations).await.unwrap());
+        }
     }
 }
