@@ -79,13 +79,18 @@ pub(super) fn descriptions() -> Vec<KeyDescription> {
     FileKeys::section().descriptions()
 }
 
+thread_local! {
+    /// Building the descriptions of all keys takes longer than reading a file, and a folder can have hundreds of files.
+    static FILE: ValueType<FileKeys> = mapping(FileKeys::section());
+}
+
 /// Reads a whole pipeline file. Violations are recorded in `reader`.
 pub(super) fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
     let root = FileField::root(root);
     if matches!(root.node.value, NodeValue::Null) {
         return Err(reader.report(&root, FileProblem::Empty));
     }
-    let keys = mapping(FileKeys::section()).read(reader, &root)?;
+    let keys = FILE.with(|file| file.read(reader, &root))?;
     keys.api_version.value?;
     keys.kind.value?;
     let (metadata, spec) = (keys.metadata.value?, keys.spec.value?);
