@@ -178,7 +178,9 @@ impl PgoutputAssembler {
         if !mem::take(&mut self.moved) {
             return None;
         }
-        let mut events = mem::take(&mut self.events);
+        // The next batch probably has as many events, and growing a vector copies it.
+        let next = Vec::with_capacity(self.events.len());
+        let mut events = mem::replace(&mut self.events, next);
         // Events share memory with the read buffers. If most data was skipped, copy the events so that the buffers can
         // be freed.
         if self.kept_bytes.saturating_mul(4) < self.read_bytes {
