@@ -12,7 +12,7 @@ use crate::processors::Chain;
 use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
 use crate::sources::mysql::{AcceptedLog, MysqlSource};
 use crate::sources::postgres::PostgresSource;
-use crate::sources::{CaptureReport, LogChannel, Source, SourceError, SourceOptions};
+use crate::sources::{CaptureReport, LogChannel, ReadAhead, Source, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
 use crate::stores::sequences::{Sequences, WithSequences};
 
@@ -30,6 +30,11 @@ pub(crate) trait Parts: Send + Sync + 'static {
 
     /// Called when a session starts, with the checkpoint that it starts from.
     fn begin(&self, _from: Option<&Position>) {}
+
+    /// The read-ahead that the source shares with other pipelines.
+    fn read_ahead(&self) -> ReadAhead {
+        ReadAhead::default()
+    }
 
     /// Creates the chain of processors for this pipeline's sink.
     fn chain(&self, pipeline: &Pipeline) -> Chain {
@@ -56,6 +61,7 @@ pub(super) struct PipelineParts {
     /// The stored per-aggregate sequence numbers; `None` if no processor needs them.
     sequences: Option<Arc<Sequences>>,
     state_dir: PathBuf,
+    read_ahead: ReadAhead,
 }
 
 /// A source's configuration, and the state that it keeps across connections.
@@ -113,7 +119,7 @@ impl SourceMaker {
 }
 
 impl PipelineParts {
-    pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], state_dir: PathBuf) -> Self {
+    pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], state_dir: PathBuf, read_ahead: ReadAhead) -> Self {
         let sinks = sinks.iter().map(|configured| {
             (
                 SinkParts::new(&configured.pipeline, &state_dir),
@@ -128,6 +134,7 @@ impl PipelineParts {
                 .keeps_sequences()
                 .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),
             state_dir,
+            read_ahead,
         }
     }
 }
@@ -147,6 +154,10 @@ impl Parts for PipelineParts {
         if let Some(sequences) = &self.sequences {
             sequences.begin(from);
         }
+    }
+
+    fn read_ahead(&self) -> ReadAhead {
+        self.read_ahead.clone()
     }
 
     fn chain(&self, pipeline: &Pipeline) -> Chain {

@@ -136,7 +136,9 @@ impl<P: Parts> Supervisor<P> {
         let (confirmed, to_confirm) = watch::channel(None);
         self.status.begins(from);
         let log = LogChannel {
-            batches: BatchSender::new(batch_sender, from.cloned()).reporting_to(Arc::clone(&self.status)),
+            batches: BatchSender::new(batch_sender, from.cloned())
+                .reporting_to(Arc::clone(&self.status))
+                .sharing(self.parts.read_ahead()),
             confirmed: to_confirm,
             stop: signals.stop.clone(),
             claim,

@@ -18,7 +18,7 @@ use crate::clients::backoff::Backoff;
 use crate::config::{OnFenced, Pipeline};
 use crate::model::error_text::error_chain;
 use crate::model::status::{PipelineStatus, State};
-use crate::sources::OperatorWord;
+use crate::sources::{OperatorWord, ReadAhead};
 use crate::stores::audit::Journal;
 use crate::stores::checkpoints::CheckpointStore;
 use crate::stores::dead_letters::notifier::Notifier;
@@ -42,6 +42,7 @@ pub struct RunOptions {
     /// Stop at the position where the database's log ended when the pipeline started.
     pub once: bool,
     pub word: OperatorWord,
+    pub read_ahead: ReadAhead,
 }
 
 /// Runs one pipeline until it is stopped or cannot continue.
@@ -58,7 +59,7 @@ pub async fn run(
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
     let sinks = PipelineSink::all(&pipeline, &status);
-    let parts = PipelineParts::new(&pipeline, &sinks, options.state_dir);
+    let parts = PipelineParts::new(&pipeline, &sinks, options.state_dir, options.read_ahead);
     let journal_ended = journal.ended();
     let supervisor = Supervisor {
         parts: Arc::new(parts),

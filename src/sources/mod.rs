@@ -9,6 +9,7 @@ mod hosting;
 pub mod mysql;
 pub mod postgres;
 
+mod read_ahead;
 mod select;
 mod transport;
 
@@ -25,12 +26,14 @@ use crate::model::position::Position;
 use crate::model::status::{PipelineStatus, SourceView};
 
 use echo::EchoFilter;
+use read_ahead::ReadShare;
 
 pub use crate::clients::tls::TlsSetupError;
 pub use capture::CaptureReport;
 pub use hosting::Hosting;
 pub use mysql::MysqlError;
 pub use postgres::PostgresError;
+pub use read_ahead::ReadAhead;
 
 /// Tails one database's log.
 pub trait Source: Send + 'static {
@@ -161,6 +164,7 @@ pub struct BatchSender {
     last: Option<Position>,
     status: Option<Arc<PipelineStatus>>,
     echo: EchoFilter,
+    share: ReadShare,
 }
 
 impl BatchSender {
@@ -171,6 +175,7 @@ impl BatchSender {
             last: from,
             status: None,
             echo: EchoFilter::Off,
+            share: ReadShare::of(ReadAhead::default()),
         }
     }
 
@@ -178,6 +183,17 @@ impl BatchSender {
     pub fn reporting_to(mut self, status: Arc<PipelineStatus>) -> Self {
         self.status = Some(status);
         self
+    }
+
+    /// Shares the read-ahead with the other pipelines of the process.
+    pub fn sharing(mut self, read_ahead: ReadAhead) -> Self {
+        self.share = ReadShare::of(read_ahead);
+        self
+    }
+
+    /// The size of a read and of a batch during a backlog, in bytes.
+    fn backlog_bytes(&self) -> usize {
+        self.share.bytes()
     }
 
     /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
@@ -202,6 +218,7 @@ impl BatchSender {
             return;
         }
         if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
+            self.share.follow(&batch);
             self.echo.apply(&mut batch, self.last.as_ref());
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.

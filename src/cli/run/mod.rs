@@ -25,7 +25,7 @@ use crate::observe::metrics::MetricPrefix;
 use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadyBounds};
 use crate::observe::{http, logs};
 use crate::relay::supervise::RunOptions;
-use crate::sources::OperatorWord;
+use crate::sources::{OperatorWord, ReadAhead};
 
 use super::client::parse_token;
 use super::group::{self, GroupArguments};
@@ -116,6 +116,7 @@ impl RunArguments {
         RunOptions {
             state_dir: self.state_dir.clone(),
             once: self.once,
+            read_ahead: ReadAhead::default(),
             word: match (self.accept_gap, self.from_slot) {
                 (true, _) => OperatorWord::AcceptGap,
                 (_, true) => OperatorWord::FromSlot,

@@ -18,6 +18,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::{BinlogPlace, MysqlPosition};
+use crate::sources::read_ahead::SMALL_READ;
 use crate::sources::select::Selector;
 use crate::sources::transport::Transport;
 use crate::sources::{CaptureReport, Hosting, LogChannel};
@@ -45,8 +46,6 @@ const SEARCH: Duration = Duration::from_secs(600);
 const COMMIT_POLL: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(200);
 /// The pipeline reports "not ready" if a transaction waits longer than this for a semi-synchronous replica.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
-const IDLE_CHUNK: usize = 16 << 10;
-const BUSY_CHUNK: usize = 256 << 10;
 /// Packets up to this size are read in one piece. Larger packets are processed as they arrive, so that memory grows
 /// only with the bytes received.
 const WHOLE_PACKET: usize = 256 << 10;
@@ -238,7 +237,7 @@ impl BinlogStream {
                     self.check_silence()?;
                     self.watch_progress(&watched, log)?;
                 }
-                read = read(&mut self.transport, &mut self.buffer, &self.pace) => {
+                read = read(&mut self.transport, &mut self.buffer, &self.pace, log.batches.backlog_bytes()) => {
                     self.heard = Instant::now();
                     self.pace.read(read?, self.buffer.len() == self.buffer.capacity(), self.heard);
                 }
@@ -434,8 +433,14 @@ enum BinlogHandOver {
     },
 }
 
-/// Reads from the socket into the buffer. Cancel safe: all received bytes are in the buffer.
-async fn read(transport: &mut Transport, buffer: &mut BytesMut, pace: &Pace) -> Result<usize, MysqlError> {
+/// Reads from the socket into the buffer. `busy_chunk` is the size of a read during a backlog. Cancel safe: all
+/// received bytes are in the buffer.
+async fn read(
+    transport: &mut Transport,
+    buffer: &mut BytesMut,
+    pace: &Pace,
+    busy_chunk: usize,
+) -> Result<usize, MysqlError> {
     let reading = |source| MysqlError::Io {
         action: "read from the server",
         source,
@@ -446,7 +451,7 @@ async fn read(transport: &mut Transport, buffer: &mut BytesMut, pace: &Pace) -> 
     let missing = payload_len(buffer)
         .map_or(0, |length| (HEADER_BYTES + length).saturating_sub(buffer.len()))
         .min(WHOLE_PACKET);
-    let chunk = if pace.is_busy() { BUSY_CHUNK } else { IDLE_CHUNK };
+    let chunk = if pace.is_busy() { busy_chunk } else { SMALL_READ };
     if buffer.capacity() - buffer.len() < chunk / 4 || buffer.capacity() - buffer.len() < missing {
         buffer.reserve(chunk.max(missing));
     }

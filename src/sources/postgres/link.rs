@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
 use crate::model::position::Lsn;
+use crate::sources::read_ahead::SMALL_READ;
 use crate::sources::transport::Transport;
 
 use super::backend::{Backend, reading};
@@ -28,8 +29,6 @@ const BACKLOG_READ: usize = 16 << 10;
 /// A transaction sent this long after its commit indicates a backlog, even if reads are small because the server is
 /// slow. A short extra delay for batching is then harmless.
 pub(super) const BACKLOG_LAG: Duration = Duration::from_millis(50);
-const IDLE_CHUNK: usize = 16 << 10;
-const BUSY_CHUNK: usize = 256 << 10;
 /// The buffer for a large frame grows in steps of this size as data arrives, so a bad length field cannot exhaust
 /// memory.
 const LARGE_STEP: usize = 4 << 20;
@@ -75,8 +74,9 @@ impl StreamLink {
     }
 
     /// Reads more bytes into the buffer. The caller will drop the next `discard` bytes, so no room is reserved for
-    /// their frame. `lag` is the replication lag of the last transaction. Cancel safe.
-    pub(super) async fn read(&mut self, discard: u64, lag: Duration) -> Result<(), PostgresError> {
+    /// their frame. `lag` is the replication lag of the last transaction, and `busy_chunk` is the size of a read
+    /// during a backlog. Cancel safe.
+    pub(super) async fn read(&mut self, discard: u64, lag: Duration, busy_chunk: usize) -> Result<(), PostgresError> {
         let busy = self.last_read >= BACKLOG_READ || lag >= BACKLOG_LAG;
         if busy && !self.filled {
             self.transport.gather().await.map_err(reading)?;
@@ -89,7 +89,7 @@ impl StreamLink {
                 .min(LARGE_STEP),
             _ => 0,
         };
-        let chunk = if busy { BUSY_CHUNK } else { IDLE_CHUNK };
+        let chunk = if busy { busy_chunk } else { SMALL_READ };
         if buffer.capacity() - buffer.len() < chunk / 4 || buffer.capacity() - buffer.len() < missing {
             buffer.reserve(chunk.max(missing));
         }

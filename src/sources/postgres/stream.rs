@@ -40,9 +40,6 @@ const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
 /// The size limit for frames without event data, such as errors and notices.
 const MAX_REPORT: u64 = 1 << 20;
 pub(super) const BATCH_EVENTS: usize = 1024;
-/// The size at which a batch is full. It is about one socket read, and small because several batches can wait for the
-/// relay.
-const BATCH_BYTES: usize = 256 << 10;
 /// How long a batch may wait to fill up during a backlog. Small batches cause many small requests to the target, which
 /// lowers throughput.
 const GATHER: Duration = Duration::from_millis(4);
@@ -135,7 +132,7 @@ impl WalStream {
     ) -> Result<WalStreamEnd, PostgresError> {
         let end = loop {
             // A parse error is returned only after the events before it are sent to the relay.
-            let parsed = self.parse(options);
+            let parsed = self.parse(options, log.batches.backlog_bytes());
             self.note_progress(log);
             for renamed in self.assembler.take_renamed_outboxes() {
                 options.report.written_after_rename(&log.view, renamed);
@@ -192,7 +189,7 @@ impl WalStream {
                 }
                 _ = self.status_timer.tick() => self.tick(&observed, log, options).await?,
                 () = until(gathers), if gathers.is_some() => {}
-                read = self.link.read(self.discard, self.assembler.lag()) => {
+                read = self.link.read(self.discard, self.assembler.lag(), log.batches.backlog_bytes()) => {
                     read?;
                     self.progressed |= self.is_inside_data();
                 }

@@ -8,13 +8,13 @@ use super::super::link::frame_header;
 use super::super::oversized::{self, HEAD_BYTES, OversizedHead};
 use super::super::publication::adoption::MARKER_PREFIX;
 use super::super::wire::ReplicationMessage;
-use super::{BATCH_BYTES, BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
+use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
 
 impl WalStream {
     /// Parses complete frames until the batch is full. Returns true if more complete frames may be in the buffer.
-    pub(super) fn parse(&mut self, options: &WalStreamOptions) -> Result<bool, PostgresError> {
+    pub(super) fn parse(&mut self, options: &WalStreamOptions, batch_bytes: usize) -> Result<bool, PostgresError> {
         loop {
-            let full = self.assembler.event_count() >= BATCH_EVENTS || self.assembler.kept_bytes() >= BATCH_BYTES;
+            let full = self.assembler.event_count() >= BATCH_EVENTS || self.assembler.kept_bytes() >= batch_bytes;
             if full || self.assembler.lookup().is_some() || self.must_restart() {
                 return Ok(true);
             }
