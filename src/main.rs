@@ -8,7 +8,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The number of the option `mi_option_purge_delay` in mimalloc's `mi_option_t`; the crate has no constant for it. The
-/// option sets how many milliseconds freed memory is kept for reuse. Larger blocks are kept ten times as long.
+/// option sets how many milliseconds freed memory is kept for reuse.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 fn main() -> ExitCode {
@@ -16,10 +16,10 @@ fn main() -> ExitCode {
     tailpost::cli::main()
 }
 
-/// Makes mimalloc return freed memory to the system after 1 ms. With the default of 10 ms, the process keeps more
+/// Makes mimalloc return freed memory to the system after 10 ms. With the default of 1 s, the process keeps more
 /// memory after a backlog. `MIMALLOC_PURGE_DELAY` in the environment overrides this value.
 #[expect(unsafe_code, reason = "the mimalloc crate has no safe function to set an option")]
 fn give_memory_back_soon() {
     // SAFETY: the call only sets an integer option in mimalloc, which ignores option numbers that it does not know.
-    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 1) }
+    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 10) }
 }
