@@ -46,8 +46,11 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
     for mysql in mysqls {
         all.push((mysql.flavor.title(), mysql.version()?));
     }
-    if !bench.settings.is_whole() {
-        all.push(("note", "a part, or a quick run: not to be published".to_owned()));
+    if !bench.settings.only.is_empty() {
+        all.push(("rows (`ONLY`)", bench.settings.only.join(", ")));
+    }
+    if !bench.settings.is_thorough() {
+        all.push(("note", "a quick run, or too few pairs: not to be published".to_owned()));
     }
     Ok(all
         .into_iter()

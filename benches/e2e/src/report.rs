@@ -30,6 +30,8 @@ with a figure of another machine or another run.
 * **Peers**, with `PEERS=1`. Debezium runs on one standalone Kafka Connect worker with a heap of 2 GB, after one drain that warms its JVM. It
   reads the same outbox table through its event router, with `max.batch.size` 8192, `max.queue.size` 32768 and batches of 256 KB. For drains it
   has `poll.interval.ms` 50 and `linger.ms` 5, and for latency 1 and 0. Its drain is timed from its first record, and tailpost's from its start.
+* **Many pipelines.** Each has its own copy of one slot and its own topic with one partition, and together they have 500,000 events. The numbers of
+  pipelines take turns. A run with one event for each pipeline shows what their start costs: two connections to PostgreSQL and one to Kafka each.
 * **A warm broker.** Before the first row the bare producer runs until the broker's CPU per record no longer falls, and before latencies
   count, rounds go by until their median no longer falls: for as long as the broker's compiler is at work, it takes more than all that
   is measured.

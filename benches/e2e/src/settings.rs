@@ -10,7 +10,7 @@ pub struct Settings {
     /// How often each side of a comparison runs, after one pair that does not count.
     pub pairs: usize,
     /// Names or name prefixes of the rows to measure. An empty list selects all rows.
-    only: Vec<String>,
+    pub only: Vec<String>,
     /// Use a twentieth of the events, only to test the benchmark itself. The figures are then meaningless.
     pub quick: bool,
     /// The release binary.
@@ -77,9 +77,9 @@ impl Settings {
         rows.iter().any(|row| self.wants(row))
     }
 
-    /// Whether this is a full run, whose results may be published.
-    pub fn is_whole(&self) -> bool {
-        self.only.is_empty() && !self.quick && self.pairs >= 5
+    /// Whether the rows have their full size and enough pairs, so that their results may be published.
+    pub fn is_thorough(&self) -> bool {
+        !self.quick && self.pairs >= 5
     }
 
     /// A number of events, fewer in a quick run.
