@@ -63,6 +63,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         stop: stop.clone(),
         claim: Claim::Ask(question),
         view: SourceView::new(tailpost::relay::status_of(pipeline)),
+        diversion: None,
     };
     ProcessRun {
         running: connect(runtime, pipeline, log),

@@ -72,6 +72,7 @@ impl Bench {
             stop: CancellationToken::new(),
             claim: Claim::Ask(question),
             view: SourceView::new(tailpost::relay::status_of(&pipeline)),
+            diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");
         let source = runtime.spawn(async move { source.run(&mut log).await });

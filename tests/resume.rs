@@ -177,6 +177,7 @@ pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count
     let middle = |saved: &Position| match saved {
         Position::Postgres(saved) => saved.partial.is_some(),
         Position::Mysql(saved) => !saved.partial.is_empty(),
+        Position::Backfill(_) | Position::InRow(_) => false,
     };
     eventually(DEADLINE, "a quarter acked", || {
         bed.kafka.ends(&bed.topic("a")).values().sum::<i64>() > count as i64 / 4

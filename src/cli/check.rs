@@ -89,6 +89,10 @@ async fn findings(pipeline: &config::Pipeline, state_dir: &Path) -> Vec<Finding>
             sources::mysql::preflight(mysql, &pipeline.name, first_start, saved).await
         }
     };
+    if is_first_start != Some(false) || saved.is_some_and(|saved| saved.backfill().is_some()) {
+        findings.extend(sources::backfill::findings(pipeline).await);
+    }
+    findings.extend(sources::cleanup::findings(pipeline, is_first_start == Some(true)).await);
     findings.extend(sinks::preflight(pipeline).await);
     findings.extend(schema_registry::preflight(pipeline).await);
     findings.extend(checkpoints::preflight(pipeline, state_dir));

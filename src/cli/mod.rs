@@ -23,6 +23,7 @@ mod manual;
 mod output;
 mod pause;
 mod position;
+mod replay;
 mod run;
 mod schema;
 mod status;
@@ -104,6 +105,13 @@ enum Command {
              output is closed.\nOn PostgreSQL, it uses a temporary replication slot."
     )]
     Tail(tail::TailArguments),
+    /// Send events that a pipeline has published once more, with the same ids. The pipeline may be running.
+    #[command(
+        after_help = "Example:\n  tailpost replay orders.yaml --since 2h --where aggregate_id=42 --to orders-again \
+             --dry-run\n\nEach record gets the header tailpost-replayed-at. The checkpoint does not move.\n\nExit \
+             codes: 0 all events were sent; 1 the replay failed or was stopped; 2 the options or the file are invalid."
+    )]
+    Replay(replay::ReplayArguments),
     /// Check a running process for alerts, for example from cron or CI.
     Alert(alert::AlertArguments),
     /// Print the JSON Schema of pipeline files, for completion and validation in editors.
@@ -162,6 +170,7 @@ pub fn main() -> ExitCode {
         Command::Resume(arguments) => pause::run(&arguments, PauseAction::Resume),
         Command::GiveUp(arguments) => give_up::run(arguments),
         Command::Tail(arguments) => tail::run(&arguments),
+        Command::Replay(arguments) => replay::run(&arguments),
         Command::Alert(arguments) => alert::run(arguments),
         Command::Schema => schema::run(),
         Command::Position(arguments) => position::run(arguments),

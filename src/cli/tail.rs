@@ -59,7 +59,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     }
 }
 
-fn of_sink(pipeline: Pipeline, id: Option<&str>) -> Result<Pipeline, String> {
+pub(super) fn of_sink(pipeline: Pipeline, id: Option<&str>) -> Result<Pipeline, String> {
     let Some(id) = id else { return Ok(pipeline) };
     let found = pipeline.of_each_sink().find(|pipeline| pipeline.sink.id() == id);
     found.ok_or_else(|| {

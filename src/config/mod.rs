@@ -47,18 +47,18 @@ pub use environment::{Environment, ProcessEnvironment};
 pub use error::{ConfigError, ConfigErrors, FilePlace, FileProblem, Note, Violation};
 pub(crate) use file::RESERVED_HEADERS;
 pub use inputs::InputFiles;
-pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable};
+pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable, TableFields};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
-    Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, BatchForm, Body, ChangeTypes, Checkpoint, CheckpointTopic,
-    CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile,
-    DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File, Filter,
-    FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka, KafkaLogin, KeyAs, Method, Mysql,
-    MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced, OnMissing, OnNull, OnUpdate,
+    Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,
+    CheckpointTopic, Cleanup, CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig,
+    DeadLetterFile, DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File,
+    Filter, FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka, KafkaLogin, KeyAs, Method,
+    Mysql, MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced, OnMissing, OnNull, OnUpdate,
     Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs, Pipeline, Postgres, Processor,
     QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisTopology,
     RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace, SinkConfig, SinkPayload, SourceConfig, Ssl,
-    SslMode, Start, StateTable, StatusSet, Stdout, TopicRule, hash_tag,
+    SslMode, Start, StateTable, StatusSet, Stdout, TableLayout, TopicRule, hash_tag,
 };
 pub use reload::PipelineFiles;
 pub use route::{Rewrite, Route};

@@ -1,9 +1,14 @@
 //! Collects the columns that the outbox processors read, so that a source can check its tables before any row arrives.
 
 use super::pattern::OutboxPattern;
-use super::pipeline::{Columns, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload};
+use super::pipeline::{
+    Columns, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout, is_same_column,
+};
 use super::suggest::nearest;
-use crate::model::row::NameCase;
+use crate::model::row::{NameCase, Table};
+
+/// The time column of an outbox whose processor names none.
+const TIME_COLUMN: &str = "created_at";
 
 /// The fields that each outbox processor reads, in the order of the pipeline file.
 #[derive(Debug, Clone, Default)]
@@ -13,6 +18,19 @@ pub struct OutboxFields(Vec<ProcessorFields>);
 struct ProcessorFields {
     tables: Vec<OutboxPattern>,
     fields: Vec<WantedField>,
+    layout: Option<TableLayout>,
+    id_column: String,
+    time_column: Option<String>,
+}
+
+/// What the outbox processor of a table says about that table.
+#[derive(Debug, Clone, Copy)]
+pub struct TableFields<'a> {
+    pub layout: Option<TableLayout>,
+    /// The column with the event's id; `None` if no processor reads an id from a column.
+    pub id_column: Option<&'a str>,
+    /// The column that tells a row's age. The table may not have it.
+    pub time_column: &'a str,
 }
 
 #[derive(Debug, Clone)]
@@ -54,16 +72,46 @@ impl OutboxFields {
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
             fields: wanted_by(outbox, needs_key, needs_payload),
+            layout: outbox.layout,
+            id_column: outbox.columns.event_id.clone(),
+            time_column: match outbox.layout {
+                Some(layout) => layout.time_column().map(str::to_owned),
+                None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),
+            },
         });
         Self(fields.collect())
     }
 
+    /// The first outbox processor that handles the table.
+    fn processor_of(&self, case: NameCase, schema: &str, name: &str) -> Option<&ProcessorFields> {
+        let matches = |pattern: &OutboxPattern| pattern.matches_table_in(case, schema, name);
+        let mut processors = self.0.iter();
+        processors.find(|processor| processor.tables.is_empty() || processor.tables.iter().any(matches))
+    }
+
+    pub fn has_layouts(&self) -> bool {
+        self.0.iter().any(|processor| processor.layout.is_some())
+    }
+
+    pub fn of_table(&self, table: &Table) -> TableFields<'_> {
+        let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+        let plain = processor.filter(|processor| processor.layout.is_none());
+        TableFields {
+            layout: processor.and_then(|processor| processor.layout),
+            // A name with a dot is a path into a JSON column.
+            id_column: plain.and_then(|processor| processor.id_column.split('.').next()),
+            time_column: (processor.and_then(|processor| processor.time_column.as_deref())).unwrap_or(TIME_COLUMN),
+        }
+    }
+
     /// Returns the columns that the table lacks, according to the first outbox processor that handles the table.
     pub fn missing_in(&self, table: OutboxTable<'_>) -> Vec<MissingColumn> {
-        let matches = |pattern: &OutboxPattern| pattern.matches_table_in(table.name_case, table.schema, table.name);
-        let takes = |processor: &&ProcessorFields| processor.tables.is_empty() || processor.tables.iter().any(matches);
-        let Some(ProcessorFields { fields, .. }) = self.0.iter().find(takes) else {
-            return Vec::new();
+        let fields = match self.processor_of(table.name_case, table.schema, table.name) {
+            None => return Vec::new(),
+            Some(ProcessorFields {
+                layout: Some(layout), ..
+            }) => return missing_for(*layout, table),
+            Some(ProcessorFields { fields, .. }) => fields,
         };
         let columns = table.columns.iter().map(String::as_str);
         let unused: Vec<&str> = columns
@@ -74,6 +122,21 @@ impl OutboxFields {
             .filter_map(|field| field.missing_in(table, &unused))
             .collect()
     }
+}
+
+fn missing_for(layout: TableLayout, table: OutboxTable<'_>) -> Vec<MissingColumn> {
+    let is_missing = |name: &&&str| !table.columns.iter().any(|column| is_same_column(column, name));
+    let missing = layout.columns().iter().filter(is_missing).map(|name| MissingColumn {
+        text: format!(
+            "outbox `{}.{}` has no column `{name}`, expected the table of `layout: {}`: correct the layout or the \
+             table's name",
+            table.schema,
+            table.name,
+            layout.name()
+        ),
+        breaks_order: true,
+    });
+    missing.collect()
 }
 
 fn wanted_by(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<WantedField> {

@@ -6,9 +6,11 @@
 mod audit;
 mod envelope;
 mod filter;
+mod layout;
 mod login;
 mod mask;
 mod outbox;
+mod past;
 mod queue;
 mod shared;
 mod sink;
@@ -26,12 +28,14 @@ use secrecy::SecretString;
 
 pub use envelope::{ChangeTypes, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use filter::{Comparison, Condition, Demand, Filter, KeptTables, Literal, Test};
+pub use layout::{TableLayout, is_same_column};
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use mask::{Mask, MaskAction, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{
     Columns, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate,
     Outbox, PayloadAs, RetryColumns, TimeUnit, TimestampColumn, TopicRule,
 };
+pub use past::{Backfill, Cleanup};
 pub use queue::{
     AwsConfig, AwsService, HostPort, NatsConfig, NatsLogin, QueueConfig, QueueSending, QueueServers, QueueTarget,
     RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag,
@@ -48,6 +52,7 @@ pub use validate::{
 use super::dsn::{MysqlDsn, PostgresDsn};
 use super::outbox_fields::OutboxFields;
 use super::pattern::{NamePattern, PrefixPattern};
+use super::template::Template;
 use crate::model::gtid::{GtidSet, MariadbGtids};
 use crate::model::position::Lsn;
 
@@ -78,6 +83,8 @@ pub struct Pipeline {
     pub checkpoint: Checkpoint,
     pub delivery: Delivery,
     pub restart: Restart,
+    pub backfill: Option<Backfill>,
+    pub cleanup: Option<Cleanup>,
 }
 
 impl Pipeline {
@@ -127,6 +134,28 @@ impl Pipeline {
         constants.map(ToString::to_string).chain(defaults).collect()
     }
 
+    /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
+    pub fn route_everything(&mut self) {
+        let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
+        for processor in &mut self.processors {
+            if let Processor::Outbox(outbox) = processor {
+                outbox.topic = Some(TopicRule::Template(anywhere.clone()));
+            }
+        }
+        match &mut self.sink {
+            SinkConfig::Kafka(kafka) => kafka.topic = Some(anywhere),
+            SinkConfig::Http(http) => http.url = anywhere,
+            SinkConfig::Queue(queue) => {
+                if let QueueTarget::Rabbitmq(rabbitmq) = &mut queue.target {
+                    rabbitmq.exchange = anywhere.clone();
+                }
+                queue.topic = Some(anywhere);
+            }
+            SinkConfig::File(file) => file.lines.topic = anywhere,
+            SinkConfig::Stdout(lines) => lines.topic = anywhere,
+        }
+    }
+
     /// Returns the Kafka transactional id of the leading sink. `None` unless the pipeline uses `exactly_once` or stores
     /// its checkpoint in Kafka.
     pub fn transactional_id(&self) -> Option<&str> {
@@ -166,6 +195,20 @@ impl SourceConfig {
         match self {
             Self::Postgres(postgres) => !postgres.outbox.tables.is_empty(),
             Self::Mysql(mysql) => !mysql.outbox.is_empty(),
+        }
+    }
+
+    pub fn outbox_fields(&self) -> &OutboxFields {
+        match self {
+            Self::Postgres(postgres) => &postgres.outbox_fields,
+            Self::Mysql(mysql) => &mysql.outbox_fields,
+        }
+    }
+
+    pub fn max_message_bytes(&self) -> u64 {
+        match self {
+            Self::Postgres(postgres) => postgres.max_message_bytes,
+            Self::Mysql(mysql) => mysql.max_message_bytes,
         }
     }
 
@@ -215,6 +258,10 @@ pub struct Postgres {
     pub failover: bool,
     /// Whether the replication slot is dropped when its connection closes. A pipeline file never sets this.
     pub temporary: bool,
+    /// The slot of which the temporary slot is a copy; `None` if it begins at the end of the log.
+    pub copy_of: Option<String>,
+    /// How far a second slot stays behind for replays; `None` if there is no such slot.
+    pub replay_keep: Option<Duration>,
     /// Size limit for a message or row. Larger ones are discarded while they are received, and reported as `rejected`.
     pub max_message_bytes: u64,
     /// Ordinary tables whose changes are published.
@@ -227,6 +274,16 @@ pub struct Postgres {
     /// The tables in which this pipeline keeps its checkpoint or dead letters. They are never selected.
     pub state_tables: Vec<StateTable>,
     pub start: Start,
+}
+
+impl Postgres {
+    /// The most characters in a slot's name.
+    pub const LONGEST_SLOT: usize = 63;
+
+    /// The name of the slot that keeps the log for replays.
+    pub fn replay_slot(&self) -> String {
+        format!("{}_replay", self.slot)
+    }
 }
 
 /// Selects the changes of a source that are outbox events.

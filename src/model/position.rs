@@ -3,20 +3,25 @@
 //! A checkpoint holds a [`Position`]. An [`EventPosition`] is the small part that differs from event to event.
 //! [`Position::after`] combines the two, so the full position after any event can be computed and need not be stored.
 
+mod backfill;
 mod columns;
 mod mysql;
+mod parts;
 mod postgres;
 mod reach;
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use backfill::{BackfillPosition, BackfilledRow, DatabaseKind, RowIdentity, TableCursor};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
 pub use mysql::{
     BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
     MysqlPosition, MysqlTransaction, RereadFrom, RowCounts, ServerIdentity, TransactionId,
 };
+pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
 
 /// The position at which a source resumes reading. Everything before it is processed.
@@ -25,6 +30,9 @@ pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresP
 pub enum Position {
     Postgres(PostgresPosition),
     Mysql(Box<MysqlPosition>),
+    Backfill(Box<BackfillPosition>),
+    #[serde(rename = "in_row")]
+    InRow(Box<InRowPosition>),
 }
 
 /// A byte offset in a database's log, with a file number if the log consists of several files.
@@ -77,8 +85,27 @@ pub enum LogHistory {
 }
 
 impl Position {
+    /// The position from which the log is read. It is never inside a backfill or a row.
+    pub fn in_log(&self) -> &Self {
+        match self {
+            Self::Postgres(_) | Self::Mysql(_) => self,
+            Self::Backfill(backfill) => backfill.log.in_log(),
+            Self::InRow(inside) => inside.before.in_log(),
+        }
+    }
+
+    /// The progress of the backfill; `None` unless this position is inside one.
+    pub fn backfill(&self) -> Option<&BackfillPosition> {
+        match self {
+            Self::Postgres(_) | Self::Mysql(_) => None,
+            Self::Backfill(backfill) => Some(backfill),
+            Self::InRow(inside) => inside.before.backfill(),
+        }
+    }
+
     pub fn history(&self) -> LogHistory {
         match self {
+            Self::Backfill(_) | Self::InRow(_) => self.in_log().history(),
             Self::Postgres(position) => LogHistory::Postgres {
                 system_identifier: position.system_identifier,
                 timeline: position.timeline,
@@ -95,6 +122,7 @@ impl Position {
         match self {
             Self::Postgres(position) => ShownPlace::Lsn(position.base),
             Self::Mysql(position) => ShownPlace::Binlog(position.place.clone()),
+            Self::Backfill(_) | Self::InRow(_) => self.in_log().place(),
         }
     }
 
@@ -106,6 +134,7 @@ impl Position {
                 offset: position.base.0,
             },
             Self::Mysql(position) => position.place.log_place(),
+            Self::Backfill(_) | Self::InRow(_) => self.in_log().log_place(),
         }
     }
 
@@ -114,9 +143,11 @@ impl Position {
         match (self, event) {
             (Self::Postgres(batch), EventPosition::Postgres(event)) => Self::Postgres(batch.after(event)),
             (_, EventPosition::Mysql(event)) => Self::Mysql(Box::new(event.after())),
-            // This case cannot occur, because a pipeline has one source. The end of the batch is also a valid position,
-            // only a later one.
-            (Self::Mysql(_), EventPosition::Postgres(_)) => self.clone(),
+            (Self::Backfill(batch), EventPosition::Backfill(row)) => Self::Backfill(Box::new(batch.after(row))),
+            (_, EventPosition::Part(part)) => Self::InRow(Box::new(part.after())),
+            // These cases cannot occur, because all events of a batch have one origin. The end of the batch is also a
+            // valid position, only a later one.
+            (_, EventPosition::Postgres(_) | EventPosition::Backfill(_)) => self.clone(),
         }
     }
 }
@@ -148,6 +179,8 @@ impl fmt::Display for Position {
         match self {
             Self::Postgres(position) => position.fmt(f),
             Self::Mysql(position) => position.fmt(f),
+            Self::Backfill(position) => position.fmt(f),
+            Self::InRow(position) => position.fmt(f),
         }
     }
 }
@@ -157,6 +190,34 @@ impl fmt::Display for Position {
 pub enum EventPosition {
     Postgres(PostgresEventPosition),
     Mysql(MysqlEventPosition),
+    Backfill(Arc<BackfilledRow>),
+    Part(Arc<RowPart>),
+}
+
+impl EventPosition {
+    /// The position of the change that the event came from. It is never a part of a row.
+    pub fn whole(&self) -> &Self {
+        match self {
+            Self::Part(part) => &part.row,
+            whole => whole,
+        }
+    }
+
+    pub fn database(&self) -> DatabaseKind {
+        match self {
+            Self::Postgres(_) => DatabaseKind::Postgres,
+            Self::Mysql(position) => match position.transaction.id {
+                TransactionId::Mariadb(_) => DatabaseKind::Mariadb,
+                TransactionId::Gtid(_) | TransactionId::Place { .. } => DatabaseKind::Mysql,
+            },
+            Self::Backfill(row) => row.database,
+            Self::Part(part) => part.row.database(),
+        }
+    }
+
+    pub fn is_backfilled(&self) -> bool {
+        matches!(self.whole(), Self::Backfill(_))
+    }
 }
 
 impl fmt::Display for EventPosition {
@@ -165,6 +226,8 @@ impl fmt::Display for EventPosition {
         match self {
             Self::Postgres(position) => position.fmt(f),
             Self::Mysql(position) => position.fmt(f),
+            Self::Backfill(row) => row.identity.fmt(f),
+            Self::Part(part) => write!(f, "{}#{}", part.row, part.number),
         }
     }
 }

@@ -6,6 +6,9 @@ use bytes::Bytes;
 
 use crate::model::position::EventPosition;
 
+/// The header that marks a record as a replay. Its value is the time of the replay.
+pub const REPLAYED_AT: &str = "tailpost-replayed-at";
+
 /// A record that is ready to be sent. It has the parts of a Kafka record, whatever the sink is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {

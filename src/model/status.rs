@@ -107,6 +107,7 @@ pub(crate) struct StatusFields {
     retry_delays: Histogram,
     stored_dead_letters: Option<DeadLetterCounts>,
     outbox_sizes: Vec<OutboxSize>,
+    replay_kept_bytes: Option<u64>,
 }
 
 impl StatusFields {
@@ -216,6 +217,7 @@ impl PipelineStatus {
                 retry_delays: Histogram::default(),
                 stored_dead_letters: None,
                 outbox_sizes: Vec::new(),
+                replay_kept_bytes: None,
             }),
             streams: AtomicU64::new(0),
             in_flight_bytes: AtomicU64::new(0),
@@ -412,6 +414,11 @@ impl PipelineStatus {
             inner.note_error(reason);
         }
         inner.sink_gone = reason;
+    }
+
+    /// Records how many bytes of log the server keeps for replays.
+    pub fn replay_keeps(&self, bytes: Option<u64>) {
+        self.inner().replay_kept_bytes = bytes;
     }
 
     pub fn checkpoint_trouble(&self, trouble: Option<String>) {

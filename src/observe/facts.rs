@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::report::{PipelineReport, SinkReport, SinkRetryReport};
+use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
 use crate::model::status::{OldestEvent, PipelinePart, RetainedLog, State};
 
 /// One status line: a label and its text.
@@ -43,6 +43,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
             p.states.published
         )),
     );
+    say("backfill", p.backfill.map(backfill));
     say("pending", Some(pending(p)));
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, size(p.in_flight_bytes));
     let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
@@ -79,6 +80,13 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     let gaps = (p.accepted_gaps > 0).then(|| p.accepted_gaps.to_string());
     say("accepted gaps", gaps);
     facts
+}
+
+fn backfill(BackfillReport { rows, total }: BackfillReport) -> String {
+    match total {
+        Some(total) => format!("{rows} of {total} rows ({} %)", rows * 100 / total.max(rows).max(1)),
+        None => "the rows are being counted".to_owned(),
+    }
 }
 
 fn oldest_event(event: &OldestEvent) -> String {

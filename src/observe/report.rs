@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ready::ReadyBounds;
 use crate::model::group::GroupView;
+use crate::model::position::Position;
 use crate::model::status::{
     NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot, State,
 };
@@ -69,12 +70,22 @@ pub struct PipelineReport {
     /// The complete checkpoint, as text.
     pub saved_position: Option<String>,
     pub checkpoint_age_seconds: Option<f64>,
+    /// `None` unless the checkpoint is in a backfill.
+    pub backfill: Option<BackfillReport>,
     pub server_keeps: Option<RetainedLog>,
     /// The sinks, the leading sink first. The pipeline's counts refer to the leading sink, and its ages are the worst
     /// among the required sinks.
     pub sinks: Vec<SinkReport>,
     pub restarts: u64,
     pub accepted_gaps: u64,
+}
+
+/// The progress of a backfill.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackfillReport {
+    pub rows: u64,
+    /// The number of rows at the start; `None` until they are counted.
+    pub total: Option<u64>,
 }
 
 /// The status report of one sink.
@@ -316,6 +327,14 @@ impl PipelineReport {
                 saved: s.saved.as_ref().map(|position| position.place().to_string()),
                 confirmed: s.confirmed.map(|place| place.to_string()),
             },
+            backfill: s
+                .saved
+                .as_ref()
+                .and_then(Position::backfill)
+                .map(|backfill| BackfillReport {
+                    rows: backfill.rows,
+                    total: backfill.total,
+                }),
             saved_position: s.saved.map(|position| position.to_string()),
             checkpoint_age_seconds: s.checkpoint_age_seconds,
             server_keeps: s.kept,
@@ -529,6 +548,9 @@ pub(super) mod tests {
             .pipelines
             .extend(Report::of([&*status], &ReadyBounds::default()).pipelines);
         report.pipelines[0].not_captured.push("a table".to_owned());
+        for pipeline in &mut report.pipelines {
+            pipeline.backfill = Some(BackfillReport { rows: 1, total: None });
+        }
         let mut found = BTreeSet::new();
         for pipeline in &report.pipelines {
             fields("", &serde_json::to_value(pipeline).unwrap(), &mut found);

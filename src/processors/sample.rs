@@ -33,6 +33,7 @@ pub(super) fn outbox() -> pipeline::Outbox {
     pipeline::Outbox {
         id: "outbox".to_owned(),
         tables: Vec::new(),
+        layout: None,
         topic: None,
         columns: Columns::default(),
         default_topic: Some("events.default".to_owned()),

@@ -21,7 +21,7 @@ use super::url::UrlTemplate;
 use super::{SinkTarget, SinkWishes, sink_payload};
 use crate::config::SinkPayload;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
-use crate::model::position::EventPosition;
+use crate::model::position::DatabaseKind;
 use crate::model::record::{About, Header, OrderingKey, OwnRetry, Record};
 use crate::model::row::Table;
 
@@ -287,9 +287,9 @@ impl TableEvents {
 
 /// The advice on how to make this database log a missing value. `kind` is the error kind that the advice mentions.
 fn not_logged(event: &ChangeEvent, kind: ErrorKind) -> Remedy {
-    match event.position {
-        EventPosition::Postgres(_) => Remedy::ReplicaIdentity(kind),
-        EventPosition::Mysql(_) => Remedy::RowImage(kind),
+    match event.position.database() {
+        DatabaseKind::Postgres => Remedy::ReplicaIdentity(kind),
+        DatabaseKind::Mysql | DatabaseKind::Mariadb => Remedy::RowImage(kind),
     }
 }
 

@@ -219,6 +219,7 @@ mod tests {
             stop: CancellationToken::new(),
             claim: Claim::Ask(question),
             view: SourceView::new(status),
+            diversion: None,
         };
         let claimed = async {
             if answer.asked().await {

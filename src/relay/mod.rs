@@ -34,6 +34,7 @@ mod processing;
 mod reach;
 mod relays;
 mod repeats;
+pub(crate) mod replay;
 mod reports;
 mod saver;
 mod search;
@@ -42,10 +43,12 @@ mod sent_events;
 mod session;
 #[cfg(test)]
 mod simulation;
+mod source_maker;
 pub mod supervise;
 pub(crate) mod tail;
 mod transaction;
 mod turns;
+mod upkeep;
 pub mod window;
 
 use std::sync::Arc;

@@ -4,20 +4,19 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::config;
 use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::status::PipelineStatus;
 use crate::processors::Chain;
 use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
-use crate::sources::mysql::{AcceptedLog, MysqlSource};
-use crate::sources::postgres::PostgresSource;
-use crate::sources::{CaptureReport, LogChannel, ReadAhead, Source, SourceError, SourceOptions};
+use crate::sources::backfill::BackfillPurpose;
+use crate::sources::{LogChannel, ReadAhead, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
 use crate::stores::sequences::{Sequences, WithSequences};
 
 use super::pipeline_sink::PipelineSink;
 use super::reach::SinkIndex;
+use super::source_maker::SourceMaker;
 use crate::model::acks::Acks;
 
 /// Creates the checkpoint store, source, processors and sinks for the supervisor.
@@ -64,60 +63,6 @@ pub(super) struct PipelineParts {
     read_ahead: ReadAhead,
 }
 
-/// A source's configuration, and the state that it keeps across connections.
-pub(super) enum SourceMaker {
-    Postgres {
-        config: Arc<config::Postgres>,
-        report: CaptureReport,
-    },
-    Mysql {
-        config: Arc<config::Mysql>,
-        accepted: AcceptedLog,
-        report: CaptureReport,
-    },
-}
-
-impl SourceMaker {
-    pub(super) fn new(source: &config::SourceConfig) -> Self {
-        match source {
-            config::SourceConfig::Postgres(source) => Self::Postgres {
-                config: Arc::new(source.as_ref().clone()),
-                report: CaptureReport::default(),
-            },
-            config::SourceConfig::Mysql(source) => Self::Mysql {
-                config: Arc::new(source.as_ref().clone()),
-                accepted: AcceptedLog::default(),
-                report: CaptureReport::default(),
-            },
-        }
-    }
-
-    /// Runs the source for one database connection. `name` names the MySQL lock that keeps other instances out.
-    pub(super) async fn run(
-        &self,
-        name: &str,
-        options: SourceOptions,
-        log: &mut LogChannel,
-    ) -> Result<(), SourceError> {
-        match self {
-            Self::Postgres { config, report } => {
-                PostgresSource::new(Arc::clone(config), options, report.clone())
-                    .run(log)
-                    .await
-            }
-            Self::Mysql {
-                config,
-                accepted,
-                report,
-            } => {
-                MysqlSource::new(Arc::clone(config), name, options, accepted.clone(), report.clone())
-                    .run(log)
-                    .await
-            }
-        }
-    }
-}
-
 impl PipelineParts {
     pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], state_dir: PathBuf, read_ahead: ReadAhead) -> Self {
         let sinks = sinks.iter().map(|configured| {
@@ -129,7 +74,7 @@ impl PipelineParts {
         Self {
             sinks: sinks.collect(),
             pipeline: pipeline.clone(),
-            source: SourceMaker::new(&pipeline.source),
+            source: SourceMaker::new(&pipeline.source, BackfillPurpose::of(pipeline)),
             sequences: pipeline
                 .keeps_sequences()
                 .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),

@@ -143,6 +143,7 @@ impl<P: Parts> Supervisor<P> {
             stop: signals.stop.clone(),
             claim,
             view: SourceView::new(Arc::clone(&self.status)),
+            diversion: None,
         };
         let delivery = self.pipeline.delivery;
         let connector = SourceConnector {

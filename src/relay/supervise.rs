@@ -28,7 +28,7 @@ use super::parts::{Parts, PipelineParts};
 use super::pipeline_sink::PipelineSink;
 use super::search::SearchProgress;
 use super::session::SessionCarryOver;
-use super::{SearchState, census};
+use super::{SearchState, census, upkeep};
 
 pub use super::errors::PipelineError;
 
@@ -58,6 +58,7 @@ pub async fn run(
     let span = tracing::info_span!("pipeline", name = pipeline.name, tenant = pipeline.tenant);
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
+    let mut upkeep = (!options.once).then(|| span.in_scope(|| upkeep::start(&pipeline, &status)));
     let sinks = PipelineSink::all(&pipeline, &status);
     let parts = PipelineParts::new(&pipeline, &sinks, options.state_dir, options.read_ahead);
     let journal_ended = journal.ended();
@@ -74,6 +75,9 @@ pub async fn run(
     let notifier = span.in_scope(|| Notifier::start(&supervisor.pipeline, &status));
     let result = supervisor.run().instrument(span.clone()).await;
     census.shutdown().await;
+    if let Some(upkeep) = &mut upkeep {
+        upkeep.shutdown().await;
+    }
     journal_ended.instrument(span.clone()).await;
     if let Some(notifier) = notifier {
         notifier.close().instrument(span.clone()).await;

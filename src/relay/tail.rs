@@ -17,11 +17,13 @@ use crate::sources::{LogChannel, OperatorWord, SourceError, SourceOptions};
 use crate::stores::audit::Journal;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
-use super::parts::{Parts, SourceMaker};
+use super::parts::Parts;
 use super::pipeline_sink::PipelineSink;
 use super::reach::SinkIndex;
+use super::source_maker::SourceMaker;
 use super::supervise::{PipelineError, Supervisor};
 use crate::model::acks::Acks;
+use crate::sources::backfill::BackfillPurpose;
 
 /// Prints new events until stopped. `closed` is cancelled when the reader of standard output goes away, which is not a
 /// failure.
@@ -34,31 +36,44 @@ pub(crate) async fn tail(
     closed: CancellationToken,
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("tail", name = pipeline.name);
-    let pipeline = without_traces(pipeline);
+    let pipeline = without_traces(pipeline, "tail");
     let status = crate::relay::status_of(&pipeline);
     let parts = TailParts {
         // Use a unique name for the MySQL lock, because the real pipeline may be running and holding its own lock.
         name: format!("{} tail {:08x}", pipeline.name, rand::random::<u32>()),
-        source: SourceMaker::new(&pipeline.source),
+        source: SourceMaker::new(&pipeline.source, BackfillPurpose::None),
         sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),
     };
+    run_without_checkpoint(parts, pipeline, &status, false, stop)
+        .instrument(span)
+        .await
+}
+
+/// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
+pub(super) async fn run_without_checkpoint(
+    parts: impl Parts<Store = Nowhere>,
+    pipeline: Pipeline,
+    status: &Arc<PipelineStatus>,
+    once: bool,
+    stop: CancellationToken,
+) -> Result<(), PipelineError> {
     let supervisor = Supervisor {
         parts: Arc::new(parts),
-        sinks: PipelineSink::all(&pipeline, &status),
+        sinks: PipelineSink::all(&pipeline, status),
         pipeline,
-        once: false,
+        once,
         word: OperatorWord::Nothing,
         journal: Journal::default(),
-        status,
+        status: Arc::clone(status),
         stop,
     };
-    supervisor.run().instrument(span).await
+    supervisor.run().await
 }
 
 /// Changes the pipeline so that it starts at the end of the log and has no side effects. The leading sink's settings
-/// still shape the records.
-fn without_traces(mut pipeline: Pipeline) -> Pipeline {
+/// still shape the records. `command` becomes a part of the temporary slot's name.
+pub(super) fn without_traces(mut pipeline: Pipeline, command: &str) -> Pipeline {
     pipeline.further_sinks = Vec::new();
     pipeline.checkpoint = Checkpoint::File;
     pipeline.audit = None;
@@ -69,7 +84,7 @@ fn without_traces(mut pipeline: Pipeline) -> Pipeline {
     }
     match &mut pipeline.source {
         config::SourceConfig::Postgres(postgres) => {
-            postgres.slot = format!("tailpost_tail_{:08x}", rand::random::<u32>());
+            postgres.slot = format!("tailpost_{command}_{:08x}", rand::random::<u32>());
             postgres.temporary = true;
             postgres.create = false;
             postgres.failover = false;
@@ -96,7 +111,7 @@ impl Parts for TailParts {
     type Sink = AnySink;
 
     fn store(&self) -> Result<Nowhere, CheckpointError> {
-        Ok(Nowhere)
+        Ok(Nowhere(None))
     }
 
     fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
@@ -108,12 +123,12 @@ impl Parts for TailParts {
     }
 }
 
-/// A checkpoint store that stores nothing.
-struct Nowhere;
+/// A checkpoint store that stores nothing. It holds the position to start from, if there is one.
+pub(super) struct Nowhere(pub(super) Option<Position>);
 
 impl CheckpointStore for Nowhere {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        Ok(None)
+        Ok(self.0.clone())
     }
 
     async fn save(&mut self, _position: &Position) -> Result<(), CheckpointError> {

@@ -36,6 +36,7 @@ fn is_small_step(from: &Position, to: &Position) -> bool {
     let is_complete = match from {
         Position::Postgres(position) => position.partial.is_none(),
         Position::Mysql(position) => position.partial.is_empty() && position.reread.is_none(),
+        Position::Backfill(_) | Position::InRow(_) => false,
     };
     let (from, to) = (from.log_place(), to.log_place());
     is_complete && from.file == to.file && from.offset.abs_diff(to.offset) < STEP_BYTES

@@ -1,16 +1,21 @@
 //! Sources. Each source reads one database's log and sends the events to the relay, in log order.
 //!
 //! A source owns its connection and keeps answering the server even while the relay is blocked. It sends
-//! [`LogBatch`]es. It gets back only the saved position, which it may then confirm to the server.
+//! [`LogBatch`](crate::model::batch::LogBatch)es. It gets back only the saved position, which it may then confirm to the server.
 
+pub(crate) mod backfill;
+mod batches;
 mod capture;
+pub(crate) mod cleanup;
 mod echo;
 mod hosting;
+mod layouts;
 pub mod mysql;
 pub mod postgres;
 
 mod read_ahead;
 mod select;
+mod stored;
 mod transport;
 
 use std::future::Future;
@@ -18,22 +23,23 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::batch::LogBatch;
 use crate::model::position::Position;
-use crate::model::status::{PipelineStatus, SourceView};
-
-use echo::EchoFilter;
-use read_ahead::ReadShare;
+use crate::model::status::SourceView;
 
 pub use crate::clients::tls::TlsSetupError;
+pub use backfill::Diversion;
+pub use batches::BatchSender;
+pub(crate) use batches::PublishedSpan;
 pub use capture::CaptureReport;
 pub use hosting::Hosting;
 pub use mysql::MysqlError;
 pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
+pub use stored::TableError;
+pub(crate) use stored::{LogEnd, TimeRange};
 
 /// Tails one database's log.
 pub trait Source: Send + 'static {
@@ -59,6 +65,8 @@ pub struct LogChannel {
     pub claim: Claim,
     /// The source reports its status to operators here.
     pub view: SourceView,
+    /// Set before a connection whose batches may have to go to a backfill.
+    pub diversion: Option<Diversion>,
 }
 
 impl LogChannel {
@@ -85,6 +93,15 @@ impl LogChannel {
             self.claim = Claim::Known { shared: true };
         }
         Ok(self.batches.last.clone())
+    }
+
+    /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
+    /// batches now go to a backfill, which ends the stream itself.
+    fn opened(&mut self, start: &Position) -> bool {
+        self.batches.start_at(start);
+        self.diversion
+            .take()
+            .is_some_and(|diversion| diversion.apply(self, start))
     }
 
     /// Whether the start position is already known, so that the source need not take its lock first.
@@ -157,93 +174,6 @@ impl CheckpointAnswer {
     }
 }
 
-/// Sends batches to the relay. The channel is bounded: while it is full, the source stops reading from the server.
-#[derive(Debug)]
-pub struct BatchSender {
-    sender: Option<mpsc::Sender<LogBatch>>,
-    last: Option<Position>,
-    status: Option<Arc<PipelineStatus>>,
-    echo: EchoFilter,
-    share: ReadShare,
-}
-
-impl BatchSender {
-    /// `from` is the position at which the first batch begins.
-    pub fn new(sender: mpsc::Sender<LogBatch>, from: Option<Position>) -> Self {
-        Self {
-            sender: Some(sender),
-            last: from,
-            status: None,
-            echo: EchoFilter::Off,
-            share: ReadShare::of(ReadAhead::default()),
-        }
-    }
-
-    /// Reports each batch that is sent to the pipeline's `status`.
-    pub fn reporting_to(mut self, status: Arc<PipelineStatus>) -> Self {
-        self.status = Some(status);
-        self
-    }
-
-    /// Shares the read-ahead with the other pipelines of the process.
-    pub fn sharing(mut self, read_ahead: ReadAhead) -> Self {
-        self.share = ReadShare::of(read_ahead);
-        self
-    }
-
-    /// The size of a read and of a batch during a backlog, in bytes.
-    fn backlog_bytes(&self) -> usize {
-        self.share.bytes()
-    }
-
-    /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
-    fn filter_echoes(&mut self, writes_to_source: bool) {
-        if writes_to_source {
-            self.echo = EchoFilter::AfterFirstBatch;
-        }
-    }
-
-    /// Waits for room in the channel and sends the batch. Cancel safe: `batch` is taken only when there is room.
-    ///
-    /// If the relay is gone, the batch is not sent. Its events will be read again from the checkpoint.
-    pub async fn hand_over(&mut self, batch: &mut Option<LogBatch>) {
-        self.hand_over_if(batch, || true).await;
-    }
-
-    /// Sends the batch once the channel has room, but only if `may` returns true at that moment.
-    pub async fn hand_over_if(&mut self, batch: &mut Option<LogBatch>, may: impl Fn() -> bool) {
-        let Some(sender) = &self.sender else { return };
-        let room = sender.reserve().await;
-        if !may() {
-            return;
-        }
-        if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
-            self.share.follow(&batch);
-            self.echo.apply(&mut batch, self.last.as_ref());
-            self.last = Some(batch.end.clone());
-            // Count the batch as read first, so that the relay cannot report it as taken before that.
-            if let Some(status) = &self.status {
-                status.read(&batch);
-            }
-            room.send(batch);
-        }
-    }
-
-    /// The position after the last batch sent. A new connection resumes there, so that no event is sent twice.
-    pub fn last(&self) -> Option<&Position> {
-        self.last.as_ref()
-    }
-
-    pub fn is_closed(&self) -> bool {
-        self.sender.is_none()
-    }
-
-    /// Tells the relay that no more batches will come.
-    pub fn close(&mut self) {
-        self.sender = None;
-    }
-}
-
 /// Options for one connection of a source.
 #[derive(Debug, Clone, Copy)]
 pub struct SourceOptions {
@@ -276,7 +206,7 @@ fn own_position<P: TryFrom<Position, Error = Position>>(
     from: Option<Position>,
     word: OperatorWord,
 ) -> Result<Option<P>, SourceError> {
-    match from.map(P::try_from) {
+    match from.map(|from| P::try_from(from.in_log().clone())) {
         None => Ok(None),
         Some(Ok(position)) => Ok(Some(position)),
         Some(Err(_)) if word == OperatorWord::FromSlot => Ok(None),
@@ -293,6 +223,8 @@ pub enum SourceError {
     Postgres(#[from] PostgresError),
     #[error(transparent)]
     Mysql(#[from] MysqlError),
+    #[error(transparent)]
+    Table(#[from] TableError),
     /// Another instance may have taken over the source since the shared checkpoint was read.
     #[error("another instance may have taken over since the checkpoint was read")]
     TakenOver(#[source] Box<SourceError>),
@@ -313,6 +245,7 @@ impl SourceError {
         match self {
             Self::Postgres(error) => error.recovery(),
             Self::Mysql(error) => error.recovery(),
+            Self::Table(error) => error.recovery(),
             Self::OtherDatabase { .. } => Recovery::Halt,
             Self::TakenOver(_) | Self::LockLost | Self::Ended => Recovery::Retry,
         }
@@ -324,7 +257,7 @@ impl SourceError {
             Self::Postgres(error) => error.may_be_overtaken(),
             Self::Mysql(error) => error.may_be_overtaken(),
             Self::TakenOver(_) | Self::LockLost => true,
-            Self::OtherDatabase { .. } | Self::Ended => false,
+            Self::Table(_) | Self::OtherDatabase { .. } | Self::Ended => false,
         }
     }
 }

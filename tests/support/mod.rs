@@ -28,6 +28,7 @@ pub mod queues;
 pub mod relay;
 pub mod runs;
 pub mod server;
+pub mod stored;
 pub mod target;
 pub mod wait;
 

@@ -115,9 +115,9 @@ impl FilterArguments {
 /// The error for a text that is neither a timestamp nor a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected a time such as 2026-11-28T05:17:01Z, or an age, which is {DURATION}")]
-pub(super) struct ParseMomentError;
+pub(in crate::cli) struct ParseMomentError;
 
-fn moment(text: &str) -> Result<SystemTime, ParseMomentError> {
+pub(in crate::cli) fn moment(text: &str) -> Result<SystemTime, ParseMomentError> {
     if let Some(back) = parse_duration(text) {
         return SystemTime::now().checked_sub(back).ok_or(ParseMomentError);
     }

@@ -24,6 +24,8 @@ use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::stores::dead_letters::DeadLetterId;
 
+pub(super) use filter::moment;
+
 use error::DlqError;
 use filter::FilterArguments;
 use purge::PurgeArguments;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clients::schema_registry::SchemaLookups;
-use crate::config::{Pipeline, Processor, QueueTarget, SinkConfig, Template, TopicRule};
+use crate::config::Pipeline;
 use crate::model::error_text::error_chain;
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
@@ -58,7 +58,7 @@ pub(super) async fn remake(
         ..pipeline.clone()
     };
     if options.to.is_some() {
-        route_everything(&mut pipeline);
+        pipeline.route_everything();
     }
     // Use a new processor chain for each event, so that no sequence numbers are compared: the running pipeline owns
     // them and has moved on.
@@ -120,28 +120,6 @@ async fn with_schema(
     chain.go_on().ok_or_else(|| {
         "the schema registry answered, but no event is waiting for a schema; this is a bug in tailpost".to_owned()
     })
-}
-
-/// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
-fn route_everything(pipeline: &mut Pipeline) {
-    let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
-    for processor in &mut pipeline.processors {
-        if let Processor::Outbox(outbox) = processor {
-            outbox.topic = Some(TopicRule::Template(anywhere.clone()));
-        }
-    }
-    match &mut pipeline.sink {
-        SinkConfig::Kafka(kafka) => kafka.topic = Some(anywhere),
-        SinkConfig::Http(http) => http.url = anywhere,
-        SinkConfig::Queue(queue) => {
-            if let QueueTarget::Rabbitmq(rabbitmq) = &mut queue.target {
-                rabbitmq.exchange = anywhere.clone();
-            }
-            queue.topic = Some(anywhere);
-        }
-        SinkConfig::File(file) => file.lines.topic = anywhere,
-        SinkConfig::Stdout(lines) => lines.topic = anywhere,
-    }
 }
 
 #[cfg(test)]

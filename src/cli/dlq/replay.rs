@@ -15,7 +15,7 @@ use crate::cli::{self, output};
 use crate::config::quantity::{DURATION, parse_duration};
 use crate::config::{Dispatches, Pipeline, SinkConfig};
 use crate::model::calendar::rfc3339;
-use crate::model::record::{Header, OrderingKey, Record};
+use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::trace::span::Parent;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, marker};
@@ -28,7 +28,6 @@ use super::sender::{ReplayDelivery, Sender};
 use super::stored::OpenedDeadLetters;
 
 const REPLAY_OF: &str = "tailpost-replay-of";
-const REPLAYED_AT: &str = "tailpost-replayed-at";
 
 #[derive(Debug, Args)]
 pub(super) struct ReplayArguments {

@@ -14,7 +14,7 @@ use crate::config::{GtidStart, MysqlStart};
 
 /// Why the input cannot be used as a Debezium offset.
 #[derive(Debug, Error)]
-pub(super) enum OffsetError {
+pub(in crate::cli) enum OffsetError {
     #[error(
         "stdin has no offset in a format of Debezium: expected the JSON value of the connector's record in the \
          offsets topic, Kafka Connect's response to GET /connectors/NAME/offsets, or Debezium Server's offsets file"

@@ -7,7 +7,7 @@ use crate::sources::SourceError;
 use crate::stores::checkpoints::{CheckpointError, DocumentError};
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum PositionError {
+pub(in crate::cli) enum PositionError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// A request to the database server failed.

@@ -10,7 +10,7 @@ mod show;
 mod stored;
 
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -27,7 +27,7 @@ use crate::stores::checkpoints::{CheckpointError, Document};
 
 use super::output;
 
-use error::PositionError;
+pub(super) use error::PositionError;
 use set::SetArguments;
 use stored::{CheckpointLocation, Saved, StoredPosition};
 
@@ -231,14 +231,14 @@ fn read_document(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Posi
     if found != expected && !as_this {
         return Err(PositionError::Foreign { found, expected });
     }
-    match (&document.position, &pipeline.source) {
+    match (document.position.in_log(), &pipeline.source) {
         (Position::Postgres(_), SourceConfig::Postgres(_)) | (Position::Mysql(_), SourceConfig::Mysql(_)) => {
             Ok(document.position)
         }
         (position, source) => Err(PositionError::OtherDatabase {
             found: match position {
                 Position::Postgres(_) => show::POSTGRES,
-                Position::Mysql(_) => show::MYSQL,
+                _ => show::MYSQL,
             },
             expected: match source {
                 SourceConfig::Postgres(_) => show::POSTGRES,
@@ -246,6 +246,11 @@ fn read_document(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Posi
             },
         }),
     }
+}
+
+/// Reads a pipeline's checkpoint without shutting out a running instance.
+pub(super) async fn peek(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, PositionError> {
+    Ok(StoredPosition::in_store(pipeline, state_dir, None)?.peek().await?)
 }
 
 /// Prints the previous and the new saved position.

@@ -108,7 +108,7 @@ fn keep_last_event(position: Position, saved: &Saved) -> Position {
         return position;
     };
     if let Saved::Position(saved) = saved
-        && let Position::Postgres(saved) = saved.as_ref()
+        && let Position::Postgres(saved) = saved.in_log()
         && (saved.system_identifier, saved.timeline) == (position.system_identifier, position.timeline)
     {
         position.last_event_end = position.last_event_end.min(saved.last_event_end);
@@ -134,7 +134,7 @@ mod tests {
     fn the_last_event_is_the_saved_one_of_the_same_log_up_to_the_new_place() {
         let last_event = |saved: Saved| match keep_last_event(Position::Postgres(at(1, 100, 100)), &saved) {
             Position::Postgres(position) => (position.base.0, position.last_event_end.0),
-            Position::Mysql(position) => panic!("{position}"),
+            position => panic!("{position}"),
         };
         let saved = |position| Saved::Position(Box::new(Position::Postgres(position)));
         assert_eq!(last_event(saved(at(1, 90, 60))), (100, 60));

@@ -40,7 +40,17 @@ fn lines(stored: &StoredPosition<'_>, position: Option<&Position>) -> String {
         ("source", stored.pipeline.source.id().to_owned()),
         ("store", stored.place()),
     ];
-    match position {
+    if let Some(Position::InRow(inside)) = position {
+        lines.push((
+            "in a row",
+            format!("{} of the messages in {} are done", inside.parts, inside.row),
+        ));
+    }
+    if let Some(backfill) = position.and_then(Position::backfill) {
+        lines.push(("backfill", format!("{} rows are done; the log follows", backfill.rows)));
+    }
+    match position.map(Position::in_log) {
+        Some(Position::Backfill(_) | Position::InRow(_)) => {}
         None => lines.push(("position", "none is saved".to_owned())),
         Some(Position::Postgres(position)) => lines.extend(of_postgres(position)),
         Some(Position::Mysql(position)) => lines.extend(of_mysql(position)),

@@ -31,13 +31,22 @@ pub(super) enum CheckpointLocation<'p> {
 
 impl<'p> StoredPosition<'p> {
     pub(super) fn new(pipeline: &'p Pipeline, target: &'p PositionOwner) -> Result<Self, PositionError> {
+        Self::in_store(pipeline, &target.state_dir, target.store)
+    }
+
+    /// `store` overrides the pipeline file's checkpoint store.
+    pub(super) fn in_store(
+        pipeline: &'p Pipeline,
+        state_dir: &'p Path,
+        store: Option<StoreKind>,
+    ) -> Result<Self, PositionError> {
         let in_topic = |topic| {
             Ok(CheckpointLocation::Topic(
                 pipeline.sink.kafka().ok_or(PositionError::NoCluster)?,
                 topic,
             ))
         };
-        let place: Result<_, PositionError> = match (target.store, &pipeline.checkpoint) {
+        let place: Result<_, PositionError> = match (store, &pipeline.checkpoint) {
             (Some(StoreKind::File), _) | (None, Checkpoint::File) => Ok(CheckpointLocation::File),
             (None, Checkpoint::Shared(place)) => Ok(CheckpointLocation::Shared(place)),
             (Some(StoreKind::Kafka) | None, Checkpoint::Kafka(topic)) => in_topic(topic.clone()),
@@ -45,7 +54,7 @@ impl<'p> StoredPosition<'p> {
         };
         Ok(Self {
             pipeline,
-            state_dir: &target.state_dir,
+            state_dir,
             place: place?,
         })
     }

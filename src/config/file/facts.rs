@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::order::Inspector;
 use crate::config::pattern::OutboxPattern;
-use crate::config::pipeline::{OnUpdate, SinkConfig};
+use crate::config::pipeline::{Backfill, OnUpdate, SinkConfig};
 use crate::config::reader::{KeyLocation, Read};
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.
@@ -32,6 +32,9 @@ pub(in crate::config) struct FileFacts {
     pub(super) json_column_keys: Vec<KeyLocation>,
     /// The strictest `on_update` setting. `None` if all processors skip UPDATEs.
     pub(super) on_update: Option<(KeyLocation, OnUpdate)>,
+    /// The `layout` keys of all outbox processors.
+    pub(super) layouts: Vec<KeyLocation>,
+    pub(super) backfill: Option<(KeyLocation, Backfill)>,
     pub(super) inspectors: Vec<Inspector>,
     /// The patterns in `tables` of all outbox processors.
     pub(super) outbox_patterns: Vec<(KeyLocation, OutboxPattern)>,

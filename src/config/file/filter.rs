@@ -228,7 +228,7 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
 }
 
 /// The `ops` of a DeltaForge filter. An empty list gives `None`, which means all operations. `read` matches nothing,
-/// because tailpost takes no snapshots.
+/// because a backfilled row counts as an insert.
 fn deltaforge_operations() -> ValueType<Option<Vec<Operation>>> {
     let operation = words([
         ("create", Some(Operation::Insert)),

@@ -15,6 +15,7 @@ mod login;
 mod mask;
 mod order;
 mod outbox;
+mod past;
 mod processors;
 mod shared;
 mod sink;
@@ -111,6 +112,8 @@ pub(super) fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
         checkpoint: spec.checkpoint,
         delivery: spec.delivery,
         restart: spec.restart,
+        backfill: spec.backfill,
+        cleanup: spec.cleanup,
     })
 }
 

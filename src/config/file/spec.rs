@@ -1,17 +1,18 @@
 //! The keys of `spec`, and the rules that span several of its sections.
 
 use std::mem::take;
+use std::time::Duration;
 
 use super::checkpoint::{self, CheckpointReading};
 use super::errors::{self, PolicyKeys};
 use super::sink::{SinkKind, SinkReading};
 use super::sinks::{self, SinksReading};
-use super::{audit, delivery, envelope, ignored, order, processors, source, transactions};
+use super::{audit, delivery, envelope, ignored, order, past, processors, source, transactions};
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
-    Audit, Checkpoint, CommitPolicy, DeadLetterConfig, DeadLetterPlace, Delivery, Dispatches, ErrorPolicies,
-    ErrorPolicy, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
+    Audit, Backfill, Checkpoint, Cleanup, CommitPolicy, DeadLetterConfig, DeadLetterPlace, Delivery, Dispatches,
+    ErrorPolicies, ErrorPolicy, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
 };
 use crate::config::reader::{FileReader, KeyLocation, Read};
 
@@ -39,6 +40,10 @@ keys! {
         delivery: Delivery = mapping(delivery::delivery()).or_defaults(),
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
         restart: Restart = mapping(delivery::restart()).or_defaults(),
+        /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
+        replay: Option<Duration> = past::replay().optional().only_tailpost(),
+        /// [Deletes delivered rows](#speccleanup) from the outbox tables.
+        cleanup: Option<Cleanup> = past::cleanup().optional().only_tailpost(),
     }
 }
 
@@ -66,6 +71,8 @@ pub(super) struct Spec {
     pub(super) checkpoint: Checkpoint,
     pub(super) delivery: Delivery,
     pub(super) restart: Restart,
+    pub(super) backfill: Option<Backfill>,
+    pub(super) cleanup: Option<Cleanup>,
 }
 
 pub(super) fn section() -> Section<Spec> {
@@ -92,6 +99,15 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     let (source_at, dispatches_at) = (keys.source.at().cloned(), keys.dispatches.at().cloned());
     let (mut source, processors) = (keys.source.value?, keys.processors.value?);
     check_processor_source(reader, &mut source)?;
+    let backfill = past::take_backfill(reader, &source);
+    let replay = past::apply_replay(reader, keys.replay, &mut source);
+    let cleanup = past::check_cleanup(
+        reader,
+        keys.cleanup,
+        &source,
+        backfill.as_ref().ok().and_then(Option::as_ref),
+    );
+    replay?;
     let has_outbox_processor = processors.iter().any(|processor| processor.outbox().is_some());
     if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
         reader.note(
@@ -135,6 +151,8 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
         checkpoint: checkpoint?,
         delivery: keys.delivery.value?,
         restart: keys.restart.value?,
+        backfill: backfill?,
+        cleanup: cleanup?,
     })
 }
 
@@ -153,6 +171,14 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
                 "has no effect on MariaDB: its JSON columns are LONGTEXT, and tailpost does not compact text",
             );
         }
+    }
+    if let Some(at) = take(&mut reader.facts.layouts)
+        .first()
+        .filter(|_| !source.selects_outbox_tables())
+    {
+        let message =
+            "a layout describes a table, and the source has no `outbox.tables`: name the library's table there";
+        return Err(reader.refuse(at, message));
     }
     if let Some((at, on_update)) = reader.facts.on_update.take() {
         if !source.selects_outbox_tables() {

@@ -1,5 +1,6 @@
 //! The settings of an `outbox` processor.
 
+use super::TableLayout;
 use crate::config::pattern::OutboxPattern;
 use crate::config::route::Route;
 use crate::config::template::Template;
@@ -12,6 +13,8 @@ pub struct Outbox {
     /// The outboxes that this processor handles; empty means all. Each pattern is a message prefix, a table, or
     /// `schema.table`.
     pub tables: Vec<OutboxPattern>,
+    /// The library whose table this is. The source unpacks its rows into events with the default fields.
+    pub layout: Option<TableLayout>,
     /// The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
     /// `default_topic`.
     pub topic: Option<TopicRule>,

@@ -12,6 +12,7 @@ mod logins;
 mod mask;
 mod mysql;
 mod outbox;
+mod past;
 mod properties;
 mod queues;
 mod rules;

@@ -145,7 +145,7 @@ fn values_out_of_their_rules_are_refused() {
         ("start: latst", "did you mean `latest`?"),
         (
             "start: 5",
-            "expected earliest, latest, {gtid: ...} or {file: ..., pos: ...}",
+            "expected earliest, latest, {gtid: ...}, {file: ..., pos: ...} or {backfill: ...}",
         ),
         ("start: {}", "found neither `gtid` nor `file`"),
         ("start: {gtid: x}", "expected a GTID set such as"),

@@ -337,7 +337,10 @@ fn values_out_of_their_rules_are_refused() {
         (source_with("start: {lsn: 0/0}"), "expected an LSN"),
         (source_with("start: {lsn: x}"), "expected an LSN"),
         (source_with("start: {}"), "start.lsn: missing key: expected an LSN"),
-        (source_with("start: [a]"), "expected earliest, latest or {lsn: ...}"),
+        (
+            source_with("start: [a]"),
+            "expected earliest, latest, {lsn: ...} or {backfill: ...}",
+        ),
         (source_with("create: 1"), "expected true or false, found the number 1"),
         (
             sink_with("create_topics: {partitions: 0}"),

@@ -10,7 +10,7 @@ use crate::convert::report::OptionFate;
 const BOUNDED: &str = "tailpost streams the log, and `spec.delivery` limits how much is buffered";
 const RETRIED: &str =
     "tailpost retries after temporary errors as `spec.restart` says, and stops the pipeline on permanent errors";
-const SNAPSHOTS: &str = "tailpost takes no snapshots";
+const SNAPSHOTS: &str = "the pipeline takes no snapshot; `start.backfill` has its own settings";
 const HISTORY: &str = "tailpost needs no schema history: each row in the binlog comes with the schema of its table";
 const IDLE: &str = "tailpost confirms its position automatically, even when there are no events";
 const CONNECT: &str = "this option only configures Kafka Connect itself";

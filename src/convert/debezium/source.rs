@@ -136,10 +136,10 @@ fn set_start(work: &mut ConversionState, database: ConnectorDatabase) {
     match reads_rows {
         true => work.different(
             option,
-            "tailpost takes no snapshot, so it does not read rows that are older than the slot or the binlog. The \
-             connector has already sent the rows that it read",
+            "the pipeline takes no snapshot, because the connector has already sent the rows that it read. For a new \
+             start without the connector's position, add `start: {backfill: true}`",
         ),
-        false => work.not_needed(option, "tailpost takes no snapshot either"),
+        false => work.not_needed(option, "the pipeline takes no snapshot either"),
     }
     match database {
         ConnectorDatabase::Postgres => work.not_needed(

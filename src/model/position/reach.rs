@@ -10,6 +10,11 @@ impl Position {
         match (self, event) {
             (Self::Postgres(position), EventPosition::Postgres(event)) => position.covers(event),
             (Self::Mysql(position), EventPosition::Mysql(event)) => position.covers(event),
+            (Self::InRow(inside), event) => inside.covers(event),
+            (_, EventPosition::Part(part)) => self.covers(&part.row),
+            (Self::Backfill(backfill), EventPosition::Backfill(row)) => row.number <= backfill.rows,
+            // The log follows a complete backfill.
+            (_, EventPosition::Backfill(_)) => true,
             _ => false,
         }
     }
@@ -20,6 +25,11 @@ impl Position {
         match (self, other) {
             (Self::Postgres(position), Self::Postgres(other)) => position.extend(other),
             (Self::Mysql(position), Self::Mysql(other)) => position.extend(other),
+            (Self::Backfill(backfill), Self::Backfill(other)) if backfill.rows > other.rows => {}
+            (position @ (Self::Postgres(_) | Self::Mysql(_)), Self::Backfill(_))
+                if position.history() == other.history() => {}
+            // Only whole rows count as reached.
+            (position, Self::InRow(inside)) => position.extend(&inside.before),
             (position, other) => *position = other.clone(),
         }
     }

@@ -70,6 +70,8 @@ pub struct Snapshot {
     pub retry_delays: Histogram,
     pub stored_dead_letters: Option<DeadLetterCounts>,
     pub outbox_sizes: Vec<OutboxSize>,
+    /// Bytes of log that PostgreSQL keeps for `replay.keep`.
+    pub replay_kept_bytes: Option<u64>,
 }
 
 /// The state of one sink.
@@ -260,6 +262,7 @@ impl PipelineStatus {
             retry_delays: all_sinks.retry_delays,
             stored_dead_letters: inner.stored_dead_letters,
             outbox_sizes: inner.outbox_sizes.clone(),
+            replay_kept_bytes: inner.replay_kept_bytes,
         }
     }
 }

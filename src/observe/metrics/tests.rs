@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::*;
+use crate::model::position::{BackfillPosition, Position};
 use crate::model::skip::SkipReason;
 use crate::observe::report::tests::eventful;
 
@@ -15,8 +16,13 @@ fn render(pipelines: &[std::sync::Arc<PipelineStatus>], prefix: &MetricPrefix) -
 
 /// The name and label names of each sample, for a pipeline that has a value for every metric.
 pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
+    let status = eventful();
+    let mut backfill = BackfillPosition::before(status.snapshot().saved.unwrap());
+    backfill.total = Some(5);
+    status.saved(&Position::Backfill(Box::new(backfill)));
+    status.replay_keeps(Some(1 << 20));
     let roster = Roster {
-        pipelines: vec![eventful()],
+        pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
         ..Roster::default()
     };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::{
-    BinlogPlace, ByFile, EventPosition, LogMark, Lsn, MysqlBase, MysqlEventPosition, MysqlPosition, MysqlTransaction,
-    Partial, PostgresEventPosition, ServerIdentity,
+    BackfilledRow, BinlogPlace, ByFile, DatabaseKind, EventPosition, LogMark, Lsn, MysqlBase, MysqlEventPosition,
+    MysqlPosition, MysqlTransaction, Partial, PostgresEventPosition, RowIdentity, ServerIdentity,
 };
 
 /// The parts of a position that its text leaves out. The default stands for details that were not kept.
@@ -17,6 +17,9 @@ pub(super) struct PlaceDetails {
     postgres: Option<PostgresDetails>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mysql: Option<MysqlDetails>,
+    /// The database of a backfilled row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backfill: Option<DatabaseKind>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -46,10 +49,9 @@ impl PlaceDetails {
                     last_event_end: position.last_event_end.0,
                     xid: position.xid,
                 }),
-                mysql: None,
+                ..Self::default()
             },
             EventPosition::Mysql(position) => Self {
-                postgres: None,
                 mysql: Some(MysqlDetails {
                     server_id: position.transaction.server_id,
                     file: Arc::clone(&position.transaction.file),
@@ -57,12 +59,31 @@ impl PlaceDetails {
                     event_bytes: position.event_bytes,
                     index: position.index,
                 }),
+                ..Self::default()
             },
+            EventPosition::Backfill(row) => Self {
+                backfill: Some(row.database),
+                ..Self::default()
+            },
+            EventPosition::Part(part) => Self::of(&part.row),
         }
     }
 
     /// `None` if `text` is no position. The result names the event; a source cannot resume from it.
     pub(super) fn position(self, text: &str) -> Option<EventPosition> {
+        // Each message of a row has an id of its own, so the row's position is enough.
+        let part = text
+            .rsplit_once('#')
+            .filter(|(_, number)| number.parse::<u32>().is_ok());
+        let text = part.map_or(text, |(row, _)| row);
+        if let Some(identity) = RowIdentity::parse(text) {
+            return Some(EventPosition::Backfill(Arc::new(BackfilledRow {
+                identity,
+                database: self.backfill.unwrap_or(DatabaseKind::Postgres),
+                number: 0,
+                cursor: None,
+            })));
+        }
         match text.split_once('/') {
             None => self
                 .postgres
@@ -149,6 +170,7 @@ mod tests {
             "00000016B374D848",
             "3e11fa47-71ca-11e1-9e33-c80aa9429562:23/shop.outbox/1",
             "0-1-15/shop.in/out/10",
+            "backfill-00112233445566778899aabbccddeeff",
             "binlog.000007:157/shop.outbox/3",
         ] {
             assert_eq!(PlaceDetails::default().position(text).unwrap().to_string(), text);

@@ -19,7 +19,9 @@ use bytes::Bytes;
 use super::cell::{CellWriter, write_legibly, write_payload, write_strictly};
 use crate::json;
 use crate::model::event::{ChangeEvent, Operation, ReplicationOrigin, RowChange};
-use crate::model::position::{EventPosition, Lsn, MysqlEventPosition, PostgresEventPosition, TransactionId};
+use crate::model::position::{
+    DatabaseKind, EventPosition, Lsn, MysqlEventPosition, PostgresEventPosition, TransactionId,
+};
 use crate::model::row::{Column, Row, Table, Value};
 use crate::processors::error::Problem;
 use crate::processors::field::{Field, cell};
@@ -199,10 +201,10 @@ impl TableText {
     fn new(shape: ChangeShape, name: &[u8], position: &EventPosition, table: &Arc<Table>) -> Self {
         let mut source = Vec::new();
         write_source_head(&mut source, shape, name, position);
-        let schema = match position {
-            EventPosition::Postgres(_) => Some(("schema", &table.schema)),
+        let schema = match position.database() {
+            DatabaseKind::Postgres => Some(("schema", &table.schema)),
             // In MySQL a schema is the same as a database, so `source` has no `schema` member.
-            EventPosition::Mysql(_) => None,
+            DatabaseKind::Mysql | DatabaseKind::Mariadb => None,
         };
         let names = [Some(("db", &table.database)), schema, Some(("table", &table.name))];
         for (member, text) in names.into_iter().flatten() {
@@ -307,14 +309,19 @@ fn write_source_head(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8], positio
     json::write_string(out, connector(position));
     out.extend_from_slice(b",\"name\":");
     out.extend_from_slice(name);
-    if shape == ChangeShape::Debezium {
-        out.extend_from_slice(b",\"snapshot\":\"false\"");
+    match (shape, position.is_backfilled()) {
+        (ChangeShape::Debezium, false) => out.extend_from_slice(b",\"snapshot\":\"false\""),
+        (ChangeShape::Debezium, true) => out.extend_from_slice(b",\"snapshot\":\"true\""),
+        (ChangeShape::Native, _) => {}
     }
 }
 
+/// The `op` of a backfilled row, as in Debezium's snapshots.
+const READ: &str = "r";
+
 /// Writes the rest of `source` after the table's name, and then the members that follow `source`.
 fn write_tail(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operation: Operation) {
-    match &event.position {
+    match event.position.whole() {
         EventPosition::Postgres(position) => {
             write_lsn(out, shape, position);
             if shape == ChangeShape::Debezium {
@@ -322,12 +329,19 @@ fn write_tail(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operat
             }
         }
         EventPosition::Mysql(position) => write_binlog_place(out, shape, position),
+        // A backfilled row has no place in the log.
+        EventPosition::Backfill(_) | EventPosition::Part(_) => {}
     }
     let times = out.len();
     write_times(out, shape, event.commit_time_us);
     let times = times..out.len();
     out.extend_from_slice(b"},\"op\":\"");
-    out.extend_from_slice(operation.letter().as_bytes());
+    let letter = if event.position.is_backfilled() {
+        READ
+    } else {
+        operation.letter()
+    };
+    out.extend_from_slice(letter.as_bytes());
     out.push(b'"');
     out.extend_from_within(times);
     if shape == ChangeShape::Debezium {
@@ -417,12 +431,10 @@ fn write_binlog_place(out: &mut Vec<u8>, shape: ChangeShape, position: &MysqlEve
 
 /// The name of Debezium's connector for this kind of database.
 fn connector(position: &EventPosition) -> &'static str {
-    match position {
-        EventPosition::Postgres(_) => "postgresql",
-        EventPosition::Mysql(position) => match position.transaction.id {
-            TransactionId::Mariadb(_) => "mariadb",
-            TransactionId::Gtid(_) | TransactionId::Place { .. } => "mysql",
-        },
+    match position.database() {
+        DatabaseKind::Postgres => "postgresql",
+        DatabaseKind::Mariadb => "mariadb",
+        DatabaseKind::Mysql => "mysql",
     }
 }
 

@@ -266,6 +266,9 @@ impl Log {
                     cursor.done += changes.partition_point(|change| (change.lsn, change.index) <= done);
                 }
             }
+            Some(position @ (Position::Backfill(_) | Position::InRow(_))) => {
+                panic!("not a place in the log: {position}")
+            }
             Some(Position::Mysql(position)) => {
                 cursor.unit = self.units.partition_point(|unit| unit.end <= position.place.pos);
                 cursor.done = self.first_change(cursor.unit);

@@ -38,12 +38,12 @@ use crate::sources::transport::Transport;
 use super::error::MysqlError;
 use super::packet::{
     HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, column_name, frame, length_encoded, payload_len,
-    text_row,
+    raw_row, text_row,
 };
 use super::server::plain_version;
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for one SQL statement. All of tailpost's statements are small.
+/// Timeout for an SQL statement that reads no table of the application.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Idle time before TCP keep-alive probes start. They let the kernel detect a dead connection while we are not reading.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -350,13 +350,36 @@ impl MysqlClient {
         action: &'static str,
         statement: &str,
     ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlError> {
+        let (names, mut rows) = (self.begin_query(action, statement).await?, Vec::new());
+        while let Some(packet) = self.row_packet(action, &names).await? {
+            rows.push(text_row(&packet, names.len() as u64).ok_or_else(|| malformed("a result row"))?);
+        }
+        Ok((names, rows))
+    }
+
+    /// Runs a query without a time limit, and passes on each row as it arrives.
+    pub(super) async fn each_row(
+        &mut self,
+        action: &'static str,
+        statement: &str,
+        take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
+    ) -> Result<(), MysqlError> {
+        let names = self.begin_query(action, statement).await?;
+        while let Some(packet) = self.row_packet(action, &names).await? {
+            take(raw_row(&packet, names.len() as u64).ok_or_else(|| malformed("a result row"))?);
+        }
+        Ok(())
+    }
+
+    /// Sends a statement, and returns the names of its result's columns. A statement without a result has none.
+    async fn begin_query(&mut self, action: &'static str, statement: &str) -> Result<Vec<String>, MysqlError> {
         let mut command = vec![COM_QUERY];
         command.extend_from_slice(statement.as_bytes());
         self.command(&command).await?;
         let first = self.packet(action).await?;
         let columns = match first.first() {
             Some(0xFF) => return Err(MysqlError::server(action, server_error(&first))),
-            Some(0x00) => return Ok(Default::default()),
+            Some(0x00) => return Ok(Vec::new()),
             _ => length_encoded(&mut first.as_ref()).ok_or_else(|| malformed("a query result"))?,
         };
         let mut names = Vec::new();
@@ -365,15 +388,30 @@ impl MysqlClient {
         }
         // Skip the packet that ends the column descriptions.
         self.packet(action).await?;
-        let mut rows = Vec::new();
-        loop {
-            let packet = self.packet(action).await?;
-            match packet.first() {
-                Some(0xFF) => return Err(MysqlError::server(action, server_error(&packet))),
-                Some(0xFE) if packet.len() < 9 => return Ok((names, rows)),
-                _ => rows.push(text_row(&packet, columns).ok_or_else(|| malformed("a result row"))?),
-            }
+        Ok(names)
+    }
+
+    /// Reads the next row of a result with these columns; `None` at its end. A row may continue over several packets.
+    async fn row_packet(&mut self, action: &'static str, names: &[String]) -> Result<Option<Bytes>, MysqlError> {
+        if names.is_empty() {
+            return Ok(None);
         }
+        let mut packet = self.piece(action, MAX_PAYLOAD).await?;
+        match packet.first() {
+            Some(0xFF) => return Err(MysqlError::server(action, server_error(&packet))),
+            Some(0xFE) if packet.len() < 9 => return Ok(None),
+            _ if packet.len() < MAX_PAYLOAD => return Ok(Some(packet)),
+            _ => {}
+        }
+        let mut row = BytesMut::from(&packet[..]);
+        while packet.len() == MAX_PAYLOAD {
+            if row.len() > MAX_PACKET as usize {
+                return Err(malformed("a row under 1 GiB"));
+            }
+            packet = self.piece(action, MAX_PAYLOAD).await?;
+            row.extend_from_slice(&packet);
+        }
+        Ok(Some(row.freeze()))
     }
 
     /// Runs a command to which the server answers with OK or an error.
@@ -425,11 +463,16 @@ impl MysqlClient {
         self.transport.flush().await.map_err(writing)
     }
 
-    /// Reads the next packet's payload. Outside the binlog stream, every payload must fit in one packet.
+    /// Reads the next packet's payload. Only a row may continue in another packet.
     async fn packet(&mut self, action: &'static str) -> Result<Bytes, MysqlError> {
+        self.piece(action, MAX_PAYLOAD - 1).await
+    }
+
+    /// Reads the payload of one packet with at most `limit` bytes.
+    async fn piece(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlError> {
         loop {
             if let Some(length) = payload_len(&self.buffer) {
-                if length == MAX_PAYLOAD {
+                if length > limit {
                     return Err(malformed("a packet under 16 MiB"));
                 }
                 if self.buffer.len() >= HEADER_BYTES + length {

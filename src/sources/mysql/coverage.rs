@@ -121,7 +121,10 @@ pub(super) async fn compare(
 
 /// Lists the tables, and retries if a pattern matches none. MariaDB lists tables by their files, and ALTER TABLE
 /// briefly removes a table's file. There are always a few retries, and more if the named table can be opened.
-async fn list_until_steady(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<ListedTable>, MysqlError> {
+pub(super) async fn list_until_steady(
+    client: &mut MysqlClient,
+    selector: &Selector,
+) -> Result<Vec<ListedTable>, MysqlError> {
     const FEWEST_REPEATS: u32 = 2;
     const MOST_REPEATS: u32 = 20;
     const PAUSE: Duration = Duration::from_millis(50);

@@ -12,6 +12,7 @@
 //! | `ddl`, `history`, `log_reader` | the columns of rows in a binlog that does not name them |
 //! | `coverage` | selected tables whose changes the binlog cannot carry |
 //! | `semi_sync` | transactions that are in the binlog and not committed yet |
+//! | `stored` | the rows that the tables store, for a backfill, a replay or the clean-up |
 //! | `lock` | keeps other instances of the pipeline out |
 //! | `progress` | a log that grows while nothing comes |
 //! | `monitor`, `schema` | the server beside the stream: the lock, the log's end, tables that the log does not describe |
@@ -48,6 +49,7 @@ mod server;
 mod session;
 mod setup;
 mod statement;
+mod stored;
 mod stream;
 mod tables;
 mod xa;
@@ -83,7 +85,8 @@ pub use rows::{
 pub use xid::XidError;
 
 pub(crate) use outbox_size::outbox_sizes;
-pub(crate) use place::position_at;
+pub(crate) use place::{file_at, position_at};
+pub(super) use stored::{MysqlTables, quote_escaped};
 
 /// Reads one server's binlog.
 #[derive(Debug)]
@@ -138,6 +141,7 @@ impl MysqlSource {
             gtid_switch,
         } = session;
         self.report.update(&log.view, comparison);
+        let is_diverted = log.opened(&Position::Mysql(Box::new(position.clone())));
         if self.options.word == OperatorWord::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
@@ -150,7 +154,7 @@ impl MysqlSource {
             ddl_seen: Arc::default(),
             stall_timeout: self.options.stall_timeout,
             progress_timeout: self.options.progress_timeout,
-            until: self.options.once.then_some(log_end),
+            until: (self.options.once && !is_diverted).then_some(log_end),
             from: position.clone(),
             oldest: facts.oldest(),
             gap,

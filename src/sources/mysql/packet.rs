@@ -122,7 +122,7 @@ impl MysqlServerError {
         matches!(
             self.code,
             1040 | 1041 | 1053 | 1080 | 1135 | 1152 | 1158
-                ..=1161 | 1184 | 1203 | 1205 | 1213 | 1226 | 1317 | 1927 | 3024 | 3032 | 3168 | 3169 | 4031
+                ..=1161 | 1184 | 1203 | 1205 | 1213 | 1226 | 1317 | 1412 | 1927 | 3024 | 3032 | 3168 | 3169 | 4031
         )
     }
 }
@@ -131,7 +131,7 @@ impl MysqlServerError {
 pub(super) type MysqlTextRow = Vec<Option<String>>;
 
 /// Parses one row of a query result. Returns `None` if the bytes are malformed.
-pub(super) fn text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
+pub(super) fn raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>>> {
     let mut rest = payload.as_ref();
     let mut row = Vec::new();
     for _ in 0..columns {
@@ -141,11 +141,16 @@ pub(super) fn text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
             continue;
         }
         let length = usize::try_from(length_encoded(&mut rest)?).ok()?;
-        let cell = rest.get(..length)?;
-        row.push(Some(String::from_utf8_lossy(cell).into_owned()));
+        row.push(Some(payload.slice_ref(rest.get(..length)?)));
         rest.advance(length);
     }
     rest.is_empty().then_some(row)
+}
+
+/// Like [`raw_row`], for cells that are text.
+pub(super) fn text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
+    let text = |cell: Option<Bytes>| Some(String::from_utf8_lossy(&cell?).into_owned());
+    Some(raw_row(payload, columns)?.into_iter().map(text).collect())
 }
 
 /// Extracts the column name from a column description. The name follows the catalog, the schema and two table names.

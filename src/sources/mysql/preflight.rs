@@ -68,7 +68,7 @@ async fn look(
     gtids(config, &facts, findings);
     findings.extend(retention::findings(&mut client, &facts.variables).await?);
     durability(&facts, findings);
-    if let Some(Position::Mysql(saved)) = saved
+    if let Some(Position::Mysql(saved)) = saved.map(Position::in_log)
         && let Some(mismatch) = identity::compare(&endpoint, &facts, saved).await?
     {
         findings.push(Finding::bad("binlog", mismatch.into_error(saved).to_string()));

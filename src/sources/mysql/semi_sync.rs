@@ -98,7 +98,7 @@ impl CommitGate {
             .enumerate()
             .filter_map(|(index, event)| match &event.position {
                 EventPosition::Mysql(at) => Some((index, &at.transaction.before)),
-                EventPosition::Postgres(_) => None,
+                _ => None,
             });
         let (_, end) = starts.clone().rfind(|(_, before)| self.has_all_before(before))?;
         let (count, _) = starts

@@ -21,7 +21,7 @@ pub enum ByteaError {
 }
 
 /// Parses a bytea in hex or escape format. A value without escapes is not copied.
-pub(super) fn parse(text: Bytes) -> Result<Bytes, ByteaError> {
+pub(in crate::sources) fn parse(text: Bytes) -> Result<Bytes, ByteaError> {
     if let Some(digits) = text.strip_prefix(b"\\x") {
         return parse_hex(digits).map(Bytes::from);
     }

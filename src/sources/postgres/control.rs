@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::TryStreamExt;
 use rustls::ClientConfig;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -150,6 +152,32 @@ impl Control {
     pub(super) async fn execute(&self, action: &'static str, statements: &str) -> Result<(), PostgresError> {
         let result = self.client.batch_execute(statements).await;
         result.map_err(|error| PostgresError::control(action, error))
+    }
+
+    /// Runs statements without a client-side timeout, and passes on each row as it arrives, as text. Returns the number
+    /// of rows that the last statement affected.
+    pub(super) async fn each_row(
+        &self,
+        action: &'static str,
+        statements: &str,
+        take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
+    ) -> Result<u64, PostgresError> {
+        let reading = async {
+            let mut answers = std::pin::pin!(self.client.simple_query_raw(statements).await?);
+            let mut affected = 0;
+            while let Some(answer) = answers.try_next().await? {
+                match answer {
+                    SimpleQueryMessage::Row(row) => {
+                        let cell = |at| Ok(row.try_get(at)?.map(|text| Bytes::copy_from_slice(text.as_bytes())));
+                        take((0..row.len()).map(cell).collect::<Result<_, tokio_postgres::Error>>()?);
+                    }
+                    SimpleQueryMessage::CommandComplete(count) => affected = count,
+                    _ => {}
+                }
+            }
+            Ok(affected)
+        };
+        reading.await.map_err(|error| PostgresError::control(action, error))
     }
 
     /// `max_slot_wal_keep_size` in bytes; `None` if there is no limit.
@@ -370,7 +398,7 @@ pub(super) fn quote_identifier(name: &str) -> String {
 }
 
 /// Quotes `text` as an SQL string literal.
-pub(super) fn quote_literal(text: &str) -> String {
+pub(in crate::sources) fn quote_literal(text: &str) -> String {
     postgres_protocol::escape::escape_literal(text)
 }
 

@@ -19,6 +19,8 @@ use crate::clients::tls::{TlsSetupError, is_tls_verdict};
 /// An error of the PostgreSQL source. [`PostgresError::recovery`] says whether to retry or stop.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
+    #[error("slot `{slot}` does not exist, so there is nothing to replay: the pipeline creates the slot when it runs")]
+    NothingKept { slot: String },
     #[error("cannot connect to PostgreSQL at {address}: no answer within {} s", timeout.as_secs())]
     ConnectTimeout { address: String, timeout: Duration },
     #[error("cannot connect to PostgreSQL at {address}")]

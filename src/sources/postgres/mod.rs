@@ -14,6 +14,8 @@
 //! | `assemble` | messages to change events with positions, pure |
 //! | `synchronous` | keeps tailpost from acting as a synchronous standby |
 //! | `monitor`, `table_watch`, `lookup` | queries while the stream runs: log end, slot, process, publication, shutdown |
+//! | `stored` | the rows that the tables store, for a backfill, a replay or the clean-up |
+//! | `replay_slot` | the second slot, which keeps the log for replays |
 //! | `progress` | whether the stream makes progress while the log advances, pure |
 
 mod assemble;
@@ -46,10 +48,12 @@ mod progress;
 mod publication;
 mod reader;
 mod relation;
+mod replay_slot;
 mod scram;
 mod session;
 mod setup;
 mod starter;
+mod stored;
 mod stream;
 mod synchronous;
 mod table_watch;
@@ -65,6 +69,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::config;
+use crate::model::position::Position;
 use crate::sources::{CaptureReport, LogChannel, Source, SourceError, SourceOptions};
 
 use crate::sources::select::Selector;
@@ -82,8 +87,12 @@ pub use scram::ScramError;
 pub use tuple::TupleError;
 pub use wire::{MessageTag, WireError};
 
+pub(super) use bytea::parse as parse_bytea;
+pub(super) use control::quote_literal;
 pub(crate) use log_end::log_end;
 pub(crate) use outbox_size::outbox_sizes;
+pub(crate) use replay_slot::keep_behind;
+pub(super) use stored::PostgresTables;
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
 const OLDEST_VERSION: u32 = 140_000;
@@ -139,6 +148,7 @@ impl PostgresSource {
             log.view.gap_accepted();
         }
         log.view.streaming();
+        let is_diverted = log.opened(&Position::Postgres(position.clone()));
         let (observed_sender, observed) = watch::channel(PostgresObservation::default());
         let (lookups, requests) = lookup::channel();
         let (state, stream) = watch::channel(StreamState {
@@ -163,7 +173,7 @@ impl PostgresSource {
             publication: self.config.publication.clone(),
             stall_timeout: self.options.stall_timeout,
             progress_timeout: self.options.progress_timeout,
-            until: self.options.once.then_some(log_end),
+            until: (self.options.once && !is_diverted).then_some(log_end),
             report: self.report.clone(),
             starter: (!self.config.temporary).then_some(starter),
         };

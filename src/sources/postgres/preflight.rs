@@ -19,14 +19,14 @@ use super::control::{Control, session_attributes};
 use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
 use super::setup::{StartSettings, check_kind, how_to_keep_slots, plan};
-use super::{OLDEST_VERSION, managed, pooler, publication, synchronous, wal_level};
+use super::{OLDEST_VERSION, managed, pooler, publication, replay_slot, synchronous, wal_level};
 
 /// Checks the servers, the publication and the slot, without changing them.
 ///
 /// `first_start` says whether the pipeline has no checkpoint, and is `None` if that is unknown. `saved` is the
 /// checkpoint, if it could be read.
 pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, saved: Option<&Position>) -> Vec<Finding> {
-    let saved = match saved {
+    let saved = match saved.map(Position::in_log) {
         Some(Position::Postgres(saved)) => Some(saved),
         _ => None,
     };
@@ -108,6 +108,7 @@ async fn check_server(
     findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
     let is_first_start = first_start.unwrap_or(control.slot(&config.slot).await?.is_none());
     findings.extend(publication::findings(&control, config, is_first_start).await?);
+    findings.extend(replay_slot::finding(&control, config).await?);
     slot(&control, replication, config, saved, findings).await
 }
 

@@ -6,7 +6,7 @@
 
 pub(super) mod adoption;
 pub(super) mod age;
-mod catalog;
+pub(super) mod catalog;
 pub(super) mod journal;
 mod statements;
 mod survey;

@@ -160,14 +160,16 @@ impl Relations {
     }
 
     fn column_kind(&self, type_id: u32) -> ColumnKind {
-        let built_in = BUILT_IN_TYPES
-            .iter()
-            .find(|built_in| built_in.0 == type_id)
-            .map(|it| it.2);
-        built_in
+        built_in_kind(type_id)
             .or_else(|| self.domains.get(&type_id).copied())
             .unwrap_or(ColumnKind::Text)
     }
+}
+
+/// `None` for a type that is read as text, and for a domain.
+pub(super) fn built_in_kind(type_id: u32) -> Option<ColumnKind> {
+    let found = BUILT_IN_TYPES.iter().find(|built_in| built_in.0 == type_id);
+    found.map(|built_in| built_in.2)
 }
 
 /// pgoutput sends the schema `pg_catalog` as an empty name.

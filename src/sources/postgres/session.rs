@@ -19,7 +19,7 @@ use super::link::StreamLink;
 use super::publication::adoption::Adopter;
 use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
 use super::starter::Starter;
-use super::{hold, publication};
+use super::{hold, publication, replay_slot};
 use crate::sources::select::Selector;
 
 /// How long creating a slot may take before a warning is logged.
@@ -100,9 +100,12 @@ impl Opening<'_> {
     async fn open_at(
         &self,
         mut reached: ReachedServer,
-        client: ReplicationClient,
+        mut client: ReplicationClient,
         log: &mut LogChannel,
     ) -> Result<PostgresConnection, SourceError> {
+        if let Some(original) = &self.config.copy_of {
+            reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
+        }
         let lock_first = !log.is_claimed();
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
             let kind = check_kind(slot, self.wanted(&reached));
@@ -130,7 +133,12 @@ impl Opening<'_> {
         } else {
             (log.begin().await?, Replication::Asking(client))
         };
-        let from = own_position(from, self.options.word)?;
+        let reads_rows = self.config.copy_of.is_some() && from.as_ref().is_some_and(|from| from.backfill().is_some());
+        let mut from: Option<PostgresPosition> = own_position(from, self.options.word)?;
+        // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
+        if let (true, Some(from), Some(slot)) = (reads_rows, &mut from, &reached.slot) {
+            from.base = from.base.max(slot.confirmed.unwrap_or_default());
+        }
         // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
         // old end.
         reached.starter.server.log_end = reached.control.log_end().await?;
@@ -218,6 +226,7 @@ impl Opening<'_> {
                 (starter.start(client, position.base, None).await?, position, gap)
             }
         };
+        replay_slot::prepare(control, config).await;
         if from.is_none() {
             self.report.note_first_start();
         }
@@ -334,4 +343,27 @@ async fn create_temporary_slot(
         found: "an invalid reply to CREATE_REPLICATION_SLOT".to_owned(),
         expected: "the slot's name and consistent point",
     })
+}
+
+/// Creates a temporary copy of a slot on the replication connection. The result describes the copy as a free slot.
+async fn copy_slot(
+    control: &Control,
+    client: &mut ReplicationClient,
+    original: &str,
+    name: &str,
+) -> Result<Option<SlotFacts>, PostgresError> {
+    if control.slot(original).await?.is_none() {
+        let slot = original.to_owned();
+        return Err(PostgresError::NothingKept { slot });
+    }
+    client
+        .query(&format!(
+            "SELECT pg_copy_logical_replication_slot('{original}', '{name}', true)"
+        ))
+        .await?;
+    Ok(control.slot(name).await?.map(|copy| SlotFacts {
+        active_pid: None,
+        temporary: false,
+        ..copy
+    }))
 }

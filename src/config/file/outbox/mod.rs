@@ -12,7 +12,7 @@ use crate::config::key::{Section, ValueType, boolean, checked, entries, filled, 
 use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::{
     Columns, HeaderNames, HeadersAs, Idempotency, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate, Outbox,
-    PayloadAs, TopicRule,
+    PayloadAs, TableLayout, TopicRule,
 };
 use crate::config::reader::{FileField, FileReader};
 use crate::config::template::Template;
@@ -22,6 +22,9 @@ keys! {
         id: String = id("outbox"),
         /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
         tables: Vec<OutboxPattern> = tables().or_empty().default_text("all"),
+        /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
+        /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
+        layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
         topic: Option<TopicRule> = topic::section(),
         /// The topic for events whose fields do not give a topic.
         default_topic: Option<String> = fixed_topic().optional(),
@@ -103,9 +106,23 @@ keys! {
 
 pub(super) fn section() -> Section<Outbox> {
     OutboxKeys::section()
+        .check(apply_layout)
         .check(check_combinations)
         .check(record_facts)
         .build()
+}
+
+fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+    let Some(at) = keys.layout.at() else { return };
+    reader.facts.layouts.push(at.clone());
+    let message = "cannot be combined with `layout`, which names the fields itself: remove it";
+    keys.columns.allow_if(false, reader, message);
+    if let Ok(columns) = &mut keys.columns.value {
+        columns.headers = Some(TableLayout::HEADERS.to_owned());
+    }
+    if !keys.raw_payload.is_set() {
+        keys.raw_payload.value = Ok(true);
+    }
 }
 
 /// Rejects keys that have no effect with the values of the other keys.

@@ -111,7 +111,8 @@ fn max_message_bytes() -> Key<u64> {
 fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
     let start = value().default("earliest").named("start").meaning(
         "Where to start if there is no checkpoint, or with `--from-slot`. `earliest` is the oldest change that the \
-         slot or the binlog still has. `latest` is the current end of the log. A mapping gives an exact position.",
+         slot or the binlog still has. `latest` is the current end of the log. A mapping gives an exact position, or \
+         asks for a backfill.",
     );
     let synonym = value()
         .documented_as(Takes::Anything)
@@ -133,6 +134,16 @@ fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
         },
     )
 }
+
+/// The key `start.backfill`.
+fn backfill() -> Key<Option<()>> {
+    super::past::backfill().optional().meaning(
+        "[Publish the rows](backfill.md) that the tables have at the first start, and then the log. Write `true`, or a \
+         mapping. Cannot be combined with a position.",
+    )
+}
+
+const BACKFILL_ALONE: &str = "`backfill` cannot be combined with a position: set only one of the two";
 
 /// A start position, which is a word or a mapping. `expected` describes both forms for error messages.
 fn word_or_position<T: 'static>(word: ValueType<T>, position: ValueType<T>, expected: &'static str) -> ValueType<T> {
@@ -200,7 +211,7 @@ fn read_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()>
         return Ok(());
     }
     let what = "a snapshot of the tables' rows".to_owned();
-    let remedy = Some("remove it, or write {mode: never}".to_owned());
+    let remedy = Some("write {mode: never}, or replace it by `start: {backfill: true}`".to_owned());
     Err(reader.report(
         mode.as_ref().unwrap_or(field),
         FileProblem::NotSupported { what, remedy },

@@ -2,7 +2,7 @@
 
 use sha2::{Digest, Sha256};
 
-use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
+use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
@@ -47,6 +47,7 @@ keys! {
         // COM_BINLOG_DUMP has four bytes for the offset.
         /// The offset in `file` at which a binlog event begins. The default is the file's first event.
         pos: u64 = integer(4..=u32::MAX.into()).default(4),
+        backfill: Option<()> = super::backfill(),
     }
 }
 
@@ -56,7 +57,7 @@ pub(in crate::config::file) fn dsn() -> Section<MysqlDsn> {
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";
 
-const START: &str = "earliest, latest, {gtid: ...} or {file: ..., pos: ...}";
+const START: &str = "earliest, latest, {gtid: ...}, {file: ..., pos: ...} or {backfill: ...}";
 
 pub(super) fn section() -> Section<SourceConfig> {
     let postgres_keys = ["slot", "publication", "create", "failover"];
@@ -93,11 +94,17 @@ fn start() -> ValueType<MysqlStart> {
         .also([belongs_to("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
         .then(choose_position);
     let word = words([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
-    word_or_position(word, one_mapping_of(&["gtid", "file"], position), START)
+    word_or_position(word, one_mapping_of(&["gtid", "file", "backfill"], position), START)
 }
 
 /// A start position is either a GTID set, or a binlog file with an offset.
 fn choose_position(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: BinlogPositionKeys) -> Read<MysqlStart> {
+    if keys.backfill.value?.is_some() {
+        return match keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
+            true => Err(reader.refuse(whole, BACKFILL_ALONE)),
+            false => Ok(MysqlStart::Latest),
+        };
+    }
     let message = match (
         keys.gtid.value.transpose(),
         keys.file.value.transpose(),

@@ -1,6 +1,8 @@
 //! The keys of a source of type `postgres`.
 
-use super::{belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
+use std::time::Duration;
+
+use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
@@ -32,6 +34,9 @@ keys! {
         /// effect before version 17.
         failover: bool = boolean().default(true),
         temporary: bool = fixed(false),
+        copy_of: Option<String> = fixed(None),
+        // `spec.replay` sets this field.
+        replay_keep: Option<Duration> = fixed(None),
         // The next two fields are set later, after the processors are read.
         on_update: OnUpdate = fixed(OnUpdate::default()),
         outbox_fields: OutboxFields = fixed(OutboxFields::default()),
@@ -51,6 +56,7 @@ keys! {
     struct LsnKeys {
         /// Start after this position in the WAL, such as `16/B374D848`.
         lsn: Option<Lsn> = lsn().optional(),
+        backfill: Option<()> = super::backfill(),
     }
 }
 
@@ -60,7 +66,7 @@ pub(in crate::config::file) fn dsn() -> Section<PostgresDsn> {
 
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
 
-const START: &str = "earliest, latest or {lsn: ...}";
+const START: &str = "earliest, latest, {lsn: ...} or {backfill: ...}";
 
 pub(super) fn section() -> Section<SourceConfig> {
     PostgresKeys::section()
@@ -99,12 +105,15 @@ fn start() -> ValueType<Start> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
         .also(["gtid", "file", "pos"].map(|name| belongs_to("MySQL", name, format!("`start.{name}`"))))
-        .then(|reader, whole, keys| {
-            let lsn = keys.lsn.value?.ok_or_else(|| reader.missing(whole, "lsn", LSN))?;
-            Ok(Start::Lsn(lsn))
+        .then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {
+            (Some(lsn), None) => Ok(Start::Lsn(lsn)),
+            // An existing slot may hold changes whose rows are gone, so the log is read from the slot's position.
+            (None, Some(())) => Ok(Start::Earliest),
+            (Some(_), Some(())) => Err(reader.refuse(whole, BACKFILL_ALONE)),
+            (None, None) => Err(reader.missing(whole, "lsn", LSN)),
         });
     let word = words([("earliest", Start::Earliest), ("latest", Start::Latest)]);
-    word_or_position(word, one_mapping_of(&["lsn"], position), START)
+    word_or_position(word, one_mapping_of(&["lsn", "backfill"], position), START)
 }
 
 const LSN: &str = "an LSN such as 16/B374D848, other than 0/0";

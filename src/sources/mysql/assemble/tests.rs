@@ -83,7 +83,7 @@ fn read(log: &Log, from: &MysqlPosition, held: usize, events: usize, batch: usiz
 fn mysql(position: &Position) -> &MysqlPosition {
     match position {
         Position::Mysql(position) => position,
-        Position::Postgres(_) => panic!("a place in a binlog"),
+        _ => panic!("a place in a binlog"),
     }
 }
 

@@ -10,7 +10,7 @@
 //! The copied rows are in the log like any event, so they have positions and stable ids, and a crash loses none of them.
 //! The stream's side is `assemble::adoption`.
 
-mod copy;
+pub(in crate::sources::postgres) mod copy;
 
 use std::collections::HashMap;
 use std::time::Duration;

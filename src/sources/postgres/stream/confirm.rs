@@ -69,7 +69,8 @@ impl WalStream {
     /// Asks the monitor for permission to confirm the saved position. The offer covers only whole transactions, never
     /// moves back, and never exceeds what this connection has received.
     pub(super) fn offer_confirmation(&mut self, log: &LogChannel) {
-        let Some(Position::Postgres(saved)) = &*log.confirmed.borrow() else {
+        let saved = log.confirmed.borrow();
+        let Some(Position::Postgres(saved)) = saved.as_ref().map(Position::in_log) else {
             return;
         };
         let position = self.assembler.confirmable(saved.base);

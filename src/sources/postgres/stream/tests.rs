@@ -73,6 +73,7 @@ fn start(room: usize) -> Peer {
         claim: crate::sources::Claim::Known { shared: false },
         stop: stop.clone(),
         view: SourceView::new(std::sync::Arc::clone(&status)),
+        diversion: None,
     };
     // Clears each offered position, as the monitor does on a server without synchronous standbys.
     let (state, mut offers) = watch::channel(StreamState::default());

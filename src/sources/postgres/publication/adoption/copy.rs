@@ -83,7 +83,10 @@ async fn check_size(control: &Control, relation: u32) -> Result<(), PostgresErro
 }
 
 /// The columns that pgoutput sends, and the first of them that a sequence fills.
-async fn columns(control: &Control, relation: u32) -> Result<(Vec<CopiedColumn>, Option<String>), PostgresError> {
+pub(crate) async fn columns(
+    control: &Control,
+    relation: u32,
+) -> Result<(Vec<CopiedColumn>, Option<String>), PostgresError> {
     let sql = "SELECT a.attname::text, \
          (WITH RECURSIVE types AS (SELECT oid, typbasetype FROM pg_type WHERE oid = a.atttypid UNION ALL \
            SELECT t.oid, t.typbasetype FROM pg_type t JOIN types ON t.oid = types.typbasetype) \

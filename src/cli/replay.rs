@@ -1,0 +1,257 @@
+//! `tailpost replay`: sends events that a pipeline has published once more, while the pipeline goes on.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, ValueEnum};
+use jiff::Timestamp;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::dlq::moment;
+use super::output::say;
+use super::position::PositionError;
+use crate::config::quantity::show_duration;
+use crate::config::{Pipeline, SinkConfig, SourceConfig};
+use crate::model::error_text::error_chain;
+use crate::model::position::Position;
+use crate::model::skip::SkipReason;
+use crate::model::status::Totals;
+use crate::observe::logs::{self, LogFormat};
+use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
+use crate::relay::supervise::PipelineError;
+use crate::sources::{LogEnd, SourceError, TimeRange, mysql};
+
+const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(5);
+const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
+const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this pipeline: add `replay: {keep: 24h}` to \
+                            `spec`, so that later events can be replayed";
+
+#[derive(Debug, Args)]
+pub(super) struct ReplayArguments {
+    /// The pipeline file.
+    #[arg(value_name = "PATH")]
+    path: PathBuf,
+    /// The pipeline's directory for checkpoints. The replay reads the checkpoint, and never changes it.
+    #[arg(long, value_name = "DIR", default_value = "./data")]
+    state_dir: PathBuf,
+    /// Replay the events from this time on. Give a time such as 2026-11-28T05:17:01Z, or an age such as 2h.
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    since: SystemTime,
+    /// Replay the events before this time. The default is now.
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    until: Option<SystemTime>,
+    /// Replay only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
+    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
+    conditions: Vec<(String, String)>,
+    /// Send to this topic instead of the original target. For a sink of type http, give a URL. For RabbitMQ, give a
+    /// routing key or EXCHANGE/ROUTING_KEY.
+    #[arg(long, value_name = "TARGET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    to: Option<String>,
+    /// Send to the sink with this id. The default is the pipeline's leading sink.
+    #[arg(long, value_name = "ID")]
+    sink: Option<String>,
+    /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`.
+    #[arg(long, value_enum, value_name = "PLACE")]
+    from: Option<EventPlace>,
+    /// For a replay from rows: the column with a row's time. The default is the outbox processor's `columns.timestamp`,
+    /// or created_at.
+    #[arg(long, value_name = "NAME")]
+    time_column: Option<String>,
+    /// Only count the events.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum EventPlace {
+    /// The binlog, or the log that PostgreSQL keeps for `replay.keep`.
+    Log,
+    /// The rows that the outbox tables still have.
+    Rows,
+}
+
+fn condition(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(field, _)| !field.is_empty());
+    let (field, value) = pair.ok_or("expected a field and a value, such as aggregate_id=42")?;
+    Ok((field.to_owned(), value.to_owned()))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ReplayError {
+    #[error("{0}")]
+    Usage(String),
+    #[error("the pipeline has no checkpoint, so it has published nothing: check --state-dir")]
+    NoCheckpoint,
+    #[error("the pipeline is in its backfill: replay when the backfill is complete")]
+    InBackfill,
+    #[error("the replay was stopped after {0} events")]
+    Stopped(u64),
+    #[error("cannot listen for signals")]
+    Signals(#[source] std::io::Error),
+    #[error(transparent)]
+    Checkpoint(#[from] PositionError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("the replay failed; some events may have been sent")]
+    Pipeline(#[from] PipelineError),
+}
+
+pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
+    logs::start(LogFormat::Text);
+    let loaded = super::load_one(&arguments.path).and_then(|pipeline| Ok((pipeline, super::runtime()?)));
+    let (pipeline, runtime) = match loaded {
+        Ok(loaded) => loaded,
+        Err(code) => return code,
+    };
+    let ended = runtime.block_on(Box::pin(arguments.replay(pipeline)));
+    runtime.shutdown_background();
+    ended.unwrap_or_else(|error| {
+        complain!("error: {}", error_chain(&error));
+        match error {
+            ReplayError::Usage(_) => ExitCode::from(super::BAD_CONFIG),
+            _ => ExitCode::from(super::FAILURE),
+        }
+    })
+}
+
+impl ReplayArguments {
+    async fn replay(&self, whole: Pipeline) -> Result<ExitCode, ReplayError> {
+        let pipeline = super::tail::of_sink(whole.clone(), self.sink.as_deref()).map_err(ReplayError::Usage)?;
+        let times = self.times().map_err(ReplayError::Usage)?;
+        let place = self.place(&pipeline).map_err(ReplayError::Usage)?;
+        let published = self.published(&whole).await?;
+        let request = ReplayRequest {
+            origin: self.origin(&pipeline, place).await?,
+            times,
+            conditions: self.conditions.clone(),
+            to: self.to.clone(),
+            published,
+            is_dry_run: self.dry_run,
+        };
+        let stop = CancellationToken::new();
+        let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
+        let totals = replay(pipeline, request, stop.clone()).await;
+        signals.abort();
+        match totals? {
+            totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
+            totals => Ok(self.report(&totals, times)),
+        }
+    }
+
+    /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
+    async fn published(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
+        let (end, deadline) = (
+            LogEnd::now(&pipeline.source).await?,
+            Instant::now() + CHECKPOINT_PATIENCE,
+        );
+        loop {
+            let saved = super::position::peek(pipeline, &self.state_dir).await?;
+            let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
+            if saved.backfill().is_some() {
+                return Err(ReplayError::InBackfill);
+            }
+            if end.is_reached_at(&saved) == Some(true) {
+                return Ok(saved);
+            }
+            if Instant::now() >= deadline {
+                complain!(
+                    "note: the pipeline has not published the log after {}, so that part is not replayed",
+                    saved.place()
+                );
+                return Ok(saved);
+            }
+            sleep(CHECKPOINT_POLL).await;
+        }
+    }
+
+    fn times(&self) -> Result<TimeRange, String> {
+        let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
+        let (since, until) = (time(self.since)?, time(self.until.unwrap_or_else(SystemTime::now))?);
+        if since >= until {
+            return Err(format!(
+                "--since is {since:.0}, expected a time before --until, which is {until:.0}"
+            ));
+        }
+        let since = Some(since.max(Timestamp::UNIX_EPOCH));
+        Ok(TimeRange { since, until })
+    }
+
+    /// Chooses where to find the events, and refuses options that do not fit the pipeline.
+    fn place(&self, pipeline: &Pipeline) -> Result<EventPlace, String> {
+        let has_log = match &pipeline.source {
+            SourceConfig::Postgres(source) => source.replay_keep.is_some(),
+            SourceConfig::Mysql(_) => true,
+        };
+        let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
+        let place = self
+            .from
+            .unwrap_or(if has_log { EventPlace::Log } else { EventPlace::Rows });
+        let text = match place {
+            EventPlace::Log if !has_log => KEEP_THE_LOG,
+            EventPlace::Rows if !pipeline.source.selects_outbox_tables() && !has_log => KEEP_THE_LOG,
+            EventPlace::Rows if !pipeline.source.selects_outbox_tables() => {
+                "--from rows needs an outbox table, and the source has none: replay from the log"
+            }
+            EventPlace::Log if self.time_column.is_some() => "--time-column has no effect on the log: add --from rows",
+            _ if matches!(pipeline.sink, SinkConfig::Http(_)) && !self.to.iter().all(is_url) => {
+                "--to must be a URL, because the sink has the type `http`"
+            }
+            place => return Ok(place),
+        };
+        Err(text.to_owned())
+    }
+
+    /// Finds the start, and says if events of the wanted time may be gone.
+    async fn origin(&self, pipeline: &Pipeline, place: EventPlace) -> Result<ReplayOrigin, ReplayError> {
+        let age = self.since.elapsed().unwrap_or_default();
+        let note_limit = |key: &str, limit: Option<Duration>| {
+            if let Some(limit) = limit.filter(|limit| age > *limit) {
+                let limit = show_duration(limit);
+                complain!("note: `{key}` is {limit}, so older events may be gone and are then not replayed");
+            }
+        };
+        Ok(match (place, &pipeline.source) {
+            (EventPlace::Rows, source) => {
+                note_limit("cleanup.after", pipeline.cleanup.as_ref().map(|cleanup| cleanup.after));
+                let has_messages =
+                    matches!(source, SourceConfig::Postgres(source) if !source.outbox.prefixes.is_empty());
+                if has_messages || source.selects_tables() {
+                    complain!("note: only the rows of outbox tables are replayed, and no messages or other changes");
+                }
+                let of_cleanup = || pipeline.cleanup.as_ref()?.column.clone();
+                let time_column = self.time_column.clone().or_else(of_cleanup);
+                ReplayOrigin::Rows { time_column }
+            }
+            (EventPlace::Log, SourceConfig::Postgres(source)) => {
+                note_limit("replay.keep", source.replay_keep);
+                ReplayOrigin::Slot
+            }
+            (EventPlace::Log, SourceConfig::Mysql(source)) => {
+                let (file, created) = mysql::file_at(source, self.since).await.map_err(SourceError::from)?;
+                if SystemTime::from(created) > self.since {
+                    complain!("note: the binlog begins at {created}, so older events are not replayed");
+                }
+                ReplayOrigin::Binlog { file }
+            }
+        })
+    }
+
+    fn report(&self, totals: &Totals, times: TimeRange) -> ExitCode {
+        let failures = [SkipReason::Invalid, SkipReason::Unroutable, SkipReason::Rejected];
+        let failed = totals.skipped.iter().filter(|(reason, _)| failures.contains(reason));
+        let failed: u64 = failed.map(|(_, count)| count).sum();
+        let verb = if self.dry_run { "would replay" } else { "replayed" };
+        let since = times.since.unwrap_or(Timestamp::UNIX_EPOCH);
+        say(format!(
+            "{verb} {} events: --since {since} --until {}\n",
+            totals.published, times.until
+        ));
+        if failed == 0 {
+            return super::SUCCESS;
+        }
+        complain!("error: {failed} more events cannot be delivered; the warnings above say why");
+        ExitCode::from(super::FAILURE)
+    }
+}

@@ -1,0 +1,140 @@
+//! The keys `start.backfill`, `spec.replay` and `spec.cleanup`.
+
+use std::time::Duration;
+
+use crate::config::key::{
+    DAY, KeyValue, SECOND, ValueType, boolean, duration, filled, integer, is_mapping, keys, list, mapping, patterns,
+};
+use crate::config::pattern::NamePattern;
+use crate::config::pipeline::{Backfill, Cleanup, Postgres, SourceConfig};
+use crate::config::reader::{FileReader, Read};
+
+/// A hundred years.
+const LONGEST: Duration = Duration::from_secs(100 * 365 * DAY.as_secs());
+
+keys! {
+    struct BackfillKeys -> Backfill {
+        /// The tables to backfill, among those that the source selects.
+        tables: Vec<NamePattern> = patterns(NamePattern::parse).or_empty().default_text("all"),
+        /// An SQL condition that a row must meet, such as `sent_at IS NULL`. It does not apply to the log.
+        condition: Option<String> = filled().optional().named("where"),
+        /// The columns that give the order of the rows. The primary key follows them.
+        order_by: Vec<String> = list("list of columns", filled())
+            .or_empty()
+            .default_text("[see Order](backfill.md#order)"),
+    }
+}
+
+keys! {
+    struct ReplayKeys {
+        /// How long PostgreSQL keeps published events in its log for `tailpost replay`. tailpost keeps a second slot
+        /// this far behind.
+        keep: Duration = duration(SECOND..=LONGEST).required(),
+    }
+}
+
+keys! {
+    struct CleanupKeys -> Cleanup {
+        /// How long a row is kept, by its time column. With `0s`, no time column is needed.
+        after: Duration = duration(Duration::ZERO..=LONGEST).required(),
+        /// The column with a row's time.
+        column: Option<String> = filled().optional().default_text("[the time column](cleanup.md#the-time-column)"),
+        /// The most rows that one statement deletes.
+        batch_size: u32 = integer(1..=10_000).default(500),
+        /// The most rows that are deleted in a second.
+        rows_per_second: u32 = integer(1..=1_000_000).default(5_000),
+        /// With `true`, a PostgreSQL table that is partitioned by its time column loses
+        /// [whole partitions](cleanup.md#partitions) instead of rows.
+        drop_partitions: bool = boolean().default(false),
+        /// With `true`, rows from before the first start are deleted too, although tailpost did not publish them.
+        delete_unpublished: bool = boolean().default(false),
+    }
+}
+
+/// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
+pub(super) fn backfill() -> ValueType<()> {
+    let whole = boolean().then(|reader, field, is_wanted| match is_wanted {
+        true => Ok(Backfill::default()),
+        false => Err(reader.refuse(field, "expected `true` or a mapping: for no backfill, remove `start`")),
+    });
+    let either = whole.or(mapping(BackfillKeys::section().build()), is_mapping);
+    either.then(|reader, field, backfill| {
+        reader.facts.backfill = Some((field.at.clone(), backfill));
+        Ok(())
+    })
+}
+
+pub(super) fn replay() -> ValueType<Duration> {
+    mapping(ReplayKeys::section().then(|_, _, keys| keys.keep.value))
+}
+
+pub(super) fn cleanup() -> ValueType<Cleanup> {
+    mapping(CleanupKeys::section().build())
+}
+
+/// Takes the recorded backfill, and checks it against the source.
+pub(super) fn take_backfill(reader: &mut FileReader<'_>, source: &SourceConfig) -> Read<Option<Backfill>> {
+    let Some((at, backfill)) = reader.facts.backfill.take() else {
+        return Ok(None);
+    };
+    if source.selects_tables() || source.selects_outbox_tables() {
+        return Ok(Some(backfill));
+    }
+    let message =
+        "a backfill reads tables, and the source selects only messages: remove `start`, or add `outbox.tables`";
+    Err(reader.refuse(&at, message))
+}
+
+/// Passes `replay.keep` to the source.
+pub(super) fn apply_replay(
+    reader: &mut FileReader<'_>,
+    replay: KeyValue<Option<Duration>>,
+    source: &mut SourceConfig,
+) -> Read<()> {
+    let (Some(keep), Some(at)) = (replay.value?, replay.at()) else {
+        return Ok(());
+    };
+    match source {
+        SourceConfig::Postgres(postgres) if postgres.replay_slot().len() > Postgres::LONGEST_SLOT => {
+            let message = format!(
+                "the second slot `{}` would have more than {} characters: choose a shorter `slot`",
+                postgres.replay_slot(),
+                Postgres::LONGEST_SLOT
+            );
+            Err(reader.refuse(at, message))
+        }
+        SourceConfig::Postgres(postgres) => {
+            postgres.replay_keep = Some(keep);
+            Ok(())
+        }
+        SourceConfig::Mysql(_) => Err(reader.refuse(
+            at,
+            "has no effect: MySQL and MariaDB keep their binlog for binlog_expire_logs_seconds, and `tailpost replay` \
+             reads it; remove this key",
+        )),
+    }
+}
+
+/// Checks the clean-up against the source and the backfill.
+pub(super) fn check_cleanup(
+    reader: &mut FileReader<'_>,
+    cleanup: KeyValue<Option<Cleanup>>,
+    source: &SourceConfig,
+    backfill: Option<&Backfill>,
+) -> Read<Option<Cleanup>> {
+    let at = cleanup.at().cloned();
+    let (Some(cleanup), Some(at)) = (cleanup.value?, at) else {
+        return Ok(None);
+    };
+    let message = if !source.selects_outbox_tables() {
+        "has no effect, because the source has no `outbox.tables`: remove it"
+    } else if cleanup.drop_partitions && matches!(source, SourceConfig::Mysql(_)) {
+        "`drop_partitions` needs PostgreSQL, because MySQL and MariaDB make writers wait for a DROP PARTITION: remove it"
+    } else if backfill.is_some_and(Backfill::is_limited) && !cleanup.delete_unpublished {
+        "the clean-up would delete the rows that `start.backfill` leaves out: set `delete_unpublished: true`, or \
+         backfill all rows"
+    } else {
+        return Ok(Some(cleanup));
+    };
+    Err(reader.refuse(&at, message))
+}

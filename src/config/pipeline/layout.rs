@@ -1,0 +1,68 @@
+//! The outbox tables of libraries that tailpost can read in place of the library's own delivery.
+
+/// The library that made an outbox table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TableLayout {
+    MassTransit,
+    NServiceBus,
+    Cap,
+    Wolverine,
+    Eventuate,
+    SpringModulith,
+    Namastack,
+}
+
+impl TableLayout {
+    /// Each layout with its name in a pipeline file.
+    pub const NAMED: [(&str, Self); 7] = [
+        ("masstransit", Self::MassTransit),
+        ("nservicebus", Self::NServiceBus),
+        ("cap", Self::Cap),
+        ("wolverine", Self::Wolverine),
+        ("eventuate", Self::Eventuate),
+        ("spring_modulith", Self::SpringModulith),
+        ("namastack", Self::Namastack),
+    ];
+
+    /// The field of an unpacked event that holds the library's headers, as a JSON object.
+    pub const HEADERS: &str = "headers";
+
+    pub fn name(self) -> &'static str {
+        let named = Self::NAMED.iter().find(|(_, layout)| *layout == self);
+        named.map_or("", |(name, _)| name)
+    }
+
+    /// The columns without which a row cannot be read.
+    pub fn columns(self) -> &'static [&'static str] {
+        match self {
+            Self::MassTransit => &["MessageId", "Body", "OutboxId"],
+            Self::NServiceBus => &["Operations"],
+            Self::Cap => &["Id", "Name", "Content"],
+            Self::Wolverine => &["id", "destination", "body"],
+            Self::Eventuate => &["id", "destination", "headers", "payload"],
+            Self::SpringModulith => &["id", "listener_id", "event_type", "serialized_event"],
+            Self::Namastack => &["id", "handler_id", "record_key", "record_type", "payload"],
+        }
+    }
+
+    /// The column that tells a row's age; `None` if the library writes no time.
+    pub fn time_column(self) -> Option<&'static str> {
+        match self {
+            Self::MassTransit => Some("SentTime"),
+            Self::Cap => Some("Added"),
+            Self::Eventuate => Some("creation_time"),
+            Self::SpringModulith => Some("publication_date"),
+            Self::Namastack => Some("created_at"),
+            Self::NServiceBus | Self::Wolverine => None,
+        }
+    }
+}
+
+/// Whether two names mean the same column of a library's table. Naming conventions change the case and add underscores.
+pub fn is_same_column(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        let letters = name.bytes().filter(|byte| *byte != b'_');
+        letters.map(|byte| byte.to_ascii_lowercase())
+    }
+    letters(one).eq(letters(other))
+}

@@ -1,0 +1,37 @@
+//! The settings for events that are not new: the backfill of older rows, and the clean-up of delivered rows.
+
+use std::time::Duration;
+
+use crate::config::pattern::NamePattern;
+
+/// Publishes the rows that the selected tables have at the first start.
+#[derive(Debug, Clone, Default)]
+pub struct Backfill {
+    /// The tables to read; empty means all that the source selects.
+    pub tables: Vec<NamePattern>,
+    /// An SQL condition that a row must meet.
+    pub condition: Option<String>,
+    /// The columns that give the order of the rows, before the primary key; empty to let tailpost choose.
+    pub order_by: Vec<String>,
+}
+
+impl Backfill {
+    /// Whether the backfill may leave rows out.
+    pub fn is_limited(&self) -> bool {
+        !self.tables.is_empty() || self.condition.is_some()
+    }
+}
+
+/// Deletes delivered rows from the outbox tables.
+#[derive(Debug, Clone)]
+pub struct Cleanup {
+    /// How long a row is kept.
+    pub after: Duration,
+    /// The column with a row's time; `None` for the time column of the table's outbox processor.
+    pub column: Option<String>,
+    pub batch_size: u32,
+    pub rows_per_second: u32,
+    pub drop_partitions: bool,
+    /// Whether rows from before the first start may be deleted although they were not published.
+    pub delete_unpublished: bool,
+}

@@ -1,0 +1,91 @@
+//! The rows that the log inserts after a backfill's position. Their number has no bound, so SQLite keeps them in a
+//! temporary file once they exceed its cache.
+
+use rusqlite::Connection;
+use sha2::{Digest, Sha256};
+
+use crate::model::batch::LogBatch;
+use crate::model::event::{Change, Operation, RowChange};
+use crate::model::position::RowIdentity;
+use crate::model::row::{NameCase, Value};
+use crate::sources::stored::{StoredTable, TableError};
+
+#[derive(Debug)]
+pub(super) struct InsertedRows {
+    database: Connection,
+    is_empty: bool,
+}
+
+impl InsertedRows {
+    pub(super) fn new() -> Result<Self, TableError> {
+        let database = Connection::open("")?;
+        // Nothing has to survive, so one transaction stays open and has no journal.
+        database.execute_batch(
+            "PRAGMA journal_mode = OFF; PRAGMA cache_size = -8192; \
+             CREATE TABLE inserted (identity BLOB PRIMARY KEY) WITHOUT ROWID; BEGIN",
+        )?;
+        Ok(Self {
+            database,
+            is_empty: true,
+        })
+    }
+
+    /// Notes the rows that a batch inserts into these tables.
+    pub(super) fn note(&mut self, batch: &LogBatch, tables: &[&StoredTable]) -> Result<(), TableError> {
+        let mut insert = self
+            .database
+            .prepare_cached("INSERT OR IGNORE INTO inserted VALUES (?1)")?;
+        for event in &batch.events {
+            if let Change::Row(change) = event.change.salvaged()
+                && let Some(identity) = inserted_identity(change, tables)
+            {
+                insert.execute([identity.0.to_be_bytes()])?;
+                self.is_empty = false;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has(&self, identity: RowIdentity) -> Result<bool, TableError> {
+        if self.is_empty {
+            return Ok(false);
+        }
+        let mut find = self
+            .database
+            .prepare_cached("SELECT 1 FROM inserted WHERE identity = ?1")?;
+        Ok(find.exists([identity.0.to_be_bytes()])?)
+    }
+}
+
+/// `None` unless the change inserts a row into one of the tables, and the log has the row's key.
+fn inserted_identity(change: &RowChange, tables: &[&StoredTable]) -> Option<RowIdentity> {
+    let row = change
+        .after
+        .as_ref()
+        .filter(|_| change.operation == Operation::Insert)?;
+    let logged = format!("{}.{}", change.table.schema, change.table.name);
+    let is_logged = |name: &str| match change.table.name_case {
+        NameCase::Sensitive => name == logged,
+        NameCase::Insensitive => name.to_lowercase() == logged.to_lowercase(),
+    };
+    let mut tables = tables.iter();
+    let table = tables.find(|table| is_logged(&table.name) || table.partitions.iter().any(|name| is_logged(name)))?;
+    let key = table.key.iter().map(|at| {
+        let logged_at = change.table.column_index(&table.table.columns[*at].name)?;
+        row.values.get(logged_at)
+    });
+    Some(identity(table, key.collect::<Option<Vec<_>>>()?))
+}
+
+/// The identity of the row with this primary key. Event ids are derived from it, so it must never change.
+pub(super) fn identity<'a>(table: &StoredTable, key: impl IntoIterator<Item = &'a Value>) -> RowIdentity {
+    let mut hash = Sha256::new_with_prefix(table.name.as_bytes());
+    for value in key {
+        if let Value::Text(bytes) | Value::Bytes(bytes) = value {
+            hash.update((bytes.len() as u64).to_be_bytes());
+            hash.update(bytes);
+        }
+    }
+    let hash: [u8; 32] = hash.finalize().into();
+    RowIdentity(u128::from_be_bytes(std::array::from_fn(|at| hash[at])))
+}

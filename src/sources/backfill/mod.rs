@@ -1,0 +1,130 @@
+//! Publishes the rows that the selected tables had before the pipeline's first start. Then the log follows, from the
+//! position of that start.
+//!
+//! The rows come from a snapshot, which is always younger than that position: much younger after a restart. So the source
+//! streams as usual, but its batches are diverted to this module, which notes the rows that were inserted since the
+//! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. The diverted
+//! stream also holds the pipeline's lock, and it confirms nothing.
+
+mod chunks;
+mod diversion;
+mod inserted;
+mod plan;
+mod reading;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::stored::TableError;
+use super::{LogChannel, OperatorWord, SourceError, SourceOptions};
+use crate::model::batch::LogBatch;
+use crate::model::position::{BackfillPosition, Position};
+use crate::model::skip::SkipCounts;
+
+pub use diversion::Diversion;
+use diversion::Diverted;
+pub(crate) use plan::{BackfillPlan, BackfillPurpose, findings};
+
+/// A backfill that waits for one connection of the source to start streaming.
+pub(crate) struct Backfill {
+    plan: Arc<BackfillPlan>,
+    stall_timeout: Duration,
+    diverted: oneshot::Receiver<Diverted>,
+}
+
+/// How a backfill ended.
+pub(crate) struct BackfillEnd {
+    /// The pipeline's own channel; `None` if no backfill was due, so that the stream was not diverted.
+    log: Option<LogChannel>,
+    /// Whether all rows were handed over.
+    result: Result<bool, SourceError>,
+}
+
+impl Backfill {
+    /// Makes the source's next connection divert its batches if a backfill is due.
+    pub(crate) fn prepare(plan: &Arc<BackfillPlan>, options: SourceOptions, log: &mut LogChannel) -> Self {
+        let (diversion, diverted) = Diversion::new(plan.purpose.is_wanted(), options.word);
+        log.diversion = Some(diversion);
+        Self {
+            plan: Arc::clone(plan),
+            stall_timeout: options.stall_timeout,
+            diverted,
+        }
+    }
+
+    /// Runs beside the source's connection, and ends that connection when the backfill ends.
+    pub(crate) async fn run(self) -> BackfillEnd {
+        let Ok(mut diverted) = self.diverted.await else {
+            return BackfillEnd {
+                log: None,
+                result: Ok(false),
+            };
+        };
+        let stop = diverted.log.stop.clone();
+        let reading = Box::pin(read(&self.plan, &mut diverted, self.stall_timeout));
+        let result = stop.run_until_cancelled(reading).await;
+        if result.is_none() {
+            // As at any stop, the stream keeps the lock until the last checkpoint is saved.
+            diverted.log.batches.close();
+            while diverted.log.confirmed.changed().await.is_ok() {}
+        }
+        diverted.stop.cancel();
+        BackfillEnd {
+            log: Some(diverted.log),
+            result: result.unwrap_or(Ok(false)),
+        }
+    }
+}
+
+impl BackfillEnd {
+    /// Gives the pipeline's channel back. Returns true if the backfill is complete, so that the log must be read now.
+    /// `streamed` is the result of the source's connection.
+    pub(crate) fn restore(self, log: &mut LogChannel, streamed: Result<(), SourceError>) -> Result<bool, SourceError> {
+        if let Some(own) = self.log {
+            *log = own;
+        }
+        streamed.and(self.result)
+    }
+}
+
+/// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
+async fn read(plan: &BackfillPlan, diverted: &mut Diverted, stall_timeout: Duration) -> Result<bool, SourceError> {
+    match (&plan.purpose, diverted.word) {
+        (BackfillPurpose::None | BackfillPurpose::DemandEmpty, word) if diverted.is_resumed => {
+            if word != OperatorWord::AcceptGap {
+                return Err(TableError::Abandoned.into());
+            }
+            tracing::warn!(
+                rows = diverted.position.rows,
+                "a gap was accepted by the operator; the remaining rows of the backfill are not published"
+            );
+            diverted.log.view.gap_accepted();
+        }
+        _ => {
+            if !reading::rows(plan, diverted, stall_timeout).await? {
+                return Ok(false);
+            }
+        }
+    }
+    let mut end = Some(empty_batch(diverted.position.log.clone()));
+    Ok(diverted
+        .stream
+        .beside(diverted.log.batches.hand_over(&mut end))
+        .await
+        .is_some())
+}
+
+fn empty_batch(end: Position) -> LogBatch {
+    LogBatch {
+        events: Vec::new(),
+        skipped: SkipCounts::default(),
+        end,
+        more_follows: false,
+    }
+}
+
+fn position_of(backfill: &BackfillPosition) -> Position {
+    Position::Backfill(Box::new(backfill.clone()))
+}

@@ -1,0 +1,142 @@
+//! The way of a source's batches to the relay.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use super::echo::EchoFilter;
+use super::layouts::Unpacker;
+use super::read_ahead::{ReadAhead, ReadShare};
+use super::stored::TimeRange;
+use crate::config::OutboxFields;
+use crate::model::batch::LogBatch;
+use crate::model::position::Position;
+use crate::model::status::PipelineStatus;
+
+/// The part of the log that a replay sends again.
+#[derive(Debug, Clone)]
+pub(crate) struct PublishedSpan {
+    pub(crate) times: TimeRange,
+    /// The pipeline's checkpoint.
+    pub(crate) published: Position,
+}
+
+/// Sends batches to the relay. The channel is bounded: while it is full, the source stops reading from the server.
+#[derive(Debug)]
+pub struct BatchSender {
+    sender: Option<mpsc::Sender<LogBatch>>,
+    pub(super) last: Option<Position>,
+    status: Option<Arc<PipelineStatus>>,
+    echo: EchoFilter,
+    share: ReadShare,
+    /// `None` unless an outbox processor has a layout.
+    unpacker: Option<Unpacker>,
+    /// `None` unless this is a replay from the log.
+    span: Option<PublishedSpan>,
+    /// Whether the batches go to a backfill instead of the relay.
+    pub(super) is_diverted: bool,
+}
+
+impl BatchSender {
+    /// `from` is the position at which the first batch begins.
+    pub fn new(sender: mpsc::Sender<LogBatch>, from: Option<Position>) -> Self {
+        Self {
+            sender: Some(sender),
+            last: from,
+            status: None,
+            echo: EchoFilter::Off,
+            share: ReadShare::of(ReadAhead::default()),
+            unpacker: None,
+            span: None,
+            is_diverted: false,
+        }
+    }
+
+    /// Reports each batch that is sent to the pipeline's `status`.
+    pub fn reporting_to(mut self, status: Arc<PipelineStatus>) -> Self {
+        self.status = Some(status);
+        self
+    }
+
+    /// Shares the read-ahead with the other pipelines of the process.
+    pub fn sharing(mut self, read_ahead: ReadAhead) -> Self {
+        self.share = ReadShare::of(read_ahead);
+        self
+    }
+
+    /// The size of a read and of a batch during a backlog, in bytes.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.share.bytes()
+    }
+
+    /// Unpacks the rows of the tables that have a layout.
+    pub(crate) fn unpack_layouts(&mut self, fields: &OutboxFields) {
+        self.unpacker = Unpacker::new(fields);
+    }
+
+    /// Leaves out the events outside the span, without counting them.
+    pub(crate) fn keep_only(&mut self, span: Option<PublishedSpan>) {
+        self.span = span;
+    }
+
+    /// Notes the position at which the next batch begins.
+    pub(super) fn start_at(&mut self, start: &Position) {
+        if let Some(unpacker) = &mut self.unpacker {
+            unpacker.start_at(start, self.last.as_ref());
+        }
+    }
+
+    /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
+    pub(super) fn filter_echoes(&mut self, writes_to_source: bool) {
+        if writes_to_source {
+            self.echo = EchoFilter::AfterFirstBatch;
+        }
+    }
+
+    /// Waits for room in the channel and sends the batch. Cancel safe: `batch` is taken only when there is room.
+    ///
+    /// If the relay is gone, the batch is not sent. Its events will be read again from the checkpoint.
+    pub async fn hand_over(&mut self, batch: &mut Option<LogBatch>) {
+        self.hand_over_if(batch, || true).await;
+    }
+
+    /// Sends the batch once the channel has room, but only if `may` returns true at that moment.
+    pub async fn hand_over_if(&mut self, batch: &mut Option<LogBatch>, may: impl Fn() -> bool) {
+        let Some(sender) = &self.sender else { return };
+        let room = sender.reserve().await;
+        if !may() {
+            return;
+        }
+        if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
+            self.share.follow(&batch);
+            if let Some(PublishedSpan { times, published }) = &self.span {
+                let events = &mut batch.events;
+                events.retain(|event| times.contains(event.commit_time_us) && published.covers(&event.position));
+            }
+            if let Some(unpacker) = &mut self.unpacker {
+                unpacker.unpack(&mut batch);
+            }
+            self.echo.apply(&mut batch, self.last.as_ref());
+            self.last = Some(batch.end.clone());
+            // Count the batch as read first, so that the relay cannot report it as taken before that.
+            if let Some(status) = &self.status {
+                status.read(&batch);
+            }
+            room.send(batch);
+        }
+    }
+
+    /// The position after the last batch sent. A new connection resumes there, so that no event is sent twice.
+    pub fn last(&self) -> Option<&Position> {
+        self.last.as_ref()
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_none()
+    }
+
+    /// Tells the relay that no more batches will come.
+    pub fn close(&mut self) {
+        self.sender = None;
+    }
+}

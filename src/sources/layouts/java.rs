@@ -1,0 +1,67 @@
+//! The outbox rows of Eventuate Tram, Spring Modulith and Namastack Outbox.
+
+use bytes::Bytes;
+use serde_json::json;
+
+use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header, topic_of_type};
+
+/// The header from which Spring for Apache Kafka takes the class of a JSON value.
+const TYPE_HEADER: &str = "__TypeId__";
+/// The topic to which Namastack's own Kafka module sends by default.
+const NAMASTACK_TOPIC: &str = "outbox-events";
+
+/// A row of `message`, in the form in which Eventuate's CDC service sends it. `None` for a row that is already published.
+pub(super) fn eventuate(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    if row.optional("published") == Some("1") {
+        return Ok(None);
+    }
+    let (id, headers) = (row.text("id")?, row.headers("headers")?);
+    let value = json!({"payload": row.optional("payload").unwrap_or_default(), "headers": headers});
+    Ok(Some(LibraryMessage {
+        id: id.to_owned(),
+        topic: row.text("destination")?.to_owned(),
+        key: Some(header(&headers, "PARTITION_ID").unwrap_or_else(|| id.to_owned())),
+        event_type: header(&headers, "event-type"),
+        payload: value.to_string().into(),
+        headers: LibraryHeaders::new(),
+    }))
+}
+
+/// Spring Modulith and Namastack write one row for each listener of an event. Only one of them stands for tailpost.
+fn is_for_tailpost(listener: &str) -> bool {
+    listener.to_ascii_lowercase().contains("tailpost")
+}
+
+/// A row of `event_publication`. `None` for the row of another listener.
+pub(super) fn spring_modulith(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    if !is_for_tailpost(row.text("listener_id")?) {
+        return Ok(None);
+    }
+    let class = row.text("event_type")?;
+    Ok(Some(LibraryMessage {
+        id: row.text("id")?.to_owned(),
+        topic: topic_of_type(class),
+        key: None,
+        event_type: Some(class.to_owned()),
+        payload: Bytes::copy_from_slice(row.text("serialized_event")?.as_bytes()),
+        headers: LibraryHeaders::from_iter([(TYPE_HEADER.to_owned(), class.into())]),
+    }))
+}
+
+/// A row of `outbox_record`. `None` for the row of another handler.
+pub(super) fn namastack(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    if !is_for_tailpost(row.text("handler_id")?) {
+        return Ok(None);
+    }
+    let class = row.text("record_type")?;
+    let mut headers = row.headers("context")?;
+    headers.insert(TYPE_HEADER.to_owned(), class.into());
+    Ok(Some(LibraryMessage {
+        id: row.text("id")?.to_owned(),
+        topic: NAMASTACK_TOPIC.to_owned(),
+        key: row.optional("record_key").map(str::to_owned),
+        event_type: Some(class.to_owned()),
+        payload: Bytes::copy_from_slice(row.text("payload")?.as_bytes()),
+        headers,
+    }))
+}

@@ -1,0 +1,155 @@
+//! A library's row, and the message that it holds.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::{Map, Value as Json};
+
+use crate::config::TableLayout;
+use crate::config::pipeline::is_same_column;
+use crate::json;
+use crate::model::row::{Column, ColumnKind, Row, Table, Value};
+
+/// Why a row holds no message that can be sent. No text has a value from the row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum LayoutError {
+    #[error("`{0}` is missing or empty")]
+    Missing(&'static str),
+    #[error("`{0}` does not have the form that the library writes")]
+    Malformed(&'static str),
+    #[error("its message is scheduled for later, and tailpost sends every event at once")]
+    Scheduled,
+    #[error("a column cannot be read")]
+    Unreadable,
+}
+
+/// The headers of a message, each a text.
+pub(super) type LibraryHeaders = Map<String, Json>;
+
+/// A row of a library's table.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LibraryRow<'a> {
+    pub(super) table: &'a Table,
+    pub(super) row: &'a Row,
+}
+
+impl<'a> LibraryRow<'a> {
+    /// `None` if the column is missing or NULL.
+    pub(super) fn bytes(self, name: &str) -> Option<&'a Bytes> {
+        let mut columns = self.table.columns.iter();
+        match self
+            .row
+            .values
+            .get(columns.position(|column| is_same_column(&column.name, name))?)?
+        {
+            Value::Text(bytes) | Value::Bytes(bytes) => Some(bytes),
+            Value::Null | Value::Unchanged | Value::Absent => None,
+        }
+    }
+
+    /// `None` if the column is missing, NULL or empty.
+    pub(super) fn optional(self, name: &str) -> Option<&'a str> {
+        str::from_utf8(self.bytes(name)?).ok().filter(|text| !text.is_empty())
+    }
+
+    pub(super) fn text(self, name: &'static str) -> Result<&'a str, LayoutError> {
+        self.optional(name).ok_or(LayoutError::Missing(name))
+    }
+
+    /// The headers in a column with a JSON object; none if the column is NULL.
+    pub(super) fn headers(self, name: &'static str) -> Result<LibraryHeaders, LayoutError> {
+        self.optional(name).map_or(Ok(Map::new()), |text| headers(text, name))
+    }
+}
+
+/// Parses a JSON object of headers. A null is left out, and any other value becomes its text.
+pub(super) fn headers(object: &str, name: &'static str) -> Result<LibraryHeaders, LayoutError> {
+    let members: Option<LibraryHeaders> = serde_json::from_str(object).map_err(|_| LayoutError::Malformed(name))?;
+    let texts = members.into_iter().flatten().filter_map(|(name, value)| match value {
+        Json::Null => None,
+        Json::String(_) => Some((name, value)),
+        value => Some((name, value.to_string().into())),
+    });
+    Ok(texts.collect())
+}
+
+/// A header's text; `None` if the header is missing or empty.
+pub(super) fn header(headers: &LibraryHeaders, name: &str) -> Option<String> {
+    let text = headers.get(name)?.as_str()?;
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// The JSON text of an object's member, as it is written. The application's settings decide the case of the name.
+pub(super) fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+    let mut found = None;
+    let look = |written: json::Name<'a>, value| {
+        if written.text().is_some_and(|written| written.eq_ignore_ascii_case(name)) {
+            found = Some(value);
+        }
+    };
+    json::for_each_member(object, look).ok().and(found)
+}
+
+/// Makes a topic of a type's name: each character that Kafka refuses becomes a dot.
+pub(super) fn topic_of_type(name: &str) -> String {
+    name.replace(
+        |found: char| !found.is_ascii_alphanumeric() && !"._-".contains(found),
+        ".",
+    )
+}
+
+/// One message of a library.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct LibraryMessage {
+    pub(super) id: String,
+    pub(super) topic: String,
+    pub(super) key: Option<String>,
+    pub(super) event_type: Option<String>,
+    pub(super) payload: Bytes,
+    pub(super) headers: LibraryHeaders,
+}
+
+/// The table of the unpacked events. Its columns have the names that an outbox processor reads by default.
+pub(super) fn unpacked_table(table: &Table) -> Arc<Table> {
+    let column = |name: &str| Column {
+        name: name.to_owned(),
+        kind: if name == TableLayout::HEADERS {
+            ColumnKind::Json
+        } else {
+            ColumnKind::Text
+        },
+        key: false,
+    };
+    let names = [
+        "id",
+        "topic",
+        "aggregate_id",
+        "event_type",
+        "payload",
+        TableLayout::HEADERS,
+    ];
+    Arc::new(Table {
+        columns: names.map(column).into(),
+        keyed: false,
+        ..table.clone()
+    })
+}
+
+impl LibraryMessage {
+    /// The message as a row of [`unpacked_table`].
+    pub(super) fn into_row(self) -> Row {
+        let text = |text: String| Value::Text(text.into());
+        let values = vec![
+            text(self.id),
+            text(self.topic),
+            self.key.map_or(Value::Null, text),
+            self.event_type.map_or(Value::Null, text),
+            match str::from_utf8(&self.payload) {
+                Ok(_) => Value::Text(self.payload),
+                Err(_) => Value::Bytes(self.payload),
+            },
+            text(Json::Object(self.headers).to_string()),
+        ];
+        Row { values }
+    }
+}

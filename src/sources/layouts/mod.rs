@@ -1,0 +1,161 @@
+//! Unpacks the rows of a library's outbox table into ordinary outbox events, so that all processors see the same fields.
+//!
+//! A row can hold several messages. Each becomes an event, and a position can lie between two of them.
+
+mod dotnet;
+mod java;
+mod message;
+mod wolverine;
+
+use std::sync::Arc;
+
+use crate::config::{OutboxFields, TableLayout};
+use crate::model::batch::LogBatch;
+use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selection};
+use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
+use crate::model::row::Table;
+use crate::model::skip::SkipReason;
+
+use message::{LayoutError, LibraryMessage, LibraryRow, unpacked_table};
+
+/// A table's layout, and the table of its unpacked events.
+type KnownLayout = (TableLayout, Arc<Table>);
+
+/// Rewrites the batches of a source whose outbox processors have a `layout`.
+#[derive(Debug)]
+pub(super) struct Unpacker {
+    fields: OutboxFields,
+    /// The last table that was seen, with its layout.
+    known: Option<(Arc<Table>, Option<KnownLayout>)>,
+    /// The position at which the next batch begins; `None` before the stream has started.
+    begin: Option<Position>,
+    /// The row at which the session resumes, until the source delivers that row again.
+    resumed: Option<InRowPosition>,
+}
+
+impl Unpacker {
+    /// `None` if no outbox processor has a layout.
+    pub(super) fn new(fields: &OutboxFields) -> Option<Self> {
+        fields.has_layouts().then(|| Self {
+            fields: fields.clone(),
+            known: None,
+            begin: None,
+            resumed: None,
+        })
+    }
+
+    /// Notes where a stream starts. `from` is the position that it was asked to resume at.
+    pub(super) fn start_at(&mut self, start: &Position, from: Option<&Position>) {
+        self.begin = Some(start.clone());
+        self.resumed = match from {
+            Some(Position::InRow(inside)) => Some(InRowPosition::clone(inside)),
+            _ => None,
+        };
+    }
+
+    pub(super) fn unpack(&mut self, batch: &mut LogBatch) {
+        let begin = self.begin.replace(batch.end.clone());
+        let mut previous: Option<EventPosition> = None;
+        for event in std::mem::take(&mut batch.events) {
+            let at = event.position.clone();
+            let before = || match &previous {
+                Some(previous) => Some(batch.end.after(previous)),
+                None => begin.clone(),
+            };
+            let resumed = self.resumed.take().filter(|resumed| resumed.row == at.to_string());
+            match self.events_of(event, before) {
+                events if events.is_empty() => batch.skipped.add(SkipReason::Filtered, 1),
+                events => {
+                    let done = resumed.map_or(0, |resumed| resumed.parts as usize);
+                    batch.events.extend(events.into_iter().skip(done));
+                }
+            }
+            previous = Some(at);
+        }
+        // Until the row comes, the checkpoint must remember which of its messages are done.
+        if let Some(resumed) = &mut self.resumed {
+            resumed.before = batch.end.clone();
+            batch.end = Position::InRow(Box::new(resumed.clone()));
+        }
+    }
+
+    /// The events of one row; empty if the row is not meant for tailpost. `before` gives the position before the row.
+    fn events_of(&mut self, mut event: ChangeEvent, before: impl FnOnce() -> Option<Position>) -> Vec<ChangeEvent> {
+        let (layout, table, messages) = match event.change.salvaged() {
+            Change::Row(change) if event.selection == Selection::Outbox && change.operation == Operation::Insert => {
+                let (Some((layout, table)), Some(row)) = (self.layout_of(&change.table), &change.after) else {
+                    return vec![event];
+                };
+                let row = LibraryRow {
+                    table: &change.table,
+                    row,
+                };
+                let is_readable = !matches!(event.change, Change::Unreadable(_));
+                (
+                    layout,
+                    table,
+                    if is_readable {
+                        messages_of(layout, row)
+                    } else {
+                        Err(LayoutError::Unreadable)
+                    },
+                )
+            }
+            _ => return vec![event],
+        };
+        let messages = match messages {
+            Ok(messages) => messages,
+            Err(error) => {
+                let reason = format!("the row does not fit `layout: {}`: {error}", layout.name());
+                event.change = event.change.with_flaw(Flaw { columns: None, reason });
+                return vec![event];
+            }
+        };
+        let (count, before) = (messages.len(), (messages.len() > 1).then(before).flatten());
+        let events = messages.into_iter().zip(1..).map(|(message, number)| ChangeEvent {
+            position: match &before {
+                Some(before) if (number as usize) < count => EventPosition::Part(Arc::new(RowPart {
+                    row: event.position.clone(),
+                    before: before.clone(),
+                    number,
+                })),
+                _ => event.position.clone(),
+            },
+            commit_time_us: event.commit_time_us,
+            selection: Selection::Outbox,
+            change: Change::Row(RowChange {
+                operation: Operation::Insert,
+                table: Arc::clone(&table),
+                before: None,
+                after: Some(message.into_row()),
+            }),
+            replicated_from: event.replicated_from.clone(),
+        });
+        events.collect()
+    }
+
+    fn layout_of(&mut self, table: &Arc<Table>) -> Option<KnownLayout> {
+        let known = self.known.take().filter(|(known, _)| Arc::ptr_eq(known, table));
+        let (_, layout) = self.known.insert(known.unwrap_or_else(|| {
+            let layout = self.fields.of_table(table).layout;
+            (Arc::clone(table), layout.map(|layout| (layout, unpacked_table(table))))
+        }));
+        layout.clone()
+    }
+}
+
+fn messages_of(layout: TableLayout, row: LibraryRow<'_>) -> Result<Vec<LibraryMessage>, LayoutError> {
+    let message = match layout {
+        TableLayout::NServiceBus => return dotnet::nservicebus(row),
+        TableLayout::MassTransit => dotnet::masstransit(row)?,
+        TableLayout::Cap => Some(dotnet::cap(row)?),
+        TableLayout::Wolverine => wolverine::message(row)?,
+        TableLayout::Eventuate => java::eventuate(row)?,
+        TableLayout::SpringModulith => java::spring_modulith(row)?,
+        TableLayout::Namastack => java::namastack(row)?,
+    };
+    Ok(Vec::from_iter(message))
+}
+
+#[cfg(test)]
+mod tests;

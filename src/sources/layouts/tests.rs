@@ -1,0 +1,109 @@
+use bytes::{BufMut, Bytes};
+use proptest::prelude::*;
+
+use super::*;
+use crate::model::row::{Column, ColumnKind, NameCase, Row, Value};
+
+/// The names and values of a row's columns.
+type Cells<'a> = [(&'a str, &'a [u8])];
+
+/// The messages in a row with these cells.
+fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage>, LayoutError> {
+    let columns = cells.iter().map(|(name, _)| Column {
+        name: (*name).to_owned(),
+        kind: ColumnKind::Text,
+        key: false,
+    });
+    let table = Table {
+        database: "d".to_owned(),
+        schema: "s".to_owned(),
+        name: "t".to_owned(),
+        columns: columns.collect(),
+        keyed: false,
+        name_case: NameCase::Sensitive,
+    };
+    let values = cells
+        .iter()
+        .map(|(_, bytes)| Value::Text(Bytes::copy_from_slice(bytes)));
+    let row = Row {
+        values: values.collect(),
+    };
+    messages_of(
+        layout,
+        LibraryRow {
+            table: &table,
+            row: &row,
+        },
+    )
+}
+
+#[test]
+fn rows_that_another_delivery_owns_give_no_message() {
+    let cases: [(TableLayout, &Cells<'_>); 6] = [
+        (TableLayout::MassTransit, &[("inbox_message_id", b"1"), ("body", b"{}")]),
+        (TableLayout::Wolverine, &[("destination", b"rabbitmq://queue/a")]),
+        (TableLayout::Eventuate, &[("published", b"1")]),
+        (
+            TableLayout::SpringModulith,
+            &[("LISTENER_ID", b"shop.Inventory.on(shop.Placed)")],
+        ),
+        (TableLayout::Namastack, &[("handler_id", b"shop.Mailer#handle")]),
+        (
+            TableLayout::NServiceBus,
+            &[(
+                "Operations",
+                br#"[{"MessageId":"1","Headers":{},"Options":{"Destination":"Billing"}}]"#,
+            )],
+        ),
+    ];
+    for (layout, cells) in cases {
+        assert_eq!(unpacked(layout, cells), Ok(Vec::new()), "{layout:?}");
+    }
+}
+
+#[test]
+fn a_scheduled_message_is_not_sent_early() {
+    let cells: [(&str, &[u8]); 2] = [("outbox_id", b"1"), ("enqueue_time", b"2030-01-01")];
+    assert_eq!(unpacked(TableLayout::MassTransit, &cells), Err(LayoutError::Scheduled));
+}
+
+#[test]
+fn the_payload_keeps_its_bytes_whatever_the_case_of_its_member() {
+    let content = br#"{"headers":{"a":null,"b":1},"value":{ "z": 1.10, "a": "\u00e9" }}"#;
+    let message = &unpacked(TableLayout::Cap, &[("Id", b"1"), ("Name", b"t"), ("Content", content)]).unwrap()[0];
+    assert_eq!(&message.payload[..], br#"{ "z": 1.10, "a": "\u00e9" }"#);
+    assert_eq!(serde_json::json!(message.headers), serde_json::json!({"b": "1"}));
+}
+
+proptest! {
+    #[test]
+    fn an_envelope_is_read_whole_or_not_at_all(value in "\\PC{0,200}", data: Vec<u8>, cut: prop::sample::Index) {
+        let mut body = vec![0; 8];
+        body.put_u32_le(1);
+        body.put_slice(b"\x01k");
+        match value.len() {
+            short @ 0..128 => body.put_u8(short as u8),
+            long => body.put_slice(&[long as u8 | 0x80, (long >> 7) as u8]),
+        }
+        body.put_slice(value.as_bytes());
+        body.put_u32_le(data.len() as u32);
+        body.put_slice(&data);
+        let body = Bytes::from(body);
+        let (headers, payload) = wolverine::envelope(body.clone()).unwrap();
+        prop_assert_eq!((headers["k"].as_str(), &payload[..]), (Some(value.as_str()), &data[..]));
+        prop_assert_eq!(wolverine::envelope(body.slice(..cut.index(body.len()))), None);
+    }
+
+    #[test]
+    fn any_cells_give_messages_or_an_error(bytes: Vec<u8>, text in "[\\[\\]{}\":,a-z0-9]{0,40}") {
+        for (_, layout) in TableLayout::NAMED {
+            for cell in [&bytes[..], text.as_bytes()] {
+                let fixed: [(&str, &[u8]); 3] =
+                    [("destination", b"kafka://topic/t"), ("listener_id", b"tailpost"), ("handler_id", b"tailpost")];
+                let others = layout.columns().iter().map(|name| (*name, cell));
+                let cells: Vec<_> = fixed.into_iter().chain(others).collect();
+                prop_assert!(unpacked(layout, &cells).map_or(true, |messages| messages.len() <= 1));
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The outbox rows of Wolverine. The column `body` holds a whole envelope, as .NET's `BinaryWriter` writes it: eight
+//! bytes of time, the number of headers, each header's name and value, and the message.
+
+use bytes::{Buf, Bytes};
+
+use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header};
+
+const KAFKA: &str = "kafka://";
+/// The stored headers that Wolverine's Kafka transport does not send.
+const ROUTING_HEADERS: [&str; 6] = [
+    "destination",
+    "topic-name",
+    "partition-key",
+    "group-id",
+    "deduplication-id",
+    "keep-until",
+];
+
+/// A row of `wolverine_outgoing_envelopes`. `None` for a message to another transport than Kafka.
+pub(super) fn message(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    let Some(endpoint) = row.text("destination")?.strip_prefix(KAFKA) else {
+        return Ok(None);
+    };
+    let body = row.bytes("body").ok_or(LayoutError::Missing("body"))?;
+    let (mut headers, payload) = envelope(body.clone()).ok_or(LayoutError::Malformed("body"))?;
+    let id = header(&headers, "id").map_or_else(|| row.text("id").map(str::to_owned), Ok)?;
+    let of_endpoint = || {
+        endpoint
+            .trim_end_matches('/')
+            .rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let topic = header(&headers, "topic-name").unwrap_or_else(of_endpoint);
+    let key = header(&headers, "partition-key").unwrap_or_else(|| id.clone());
+    headers.retain(|name, _| !ROUTING_HEADERS.contains(&name.as_str()));
+    Ok(Some(LibraryMessage {
+        id,
+        topic,
+        key: Some(key),
+        event_type: header(&headers, "message-type"),
+        payload,
+        headers,
+    }))
+}
+
+/// The headers and the message; `None` if the bytes are not an envelope.
+pub(super) fn envelope(mut rest: Bytes) -> Option<(LibraryHeaders, Bytes)> {
+    rest.try_get_u64_le().ok()?;
+    let mut headers = LibraryHeaders::new();
+    for _ in 0..rest.try_get_u32_le().ok()? {
+        headers.insert(string(&mut rest)?, string(&mut rest)?.into());
+    }
+    let length = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;
+    (length == rest.len()).then_some((headers, rest))
+}
+
+/// Reads UTF-8 text after its length. The length has seven bits in each byte, the lowest first.
+fn string(rest: &mut Bytes) -> Option<String> {
+    let mut length = 0_u64;
+    for shift in [0, 7, 14, 21, 28] {
+        let byte = rest.try_get_u8().ok()?;
+        length |= u64::from(byte & 0x7F) << shift;
+        if byte < 0x80 {
+            let length = usize::try_from(length).ok().filter(|length| *length <= rest.len())?;
+            return String::from_utf8(rest.split_to(length).into()).ok();
+        }
+    }
+    None
+}

@@ -1,0 +1,256 @@
+//! Reads and deletes the rows of the selected tables.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::client::MysqlClient;
+use super::coverage::{self, ListedTable};
+use super::endpoint::MysqlEndpoint;
+use super::error::MysqlError;
+use super::schema::{Presence, SchemaConnection, quoted_table};
+use super::server::{LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote};
+use crate::config;
+use crate::model::event::Selection;
+use crate::model::gtid::MariadbGtids;
+use crate::model::position::{BinlogPlace, DescribedColumn, MysqlBase, Position};
+use crate::model::row::{Column, ColumnKind, Table};
+use crate::sources::SourceError;
+use crate::sources::select::Selector;
+use crate::sources::stored::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
+
+const READ: &str = "read a table's rows";
+const COMMIT_POLL: Duration = Duration::from_millis(50);
+/// The error codes ER_LOCK_WAIT_TIMEOUT and ER_LOCK_DEADLOCK.
+const GAVE_WAY: [u16; 2] = [1205, 1213];
+
+/// Values get the same text as in the binlog. READ COMMITTED keeps a DELETE from locking the gaps between rows, into which
+/// the application inserts.
+const SETTINGS: [&str; 3] = [
+    "SET NAMES utf8mb4",
+    "SET SESSION time_zone = '+00:00', sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 1, \
+     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */",
+    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+];
+
+pub(in crate::sources) struct MysqlTables {
+    client: MysqlClient,
+    endpoint: MysqlEndpoint,
+    facts: MysqlFacts,
+    selector: Selector,
+}
+
+impl MysqlTables {
+    pub(in crate::sources) async fn connect(config: &config::Mysql) -> Result<Self, MysqlError> {
+        let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+        let facts = MysqlFacts::ask(&mut client).await?;
+        for statement in SETTINGS {
+            client
+                .query("prepare the connection for reading rows", statement)
+                .await?;
+        }
+        Ok(Self {
+            selector: Selector::of_mysql(config).with_name_case(facts.variables.name_case()),
+            client,
+            endpoint,
+            facts,
+        })
+    }
+
+    pub(in crate::sources) fn is_primary(&self) -> bool {
+        self.facts.variables.takes_writes()
+    }
+
+    pub(in crate::sources) fn has_gtids(&self) -> bool {
+        self.facts.gtids != LogGtids::Off
+    }
+
+    pub(in crate::sources) async fn close(self) {
+        self.client.close().await;
+    }
+
+    pub(in crate::sources) async fn tables(&mut self) -> Result<Vec<StoredTable>, MysqlError> {
+        let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
+        let mut tables = Vec::new();
+        for listed in coverage::list_until_steady(&mut self.client, &self.selector).await? {
+            let Some(selection) = listed.selection.filter(|_| !has_engine(&listed, "BLACKHOLE")) else {
+                continue;
+            };
+            match catalog.table(&listed.full_name()).await? {
+                Presence::There(present) => {
+                    tables.push(self.describe(&listed, selection, &present.table.columns).await?)
+                }
+                Presence::Gone => {}
+                Presence::Hidden => {
+                    return Err(MysqlError::ColumnsHidden {
+                        table: listed.full_name(),
+                    });
+                }
+            }
+        }
+        catalog.close().await;
+        Ok(tables)
+    }
+
+    async fn describe(
+        &mut self,
+        listed: &ListedTable,
+        selection: Selection,
+        described: &[DescribedColumn],
+    ) -> Result<StoredTable, MysqlError> {
+        let (columns, stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(column).unzip();
+        let statement = format!(
+            "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} \
+             AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
+            quote(&listed.schema),
+            quote(&listed.name)
+        );
+        let order = self.client.query("read a table's primary key", &statement).await?;
+        let order: Vec<String> = order.into_iter().flatten().flatten().collect();
+        let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
+        key.sort_by_key(|at| order.iter().position(|name| *name == columns[*at].name));
+        let obstacle = "its storage engine has no snapshots; run ALTER TABLE ... ENGINE = InnoDB";
+        Ok(StoredTable {
+            dialect: Dialect::Mysql,
+            name: listed.full_name().into(),
+            quoted: quoted_table(&listed.full_name()),
+            partitions: Vec::new(),
+            selection,
+            table: Arc::new(Table {
+                database: listed.schema.clone(),
+                schema: listed.schema.clone(),
+                name: listed.name.clone(),
+                keyed: !key.is_empty(),
+                name_case: self.selector.name_case(),
+                columns,
+            }),
+            columns: stored,
+            key,
+            published: None,
+            obstacle: (!has_engine(listed, "InnoDB")).then(|| obstacle.to_owned()),
+        })
+    }
+
+    pub(in crate::sources) async fn begin_snapshot(&mut self, since: Option<&Position>) -> Result<(), SourceError> {
+        let since = match since {
+            Some(Position::Mysql(position)) => Some(&position.base),
+            _ => None,
+        };
+        loop {
+            for statement in [
+                "ROLLBACK",
+                "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+                "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
+                "SAVEPOINT unlocked",
+            ] {
+                self.client.query(READ, statement).await?;
+            }
+            match since {
+                // MySQL adds a transaction to `gtid_executed` only when it is visible.
+                None | Some(MysqlBase::Gtids(_)) => return Ok(()),
+                Some(MysqlBase::Mariadb(gtids)) if self.snapshot_has(gtids).await? => return Ok(()),
+                Some(MysqlBase::Mariadb(_)) => sleep(COMMIT_POLL).await,
+                Some(MysqlBase::File(_)) => return Err(TableError::NoGtids.into()),
+            }
+        }
+    }
+
+    /// Whether MariaDB's current snapshot has all transactions up to these GTIDs.
+    async fn snapshot_has(&mut self, wanted: &MariadbGtids) -> Result<bool, MysqlError> {
+        let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
+        let place = BinlogPlace {
+            file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
+            pos: status.parse("binlog_snapshot_position", "a number")?,
+        };
+        let found = gtids_at(&mut self.client, &place).await?.unwrap_or_default();
+        let mut wanted = wanted.iter();
+        Ok(wanted.all(|gtid| {
+            found
+                .get(gtid.domain)
+                .is_some_and(|last| last.sequence >= gtid.sequence)
+        }))
+    }
+
+    /// The server itself refuses to read a rewritten table in an older snapshot.
+    pub(in crate::sources) async fn release(&mut self) -> Result<(), MysqlError> {
+        self.client
+            .query(READ, "ROLLBACK TO SAVEPOINT unlocked")
+            .await
+            .map(drop)
+    }
+
+    pub(in crate::sources) async fn log_end(&mut self) -> Result<LogEnd, MysqlError> {
+        self.facts.files = binlog_files(&mut self.client).await?;
+        Ok(LogEnd::Binlog {
+            server: self.facts.identity.clone(),
+            place: self.facts.end().log_place(),
+        })
+    }
+
+    pub(in crate::sources) async fn each_row(
+        &mut self,
+        statement: &str,
+        take: &mut (dyn FnMut(Cells) + Send),
+    ) -> Result<(), MysqlError> {
+        self.client.each_row(READ, statement, take).await
+    }
+
+    pub(in crate::sources) async fn delete(&mut self, statement: &str) -> Result<Option<u64>, MysqlError> {
+        const ACTION: &str = "delete delivered rows";
+        match self.client.query(ACTION, statement).await {
+            Err(MysqlError::Server { source, .. }) if GAVE_WAY.contains(&source.code) => return Ok(None),
+            deleted => deleted?,
+        };
+        let count = self.client.query(ACTION, "SELECT ROW_COUNT()").await?;
+        super::server::cell(&count, 0, "ROW_COUNT()", "a number").map(Some)
+    }
+}
+
+fn has_engine(table: &ListedTable, name: &str) -> bool {
+    table
+        .engine
+        .as_ref()
+        .is_some_and(|engine| engine.eq_ignore_ascii_case(name))
+}
+
+/// Describes a column with the kind that the binlog's decoder gives it.
+fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
+    let quoted = format!("`{}`", described.name.replace('`', "``"));
+    let type_name = described.column_type.split(['(', ' ']).next().unwrap_or_default();
+    let (kind, usable_as) = match type_name {
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "year" => (ColumnKind::Integer, ColumnUse::Order),
+        "bit" => (ColumnKind::Binary, ColumnUse::Nothing),
+        "decimal" => (ColumnKind::Numeric, ColumnUse::Order),
+        "float" | "double" => (ColumnKind::Float, ColumnUse::Nothing),
+        "json" => (ColumnKind::Json, ColumnUse::Nothing),
+        "uuid" => (ColumnKind::Uuid, ColumnUse::Order),
+        "date" | "datetime" | "timestamp" => (ColumnKind::Text, ColumnUse::Time),
+        "time" | "inet4" | "inet6" => (ColumnKind::Text, ColumnUse::Order),
+        // These sort by their number, and compare by their text.
+        "enum" | "set" => (ColumnKind::Text, ColumnUse::Nothing),
+        _ if described.charset.is_some() => (ColumnKind::Text, ColumnUse::Order),
+        _ => (ColumnKind::Binary, ColumnUse::Order),
+    };
+    // The binlog has no leading zeros.
+    let selected = match described.column_type.ends_with("zerofill") && type_name != "float" {
+        true => format!("{quoted} + 0"),
+        false => quoted.clone(),
+    };
+    let column = Column {
+        name: described.name.clone(),
+        kind,
+        key: described.key,
+    };
+    let stored = StoredColumn {
+        quoted,
+        selected,
+        usable_as,
+    };
+    (column, stored)
+}
+
+/// Quotes a text for a connection with [`SETTINGS`]. Unlike a converted text, a literal takes the column's collation.
+pub(in crate::sources) fn quote_escaped(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}

@@ -1,0 +1,175 @@
+//! Reads and deletes the rows of the selected tables. Every setting is local to a transaction, because a pooler may lend
+//! the session to other clients.
+
+mod catalog;
+mod partitions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_postgres::error::SqlState;
+
+use super::choice::{ReachedServer, ServerChoice};
+use super::client::TEXT_SETTINGS;
+use super::control::{Control, first, lsn};
+use super::error::PostgresError;
+use super::login::{SettingScope, no_timeouts};
+use super::starter::Starter;
+use crate::config;
+use crate::sources::SourceError;
+use crate::sources::stored::{Cells, LogEnd, StoredTable, TableError};
+
+const READ: &str = "read a table's rows";
+const COMMIT_POLL: Duration = Duration::from_millis(50);
+/// How long the wait for open transactions may take before a warning is logged.
+const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Counts the signs that a table was replaced or rewritten since the snapshot began. A rewritten table looks empty in an
+/// older snapshot. `pg_class` shows the snapshot's state, and the functions show the present state.
+const REWRITTEN: &str = "
+WITH RECURSIVE family(oid) AS (
+    SELECT $1::text::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = family.oid)
+SELECT count(*) FROM family LEFT JOIN pg_class c USING (oid)
+WHERE c.oid IS NULL OR c.relkind = 'r' AND c.relfilenode IS DISTINCT FROM pg_relation_filenode(c.oid)";
+
+pub(in crate::sources) struct PostgresTables {
+    control: Control,
+    starter: Starter,
+    database: String,
+    is_standby: bool,
+    is_in_snapshot: bool,
+}
+
+impl PostgresTables {
+    pub(in crate::sources) async fn connect(config: &config::Postgres) -> Result<Self, PostgresError> {
+        let config = Arc::new(config.clone());
+        let (reached, _) = ServerChoice::new(&config)?.next().await?;
+        let ReachedServer {
+            starter,
+            control,
+            in_recovery,
+            database,
+            ..
+        } = reached;
+        Ok(Self {
+            control,
+            starter,
+            database,
+            is_standby: in_recovery,
+            is_in_snapshot: false,
+        })
+    }
+
+    pub(in crate::sources) fn is_primary(&self) -> bool {
+        !self.is_standby
+    }
+
+    pub(in crate::sources) async fn tables(&self) -> Result<Vec<StoredTable>, PostgresError> {
+        catalog::tables(&self.control, &self.starter.config, &self.database).await
+    }
+
+    /// Begins a transaction in which values have the same text as in the log.
+    async fn begin(&self, mode: &str) -> Result<(), PostgresError> {
+        // A policy would hide rows silently. With `row_security` off, the query fails instead.
+        let settings = TEXT_SETTINGS.iter().chain(&[("row_security", "off")]);
+        let settings: String = settings
+            .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
+            .collect();
+        let timeouts = no_timeouts(SettingScope::Transaction);
+        self.control
+            .execute(READ, &format!("BEGIN {mode}; {settings}{timeouts}"))
+            .await
+    }
+
+    pub(in crate::sources) async fn begin_snapshot(&mut self, waits: bool) -> Result<(), PostgresError> {
+        // A standby shows each transaction as soon as it has replayed it.
+        if waits && !self.is_standby {
+            self.wait_for_open_transactions().await?;
+        }
+        self.begin("ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        self.is_in_snapshot = true;
+        self.control.execute(READ, "SAVEPOINT unlocked").await
+    }
+
+    async fn wait_for_open_transactions(&self) -> Result<(), PostgresError> {
+        const ACTION: &str = "wait for the open transactions";
+        let own = self
+            .control
+            .rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
+            .await?;
+        let own: String = first(&own, ACTION)?;
+        let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
+        let mut warn_at = Some(Instant::now() + COMMIT_PATIENCE);
+        while !first::<bool>(&self.control.rows(ACTION, are_over, &[&own]).await?, ACTION)? {
+            if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+                tracing::warn!(
+                    "the backfill waits for the transactions that were open at its start; end any transaction that hangs"
+                );
+            }
+            sleep(COMMIT_POLL).await;
+        }
+        Ok(())
+    }
+
+    pub(in crate::sources) async fn release(&self, table: &StoredTable) -> Result<(), SourceError> {
+        let changes: i64 = first(&self.control.rows(READ, REWRITTEN, &[&table.quoted]).await?, READ)?;
+        self.control.execute(READ, "ROLLBACK TO unlocked").await?;
+        let table = table.name.to_string();
+        match changes {
+            0 => Ok(()),
+            _ => Err(TableError::Rewritten { table }.into()),
+        }
+    }
+
+    pub(in crate::sources) async fn log_end(&self) -> Result<LogEnd, PostgresError> {
+        const ACTION: &str = "read the end position of the server's log";
+        // An asynchronous commit is visible before it is flushed, so the flushed end would be too early. The commit of
+        // this statement's own transaction makes the server flush and send the log past the answer.
+        let end = "SELECT pg_current_wal_insert_lsn()::text, pg_current_xact_id()::text";
+        let end = match (self.is_standby, self.is_in_snapshot) {
+            (true, _) => self.control.log_end().await?,
+            (false, false) => lsn(first(&self.control.rows(ACTION, end, &[]).await?, ACTION)?, ACTION)?,
+            (false, true) => {
+                let Starter {
+                    config, endpoint, tls, ..
+                } = &self.starter;
+                let outside = Control::connect(&config.dsn, endpoint, tls).await?;
+                lsn(first(&outside.rows(ACTION, end, &[]).await?, ACTION)?, ACTION)?
+            }
+        };
+        Ok(LogEnd::Wal {
+            system: self.starter.server.system_identifier,
+            timeline: self.starter.server.timeline,
+            lsn: end,
+        })
+    }
+
+    pub(in crate::sources) async fn each_row(
+        &self,
+        statement: &str,
+        take: &mut (dyn FnMut(Cells) + Send),
+    ) -> Result<(), PostgresError> {
+        if self.is_in_snapshot {
+            return self.control.each_row(READ, statement, take).await.map(drop);
+        }
+        self.begin("READ ONLY").await?;
+        let read = self.control.each_row(READ, statement, take).await;
+        self.control.execute(READ, "ROLLBACK").await?;
+        read.map(drop)
+    }
+
+    pub(in crate::sources) async fn delete(&self, statement: &str) -> Result<Option<u64>, PostgresError> {
+        const ACTION: &str = "delete delivered rows";
+        self.begin("ISOLATION LEVEL READ COMMITTED").await?;
+        // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
+        let statements = format!("SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; {statement}");
+        let deleted = self.control.each_row(ACTION, &statements, &mut drop).await;
+        // After an error, COMMIT rolls back.
+        self.control.execute(ACTION, "COMMIT").await?;
+        match deleted {
+            Err(PostgresError::Server { source, .. }) if source.code == SqlState::LOCK_NOT_AVAILABLE.code() => Ok(None),
+            deleted => deleted.map(Some),
+        }
+    }
+}

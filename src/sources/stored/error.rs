@@ -1,0 +1,86 @@
+//! Why the rows of a table cannot be backfilled, replayed or cleaned up.
+
+use std::time::Duration;
+
+use crate::sources::{Recovery, SourceError};
+
+#[derive(Debug, thiserror::Error)]
+pub enum TableError {
+    #[error("table `{table}` has no primary key, so its rows cannot be told apart: add a primary key")]
+    NoKey { table: String },
+    #[error("table `{table}` cannot be read in order: {reason}")]
+    Unfit { table: String, reason: String },
+    #[error("table `{table}` has no column `{column}`: {remedy}")]
+    NoColumn {
+        table: String,
+        column: String,
+        remedy: &'static str,
+    },
+    #[error("column `{column}` of `{table}` is neither a time nor an integer that counts from 1970: {remedy}")]
+    NoTime {
+        table: String,
+        column: String,
+        remedy: &'static str,
+    },
+    #[error(
+        "column `{column}` of `{table}` cannot give the order of the rows: expected an integer, a decimal, a time, a \
+         UUID, a text or bytes"
+    )]
+    Unordered { table: String, column: String },
+    #[error(
+        "{rows} rows of `{table}` have NULL in one of the columns that give their order ({columns}): name other \
+         columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`"
+    )]
+    NullInOrder { table: String, columns: String, rows: u64 },
+    #[error(
+        "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}: set \
+         `start.backfill.order_by` to the first order, or start once with --from-slot to begin the backfill anew"
+    )]
+    OtherOrder { table: String, before: String, now: String },
+    #[error("`{pattern}` in `start.backfill.tables` matches no table that the source selects: correct the name")]
+    NoTable { pattern: String },
+    #[error(
+        "the checkpoint is in a backfill, but the pipeline file has no `start.backfill`: restore that key, or start \
+         once with --accept-gap to leave out the remaining rows"
+    )]
+    Abandoned,
+    #[error(
+        "table `{table}` has rows from before this first start, which `cleanup` would delete unpublished: set `start: \
+         {{backfill: true}}` to publish them, or `cleanup.delete_unpublished: true` to give them up"
+    )]
+    EarlierRows { table: String },
+    #[error(
+        "the server writes no GTIDs, so a snapshot cannot be placed in its binlog: set gtid_mode = ON and \
+         enforce_gtid_consistency = ON"
+    )]
+    NoGtids,
+    #[error("the server accepts no writes, so no rows can be deleted: point the DSN at the primary")]
+    ReadOnly,
+    #[error("the partitions of `{table}` cannot be dropped: {reason}")]
+    Partitions { table: String, reason: String },
+    #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
+    Answer { table: String, expected: &'static str },
+    #[error(
+        "cannot write the temporary file with the keys of new rows: free some disk space, or set SQLITE_TMPDIR to a \
+         folder that tailpost may write to"
+    )]
+    TemporaryFile(#[from] rusqlite::Error),
+    #[error("table `{table}` was rewritten or replaced during the backfill, which continues in a new snapshot")]
+    Rewritten { table: String },
+    #[error("the snapshot was lost, and the backfill continues in a new one")]
+    Interrupted(#[source] Box<SourceError>),
+    #[error("the snapshot is from another server or timeline than the log that is read")]
+    OtherLog,
+    #[error("the backfill gave up its snapshot, because the sink took nothing for {} s", stalled.as_secs())]
+    Stalled { stalled: Duration },
+}
+
+impl TableError {
+    pub(in crate::sources) fn recovery(&self) -> Recovery {
+        match self {
+            Self::Rewritten { .. } | Self::Interrupted(_) | Self::OtherLog => Recovery::Retry,
+            Self::Stalled { .. } => Recovery::RetryWhenThereIsRoom,
+            _ => Recovery::Halt,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads and deletes the rows that the selected tables store. The backfill, the replay and the clean-up use this module.
+
+mod error;
+mod sql;
+mod table;
+
+use bytes::Bytes;
+
+use super::SourceError;
+use super::mysql::MysqlTables;
+use super::postgres::PostgresTables;
+use crate::config::SourceConfig;
+use crate::model::position::{LogPlace, Lsn, Position, ServerIdentity};
+
+pub use error::TableError;
+pub(crate) use sql::TimeRange;
+pub(super) use sql::{Dialect, all_of};
+pub(super) use table::{ColumnUse, StoredColumn, StoredTable};
+
+/// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
+pub(super) type Cells = Vec<Option<Bytes>>;
+
+/// A connection to the server whose log the source reads.
+pub(super) enum TableConnection {
+    Postgres(Box<PostgresTables>),
+    Mysql(Box<MysqlTables>),
+}
+
+/// A place in the log. Every transaction that a connection has seen so far is before it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum LogEnd {
+    Wal { system: u64, timeline: u32, lsn: Lsn },
+    Binlog { server: ServerIdentity, place: LogPlace },
+}
+
+impl LogEnd {
+    /// The present end of the source's log.
+    pub(crate) async fn now(source: &SourceConfig) -> Result<Self, SourceError> {
+        let mut connection = TableConnection::connect(source).await?;
+        let end = connection.log_end().await;
+        connection.close().await;
+        end
+    }
+
+    /// Whether a reader at `position` has read everything before this place. `None` if the position is in another log.
+    pub(crate) fn is_reached_at(&self, position: &Position) -> Option<bool> {
+        match (self, position) {
+            (_, Position::Backfill(_)) => Some(false),
+            (_, Position::InRow(inside)) => self.is_reached_at(&inside.before),
+            (Self::Wal { system, timeline, lsn }, Position::Postgres(position)) => {
+                ((*system, *timeline) == (position.system_identifier, position.timeline)).then(|| position.base >= *lsn)
+            }
+            (Self::Binlog { server, place }, Position::Mysql(position)) => {
+                (server.is_same(&position.server)).then(|| position.place.log_place() >= *place)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl TableConnection {
+    pub(super) async fn connect(source: &SourceConfig) -> Result<Self, SourceError> {
+        Ok(match source {
+            SourceConfig::Postgres(config) => {
+                Self::Postgres(Box::new(Box::pin(PostgresTables::connect(config)).await?))
+            }
+            SourceConfig::Mysql(config) => Self::Mysql(Box::new(Box::pin(MysqlTables::connect(config)).await?)),
+        })
+    }
+
+    /// The selected tables that store rows, in the order of their names.
+    pub(super) async fn tables(&mut self) -> Result<Vec<StoredTable>, SourceError> {
+        let mut tables = match self {
+            Self::Postgres(connection) => connection.tables().await?,
+            Self::Mysql(connection) => connection.tables().await?,
+        };
+        tables.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(tables)
+    }
+
+    /// Begins a snapshot. With `since`, the snapshot has every transaction before that position: a transaction is in
+    /// the log a moment before it is visible.
+    pub(super) async fn begin_snapshot(&mut self, since: Option<&Position>) -> Result<(), SourceError> {
+        match self {
+            Self::Postgres(connection) => Ok(connection.begin_snapshot(since.is_some()).await?),
+            Self::Mysql(connection) => connection.begin_snapshot(since).await,
+        }
+    }
+
+    /// Releases the snapshot's locks on `table`, so that a migration need not wait for the snapshot's end. Writers
+    /// would wait behind that migration.
+    ///
+    /// # Errors
+    /// The table was rewritten since the snapshot began, so the rows that were just read are incomplete.
+    pub(super) async fn release(&mut self, table: &StoredTable) -> Result<(), SourceError> {
+        match self {
+            Self::Postgres(connection) => connection.release(table).await,
+            Self::Mysql(connection) => Ok(connection.release().await?),
+        }
+    }
+
+    pub(super) async fn log_end(&mut self) -> Result<LogEnd, SourceError> {
+        Ok(match self {
+            Self::Postgres(connection) => connection.log_end().await?,
+            Self::Mysql(connection) => connection.log_end().await?,
+        })
+    }
+
+    /// Runs a query without a time limit, and passes on each row as it arrives.
+    pub(super) async fn each_row(
+        &mut self,
+        statement: &str,
+        take: &mut (dyn FnMut(Cells) + Send),
+    ) -> Result<(), SourceError> {
+        match self {
+            Self::Postgres(connection) => Ok(connection.each_row(statement, take).await?),
+            Self::Mysql(connection) => Ok(connection.each_row(statement, take).await?),
+        }
+    }
+
+    /// Runs a DELETE in a transaction of its own. Returns the number of deleted rows, or `None` if the statement gave
+    /// way to a lock of the application.
+    pub(super) async fn delete(&mut self, statement: &str) -> Result<Option<u64>, SourceError> {
+        Ok(match self {
+            Self::Postgres(connection) => connection.delete(statement).await?,
+            Self::Mysql(connection) => connection.delete(statement).await?,
+        })
+    }
+
+    /// Whether the log has every row that the selected tables get or have got. PostgreSQL needs a moment to add a new
+    /// table to the publication.
+    pub(super) async fn is_all_logged(&self) -> Result<bool, SourceError> {
+        match self {
+            Self::Postgres(connection) => Ok(connection.is_all_published().await?),
+            Self::Mysql(_) => Ok(true),
+        }
+    }
+
+    /// Fails if a snapshot cannot be placed in the server's log.
+    pub(super) fn demand_snapshots(&self) -> Result<(), TableError> {
+        match self {
+            Self::Mysql(connection) if !connection.has_gtids() => Err(TableError::NoGtids),
+            Self::Mysql(_) | Self::Postgres(_) => Ok(()),
+        }
+    }
+
+    /// Fails unless the server accepts writes.
+    pub(super) fn demand_primary(&self) -> Result<(), TableError> {
+        let is_primary = match self {
+            Self::Postgres(connection) => connection.is_primary(),
+            Self::Mysql(connection) => connection.is_primary(),
+        };
+        is_primary.then_some(()).ok_or(TableError::ReadOnly)
+    }
+
+    pub(super) async fn close(self) {
+        if let Self::Mysql(connection) = self {
+            connection.close().await;
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! `layout` reads the outbox table of a library. Each file in tests/libraries has such a table, with an event for order 42
+//! and one for order 43.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::support::{Bed, Db, over_each, stored};
+
+const PIPELINE: &str = "
+apiVersion: tailpost/v1
+kind: Pipeline
+metadata: {name: <name>}
+spec:
+  source: {type: <type>, config: {<source>, outbox: {tables: [TABLE]}}}
+  processors: [{type: outbox, layout: LAYOUT, topic: '<topic>', additional_headers: {own-topic: topic}}]
+  sinks: [{type: kafka, config: {id: k1, brokers: '<brokers>'}}]
+";
+const ID: &str = "019bc134-7a10-4c3e-9f6b-5d2a8e000042";
+const CLASS: &str = "com.example.shop.OrderPlaced";
+const MODULE_CLASS: &str = "com.example.shop.order.OrderPlaced";
+
+/// A library's table, and the record for order 42.
+struct Library {
+    file: &'static str,
+    table: &'static str,
+    id: &'static str,
+    topic: &'static str,
+    key: Option<&'static str>,
+    /// The place of the number 42 in the value.
+    order: &'static str,
+    header: (&'static str, &'static str),
+}
+
+const LIBRARIES: [Library; 8] = [
+    Library {
+        file: "masstransit",
+        table: "OutboxMessage",
+        id: ID,
+        topic: "Shop.Contracts.OrderPlaced",
+        key: None,
+        order: "/orderId",
+        header: ("MessageId", ID),
+    },
+    Library {
+        file: "nservicebus",
+        table: "Sales_OutboxData",
+        id: ID,
+        topic: "Shop.Contracts.OrderPlaced",
+        key: Some("019bc134-7a13-4c3e-9f6b-5d2a8e000042"),
+        order: "/OrderId",
+        header: ("NServiceBus.MessageIntent", "Publish"),
+    },
+    Library {
+        file: "cap",
+        table: "*published",
+        id: "2011748291234567142",
+        topic: "shop.order.placed",
+        key: Some("2011748291234567142"),
+        order: "/OrderId",
+        header: ("cap-msg-name", "shop.order.placed"),
+    },
+    Library {
+        file: "wolverine",
+        table: "wolverine_outgoing_envelopes",
+        id: ID,
+        topic: "orders",
+        key: Some("42"),
+        order: "/orderId",
+        header: ("message-type", "Shop.Contracts.OrderPlaced"),
+    },
+    Library {
+        file: "eventuate",
+        table: "message",
+        id: "0000019bc1351ccb-0242ac1200050000",
+        topic: "com.example.shop.Order",
+        key: Some("42"),
+        order: "/headers/event-aggregate-id",
+        header: ("df-event-type", CLASS),
+    },
+    Library {
+        file: "spring_modulith",
+        table: "event_publication",
+        id: ID,
+        topic: MODULE_CLASS,
+        key: None,
+        order: "/orderId",
+        header: ("__TypeId__", MODULE_CLASS),
+    },
+    Library {
+        file: "spring_modulith_v1",
+        table: "event_publication",
+        id: ID,
+        topic: MODULE_CLASS,
+        key: None,
+        order: "/orderId",
+        header: ("__TypeId__", MODULE_CLASS),
+    },
+    Library {
+        file: "namastack",
+        table: "outbox_record",
+        id: ID,
+        topic: "outbox-events",
+        key: Some("42"),
+        order: "/orderId",
+        header: ("__TypeId__", CLASS),
+    },
+];
+
+impl Library {
+    /// Creates the table with its first row. Returns the pipeline, and the statement for the second row.
+    fn prepare(&self, bed: &Bed) -> (String, String) {
+        let dialect = if bed.db() == Db::Postgres { "postgres" } else { "mysql" };
+        let path = format!(
+            "{}/tests/libraries/{}.{dialect}.sql",
+            env!("CARGO_MANIFEST_DIR"),
+            self.file
+        );
+        let script = std::fs::read_to_string(path).unwrap();
+        let (first, second) = script.split_at(script.rfind("INSERT INTO").unwrap());
+        bed.app().run(first.trim().trim_end_matches(';'));
+        bed.kafka.create_topic(&bed.events(), 1, &[]);
+        let layout = self.file.trim_end_matches("_v1");
+        let table = match (layout, bed.db()) {
+            ("spring_modulith", Db::Mysql | Db::Mariadb) => self.table.to_uppercase(),
+            _ => self.table.to_owned(),
+        };
+        let pipeline = PIPELINE
+            .replace("TABLE", &format!("'<schema>.{table}'"))
+            .replace("LAYOUT", layout);
+        (pipeline, second.trim().trim_end_matches(';').to_owned())
+    }
+}
+
+over_each!(each_layout_gives_the_records_of_its_library: postgres + mysql, mariadb);
+fn each_layout_gives_the_records_of_its_library(db: Db) {
+    for library in &LIBRARIES {
+        let bed = Bed::new(db);
+        let (pipeline, second_row) = library.prepare(&bed);
+        let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
+        relay.run_once();
+        bed.app().run(&second_row);
+        relay.run_once();
+        let mut reader = bed.reader(&["events"]);
+        let records = reader.exactly(2);
+        let orders = records.iter().map(|record| {
+            let value: Value = serde_json::from_slice(record.value.as_deref().unwrap()).unwrap();
+            value.pointer(library.order).unwrap().to_string().replace('"', "")
+        });
+        assert_eq!(orders.collect::<Vec<_>>(), ["42", "43"], "{}", library.file);
+        let (record, (name, value)) = (&records[0], library.header);
+        assert_eq!(
+            [
+                record.header("df-event-id"),
+                record.header("own-topic"),
+                record.key_text(),
+                record.header(name)
+            ],
+            [Some(library.id), Some(library.topic), library.key, Some(value)],
+            "{}",
+            library.file
+        );
+    }
+}
+
+#[test]
+fn a_kill_between_the_messages_of_one_row_loses_and_doubles_none() {
+    let bed = Bed::new(Db::Postgres);
+    let (pipeline, _) = LIBRARIES[1].prepare(&bed);
+    let pipeline = pipeline.replace("id: k1,", "id: k1, exactly_once: true,")
+        + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n\
+           \x20 delivery: {max_in_flight_events: 2}\n";
+    let mut relay = bed.relay(&pipeline);
+    relay.run_once();
+    let operations = (0..100).map(|n: u32| {
+        let options = if n % 10 == 9 {
+            json!({"Destination": "audit"})
+        } else {
+            json!({"EventType": "Placed, Shop"})
+        };
+        json!({"MessageId": format!("m{n}"), "Body": STANDARD.encode(n.to_string()), "Headers": {}, "Options": options})
+    });
+    let operations = Value::from_iter(operations);
+    bed.app().run(&format!(
+        r#"INSERT INTO "Sales_OutboxData" ("MessageId", "Operations") VALUES ('none', '[]'), ('many', '{operations}')"#
+    ));
+    for _ in 0..2 {
+        relay.arm(Some("send:30"));
+        relay.start();
+        relay.wait_killed();
+        assert!(relay.command(&["position", "show"], &[]).stdout.contains("in a row"));
+    }
+    relay.arm(None);
+    relay.run_once();
+    let expected: Vec<String> = (0..100).filter(|n| n % 10 != 9).map(|n: u32| n.to_string()).collect();
+    assert_eq!(bed.values(90), expected);
+}
+
+#[test]
+fn a_row_or_a_table_that_does_not_fit_its_layout_is_named() {
+    let bed = Bed::new(Db::Postgres);
+    let (pipeline, second_row) = LIBRARIES[2].prepare(&bed);
+    let other = bed.relay(&pipeline.replace("layout: cap", "layout: wolverine"));
+    other.checked(1, &["has no column `body`, expected the table of `layout: wolverine`"]);
+    let mut relay = bed.relay(&pipeline);
+    relay.run_once();
+    bed.app().run(&second_row.replace("cap-kafka-key", "cap-delaytime"));
+    relay.start();
+    relay.wait_halted(&["`layout: cap`", "scheduled for later"]);
+}

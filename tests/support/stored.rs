@@ -1,0 +1,155 @@
+//! An outbox table that keeps its rows, on any database. Row `n` has the id `e<n>` and the key `n % 1000`.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use super::app::App;
+use super::kafka::Record;
+use super::load::{Account, Committed, Written};
+use super::mysql::Script;
+use super::relay::Relay;
+use super::{Bed, Db};
+
+/// `<more>` stands for more keys of the source, and `<sink>` for more keys of the sink.
+const PIPELINE: &str = "
+apiVersion: tailpost/v1
+kind: Pipeline
+metadata: {name: <name>}
+spec:
+  source: {type: <type>, config: {<source>, outbox: {tables: [<schema>.events]}}}
+  processors: [{type: outbox, topic: '<topic>', raw_payload: true}]
+  sinks: [{type: kafka, config: {id: k1, brokers: '<brokers>'}}]
+";
+
+/// A bed with the empty table `events` and its topic.
+pub fn bed(db: Db) -> Bed {
+    let bed = Bed::new(db);
+    let (counter, time) = match db {
+        Db::Postgres => ("bigserial", "timestamptz NOT NULL DEFAULT clock_timestamp()"),
+        Db::Mysql | Db::Mariadb => ("bigint AUTO_INCREMENT", "timestamp(6) NOT NULL DEFAULT now(6)"),
+    };
+    bed.app().run(&format!(
+        "CREATE TABLE events (seq {counter} PRIMARY KEY, id varchar(40), aggregate_id varchar(40), payload text, \
+         created_at {time})"
+    ));
+    bed.kafka.create_topic(&bed.events(), 3, &[]);
+    bed
+}
+
+/// The pipeline for the table `events`. `start` replaces the bed's own start unless it is empty, and `more` is added to
+/// `spec`.
+pub fn pipeline(bed: &Bed, start: &str, more: &str) -> String {
+    with_start(bed, PIPELINE, start) + &format!("  {more}\n")
+}
+
+/// Sets `start` in a pipeline whose source is `<source>`.
+pub fn with_start(bed: &Bed, pipeline: &str, start: &str) -> String {
+    match (start, bed.db()) {
+        ("", _) => pipeline.to_owned(),
+        (_, Db::Postgres) => pipeline.replace("<source>", &format!("<source>, start: {start}")),
+        _ => pipeline.replace("<source>", &format!("id: src1, dsn: '<dsn>', start: {start}")),
+    }
+}
+
+pub fn relay(bed: &Bed, start: &str, more: &str) -> Relay {
+    bed.relay(&pipeline(bed, start, more))
+}
+
+/// Lets the relay's MySQL user delete rows. On PostgreSQL its role is a member of the application's.
+pub fn allow_deletes(bed: &Bed) {
+    if let Bed::Mysql(bed) = bed {
+        let mut admin = bed.admin();
+        let hosts: Vec<String> = admin
+            .query("SELECT host FROM mysql.user WHERE user = 'tailpost'")
+            .unwrap();
+        for host in hosts {
+            admin
+                .run(&format!("GRANT DELETE ON {}.* TO tailpost@'{host}'", bed.name))
+                .unwrap();
+        }
+    }
+}
+
+/// Inserts these rows in order.
+pub fn insert(app: &mut App, numbers: Range<u64>) {
+    for first in numbers.clone().step_by(5000) {
+        let rows = (first..numbers.end.min(first + 5000))
+            .map(|n| format!(r#"('e{n}', '{}', '{{"c": 0, "n": {n}}}')"#, n % 1000));
+        let rows: Vec<String> = rows.collect();
+        app.run(&format!(
+            "INSERT INTO events (id, aggregate_id, payload) VALUES {}",
+            rows.join(", ")
+        ));
+    }
+}
+
+/// The number of rows in a table.
+pub fn count(app: &mut App, table: &str) -> u64 {
+    app.text(&format!("SELECT concat(count(*), '') FROM {table}"))
+        .parse()
+        .unwrap()
+}
+
+/// Compares the records with the rows `0..rows`.
+pub fn account(rows: u64, records: &[Record]) -> Account {
+    let written = Written {
+        committed: rows,
+        unknown: Vec::new(),
+    };
+    Committed::by(vec![written]).account(records)
+}
+
+/// Writes 1,000 rows a second, ten in a transaction, until it is stopped.
+pub struct Writer {
+    next: Arc<AtomicU64>,
+    is_stopped: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Writer {
+    /// Begins with row `first`. With `deletes`, the rows of every fourth transaction are deleted right after it.
+    pub fn start(bed: &Bed, first: u64, deletes: bool) -> Self {
+        let (next, is_stopped) = (Arc::new(AtomicU64::new(first)), Arc::new(AtomicBool::new(false)));
+        let (mut app, shared) = (bed.app(), (Arc::clone(&next), Arc::clone(&is_stopped)));
+        let thread = thread::spawn(move || {
+            let ((next, is_stopped), begun) = (shared, Instant::now());
+            for round in (0..).take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
+                let number = next.load(Ordering::Relaxed);
+                insert(&mut app, number..number + 10);
+                next.store(number + 10, Ordering::Relaxed);
+                if deletes && round % 4 == 0 {
+                    let last = app.text("SELECT concat(max(seq), '') FROM events");
+                    app.run(&format!("DELETE FROM events WHERE seq > {last} - 10"));
+                }
+                // This sets the pace of the load, and waits for nothing.
+                thread::sleep((Duration::from_millis(10) * round).saturating_sub(begun.elapsed()));
+            }
+        });
+        Self {
+            next,
+            is_stopped,
+            thread: Some(thread),
+        }
+    }
+
+    /// The number of the first row that is not committed.
+    pub fn next(&self) -> u64 {
+        self.next.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number after the last row.
+    pub fn stop(mut self) -> u64 {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.thread.take().unwrap().join().expect("the writer");
+        self.next()
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+}
