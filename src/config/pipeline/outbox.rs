@@ -1,5 +1,7 @@
 //! The settings of an `outbox` processor.
 
+use std::ops::Range;
+
 use super::TableLayout;
 use crate::config::pattern::OutboxPattern;
 use crate::config::route::Route;
@@ -144,6 +146,26 @@ pub enum TimeUnit {
     Millis,
     Micros,
     Nanos,
+}
+
+impl TimeUnit {
+    /// Each unit with the counts since 1970 that are assumed to have it, if the pipeline file names no unit.
+    pub const GUESSED: [(Self, Range<i64>); 4] = [
+        (Self::Seconds, 100_000_000..100_000_000_000),
+        (Self::Millis, 100_000_000_000..100_000_000_000_000),
+        (Self::Micros, 100_000_000_000_000..100_000_000_000_000_000),
+        (Self::Nanos, 100_000_000_000_000_000..i64::MAX),
+    ];
+
+    /// The length of this unit in nanoseconds.
+    pub fn nanos(self) -> i128 {
+        match self {
+            Self::Seconds => 1_000_000_000,
+            Self::Millis => 1_000_000,
+            Self::Micros => 1_000,
+            Self::Nanos => 1,
+        }
+    }
 }
 
 impl Columns {

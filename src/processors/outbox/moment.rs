@@ -60,22 +60,13 @@ fn number_of(mut digits: impl Iterator<Item = u8>) -> Option<i64> {
 
 /// Guesses the unit of a timestamp from its size; `None` if the number is too small.
 fn unit_of(count: i64) -> Option<TimeUnit> {
-    Some(match count.unsigned_abs() {
-        0..100_000_000 => return None,
-        100_000_000..100_000_000_000 => TimeUnit::Seconds,
-        100_000_000_000..100_000_000_000_000 => TimeUnit::Millis,
-        100_000_000_000_000..100_000_000_000_000_000 => TimeUnit::Micros,
-        _ => TimeUnit::Nanos,
-    })
+    let mut units = TimeUnit::GUESSED.into_iter();
+    let found = units.rfind(|(_, counts)| counts.start <= count.saturating_abs());
+    found.map(|(unit, _)| unit)
 }
 
 fn of_count(whole: i64, billionths: i64, unit: TimeUnit) -> Option<i64> {
-    let nanos = match unit {
-        TimeUnit::Seconds => 1_000_000_000,
-        TimeUnit::Millis => 1_000_000,
-        TimeUnit::Micros => 1_000,
-        TimeUnit::Nanos => 1,
-    };
+    let nanos = unit.nanos();
     let total = i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000;
     i64::try_from(total.div_euclid(1_000_000)).ok()
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 
 use super::{StoredTable, TableError};
+use crate::config::pipeline::TimeUnit;
 use crate::json;
 use crate::model::row::{ColumnKind, Value};
 use crate::sources::{mysql, postgres};
@@ -21,15 +22,6 @@ pub(crate) struct TimeRange {
     pub(crate) until: Timestamp,
 }
 
-/// For seconds, milliseconds, microseconds and nanoseconds: the unit in nanoseconds, and the counts that are taken to
-/// have this unit. The outbox processor guesses a timestamp's unit in the same way.
-const UNITS: [(i128, i128, i128); 4] = [
-    (1_000_000_000, 100_000_000, 100_000_000_000),
-    (1_000_000, 100_000_000_000, 100_000_000_000_000),
-    (1_000, 100_000_000_000_000, 100_000_000_000_000_000),
-    (1, 100_000_000_000_000_000, i64::MAX as i128),
-];
-
 impl TimeRange {
     pub(crate) fn contains(&self, micros: i64) -> bool {
         self.since.is_none_or(|since| since.as_microsecond() <= micros) && micros < self.until.as_microsecond()
@@ -41,7 +33,8 @@ impl TimeRange {
             let bound = |sign, time: Timestamp| format!("{value} {sign} '{}'", time.strftime("%Y-%m-%d %H:%M:%S%.6f"));
             return all_of([self.since.map(|since| bound(">=", since)), Some(bound("<", self.until))]);
         }
-        let ranges = UNITS.map(|(nanos, least, past)| {
+        let ranges = TimeUnit::GUESSED.map(|(unit, counts)| {
+            let (nanos, least, past) = (unit.nanos(), i128::from(counts.start), i128::from(counts.end));
             let since = self
                 .since
                 .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
