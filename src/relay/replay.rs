@@ -17,7 +17,7 @@ use super::tail::{Nowhere, run_without_checkpoint, without_traces};
 use crate::config::pipeline::{Condition, Demand, KeptTables, Literal, Test};
 use crate::config::{ErrorPolicy, Filter, MysqlStart, Outbox, Pipeline, Processor, SourceConfig, Start};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, Position};
+use crate::model::position::{BackfillPosition, BinlogPlace, Position};
 use crate::model::status::{PipelineStatus, Totals};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
@@ -102,7 +102,7 @@ fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
         (SourceConfig::Mysql(source), ReplayOrigin::Binlog { file }) => {
             source.start = MysqlStart::File {
                 file: file.clone(),
-                position: 4,
+                position: BinlogPlace::FILE_START,
             };
         }
         (SourceConfig::Mysql(_), _) => {}

@@ -12,6 +12,7 @@ use super::choice::ServerChoice;
 use super::control::{Control, SlotFacts, quote_identifier, quote_literal};
 use super::error::PostgresError;
 use super::login::{SettingScope, no_timeouts};
+use super::wire::EPOCH_US;
 use crate::config;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
@@ -22,8 +23,6 @@ use crate::model::status::{PipelineStatus, State};
 const STEP_BYTES: u64 = 64 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// 2000-01-01, from which PostgreSQL counts, in microseconds since 1970.
-const EPOCH_US: i64 = 946_684_800_000_000;
 
 /// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
 /// stop the pipeline.

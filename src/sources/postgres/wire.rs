@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use crate::model::position::Lsn;
 
 /// 2000-01-01 00:00 UTC, where PostgreSQL's clocks start, in Unix microseconds.
-const EPOCH_US: i64 = 946_684_800_000_000;
+pub(super) const EPOCH_US: i64 = 946_684_800_000_000;
 
 /// The size of an XLogData header: tag, start LSN, end LSN and time.
 const XLOG_DATA_HEADER_LEN: usize = 1 + 8 + 8 + 8;

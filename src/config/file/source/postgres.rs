@@ -90,7 +90,7 @@ fn slot() -> ValueType<String> {
     const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
     checked(like("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
         let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-        (1..=63).contains(&name.len()) && name.bytes().all(legal)
+        (1..=Postgres::LONGEST_SLOT).contains(&name.len()) && name.bytes().all(legal)
     })
 }
 
