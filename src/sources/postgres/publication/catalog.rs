@@ -94,19 +94,22 @@ impl PublicationFacts {
 }
 
 /// The tables whose rows arrive under their own names.
-pub(crate) type PublishedTables = HashMap<RelationName, Published>;
+pub(in crate::sources::postgres) type PublishedTables = HashMap<RelationName, Published>;
 
 /// The row filter and column list of a published table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Published {
+pub(in crate::sources::postgres) struct Published {
     /// The condition that a row must meet to be published.
-    pub(crate) row_filter: Option<String>,
+    pub(in crate::sources::postgres) row_filter: Option<String>,
     /// The columns that arrive; `None` if the server has no column lists.
-    pub(crate) columns: Option<Vec<String>>,
+    pub(super) columns: Option<Vec<String>>,
 }
 
 impl Published {
-    pub(crate) async fn read(control: &Control, publication: &str) -> Result<PublishedTables, PostgresError> {
+    pub(in crate::sources::postgres) async fn read(
+        control: &Control,
+        publication: &str,
+    ) -> Result<PublishedTables, PostgresError> {
         const ACTION: &str = "read the publication's tables";
         let parts = match control.version() >= PARTS_OF_TABLES {
             true => "rowfilter, attnames::text[]",
@@ -132,37 +135,37 @@ impl Published {
             .collect()
     }
 
-    pub(crate) fn leaves_out(&self, column: &String) -> bool {
+    pub(in crate::sources::postgres) fn leaves_out(&self, column: &String) -> bool {
         self.columns.as_ref().is_some_and(|columns| !columns.contains(column))
     }
 }
 
 /// A relation that the pipeline may select.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TableFacts {
-    pub(crate) oid: u32,
-    pub(crate) name: RelationName,
-    pub(crate) partitioned: bool,
-    pub(crate) is_partition: bool,
+pub(in crate::sources::postgres) struct TableFacts {
+    pub(in crate::sources::postgres) oid: u32,
+    pub(in crate::sources::postgres) name: RelationName,
+    pub(in crate::sources::postgres) partitioned: bool,
+    pub(super) is_partition: bool,
     /// Whether other tables inherit from this table, or did until recently.
-    pub(crate) has_children: bool,
+    pub(super) has_children: bool,
     /// The tables that this table is a partition of or inherits from, the nearest first.
-    pub(crate) ancestors: Vec<RelationName>,
+    pub(in crate::sources::postgres) ancestors: Vec<RelationName>,
     /// Whether the table has a replica identity, which publishing UPDATE and DELETE requires.
-    pub(crate) identified: bool,
+    pub(super) identified: bool,
     /// Whether our role owns the table, and so may add it to a publication.
-    pub(crate) owned: bool,
+    pub(super) owned: bool,
     /// The kind of relation, such as "a view", if its rows never appear in the log.
-    pub(crate) unlogged: Option<String>,
-    pub(crate) columns: Vec<String>,
+    pub(in crate::sources::postgres) unlogged: Option<String>,
+    pub(in crate::sources::postgres) columns: Vec<String>,
     /// The generated columns that this server never publishes.
-    pub(crate) generated: Vec<String>,
+    pub(in crate::sources::postgres) generated: Vec<String>,
 }
 
 impl TableFacts {
     /// The name by which the pipeline selects this table: its own, or that of the nearest ancestor that a pattern
     /// matches.
-    pub(crate) fn selected_as(&self, selector: &Selector) -> Option<&RelationName> {
+    pub(super) fn selected_as(&self, selector: &Selector) -> Option<&RelationName> {
         [&self.name]
             .into_iter()
             .chain(&self.ancestors)
@@ -176,12 +179,15 @@ fn is_named(selector: &Selector, table: &RelationName) -> bool {
 
 /// The relations that a pattern matches, with their partitions and children.
 #[derive(Debug, Default)]
-pub(crate) struct MatchedRelations {
-    pub(crate) tables: Vec<TableFacts>,
+pub(in crate::sources::postgres) struct MatchedRelations {
+    pub(in crate::sources::postgres) tables: Vec<TableFacts>,
 }
 
 impl MatchedRelations {
-    pub(crate) async fn read(control: &Control, selector: &Selector) -> Result<Self, PostgresError> {
+    pub(in crate::sources::postgres) async fn read(
+        control: &Control,
+        selector: &Selector,
+    ) -> Result<Self, PostgresError> {
         const ACTION: &str = "list the tables of the database";
         if !selector.has_tables() {
             return Ok(Self::default());
@@ -248,7 +254,7 @@ impl MatchedRelations {
     }
 
     /// The tables that the publication must have. A partition is left out if a selected ancestor covers it.
-    pub(crate) fn listed(&self, selector: &Selector) -> Vec<&TableFacts> {
+    pub(super) fn listed(&self, selector: &Selector) -> Vec<&TableFacts> {
         let is_covered =
             |table: &TableFacts| table.is_partition && table.ancestors.iter().any(|name| is_named(selector, name));
         self.tables
@@ -259,7 +265,7 @@ impl MatchedRelations {
 
     /// The patterns that match no logged table. Each comes with a view or unlogged table that it does match, if there
     /// is one.
-    pub(crate) fn unmatched<'s>(&'s self, selector: &'s Selector) -> Vec<(&'s NamePattern, Option<&'s TableFacts>)> {
+    pub(super) fn unmatched<'s>(&'s self, selector: &'s Selector) -> Vec<(&'s NamePattern, Option<&'s TableFacts>)> {
         let patterns = selector.table_patterns();
         let unmatched = patterns.filter_map(|pattern| {
             let named = self
@@ -273,7 +279,7 @@ impl MatchedRelations {
     }
 
     /// The partitions of a table, at every level.
-    pub(crate) fn partitions<'s>(&'s self, of: &'s TableFacts) -> impl Iterator<Item = &'s TableFacts> {
+    pub(super) fn partitions<'s>(&'s self, of: &'s TableFacts) -> impl Iterator<Item = &'s TableFacts> {
         self.tables
             .iter()
             .filter(|table| table.is_partition && table.ancestors.contains(&of.name))
@@ -281,7 +287,7 @@ impl MatchedRelations {
 
     /// Whether the table's rows arrive under its partitions' names and the patterns select all those partitions, as
     /// `*.*` does.
-    pub(crate) fn arrives_in_parts(
+    pub(super) fn arrives_in_parts(
         &self,
         table: &TableFacts,
         published: &PublishedTables,
@@ -296,7 +302,7 @@ impl MatchedRelations {
 
     /// The given tables and their leaf partitions that lack a replica identity. Publishing UPDATE and DELETE would make
     /// those statements fail there.
-    pub(crate) fn unidentified(&self, tables: &[&TableFacts]) -> Vec<&TableFacts> {
+    pub(super) fn unidentified(&self, tables: &[&TableFacts]) -> Vec<&TableFacts> {
         let names: HashSet<_> = tables.iter().map(|table| &table.name).collect();
         let is_leaf = |table: &TableFacts| {
             table.is_partition && !table.partitioned && table.ancestors.iter().any(|name| names.contains(name))

@@ -188,7 +188,7 @@ impl<'a> Survey<'a> {
     }
 
     /// A problem with the publication itself that an operator must fix, if there is one.
-    pub(crate) fn misfit(&self) -> Option<PostgresError> {
+    pub(in crate::sources::postgres) fn misfit(&self) -> Option<PostgresError> {
         let publication = self.config.publication.clone();
         let Some(found) = &self.publication else {
             let remedy = "create the publication again".to_owned();

@@ -83,7 +83,7 @@ async fn check_size(control: &Control, relation: u32) -> Result<(), PostgresErro
 }
 
 /// The columns that pgoutput sends, and the first of them that a sequence fills.
-pub(crate) async fn columns(
+pub(in crate::sources::postgres) async fn columns(
     control: &Control,
     relation: u32,
 ) -> Result<(Vec<CopiedColumn>, Option<String>), PostgresError> {
