@@ -23,7 +23,7 @@ struct ProcessorFields {
     time_column: Option<String>,
 }
 
-/// What the outbox processor of a table says about that table.
+/// The layout, the id column and the time column of one outbox table. They come from the table's outbox processor.
 #[derive(Debug, Clone, Copy)]
 pub struct TableFields<'a> {
     pub layout: Option<TableLayout>,
