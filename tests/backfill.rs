@@ -161,14 +161,8 @@ fn held(db: Db, more: &str) -> (Bed, Target, Relay) {
     let bed = stored::bed(db);
     stored::insert(&mut bed.app(), 0..30_000);
     let target = Target::new(|_, _| Answer::Hold);
-    let sink = format!(
-        "{{type: http, config: {{id: t, url: '{}/in', ordering: source, batch: {{max_events: 500}}}}}}",
-        target.url()
-    );
-    let pipeline = stored::pipeline(&bed, ALL, &format!("delivery: {{max_in_flight_events: 500{more}}}"))
-        .replace("topic: '<topic>', ", "")
-        .replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
-    let mut relay = bed.relay(&pipeline);
+    let delivery = format!("delivery: {{max_in_flight_events: 500{more}}}");
+    let mut relay = stored::relay_to(&bed, &target, ALL, &delivery);
     relay.start();
     target.wait(1);
     (bed, target, relay)

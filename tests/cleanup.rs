@@ -9,24 +9,12 @@ fn cleaned(relay: &Relay) -> u64 {
     relay.metric("tailpost_cleanup_rows_total", &[]) as u64
 }
 
-/// A pipeline that sends to the target in batches and in order.
-fn to_target(bed: &Bed, target: &Target, cleanup: &str) -> Relay {
-    let sink = format!(
-        "{{type: http, config: {{id: t, url: '{}/in', ordering: source, batch: {{max_events: 500}}}}}}",
-        target.url()
-    );
-    let pipeline = stored::pipeline(bed, "", &format!("cleanup: {cleanup}"))
-        .replace("topic: '<topic>', ", "")
-        .replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
-    bed.relay(&pipeline)
-}
-
 over_each!(while_the_target_is_away_no_undelivered_row_is_deleted: postgres + mysql, mariadb);
 fn while_the_target_is_away_no_undelivered_row_is_deleted(db: Db) {
     let bed = stored::bed(db);
     stored::allow_deletes(&bed);
     let target = Target::new(|_, _| Answer::Status(200));
-    let mut relay = to_target(&bed, &target, "{after: 0s}");
+    let mut relay = stored::relay_to(&bed, &target, "", "cleanup: {after: 0s}");
     relay.start_ready();
     let (writer, mut app) = (Writer::start(&bed, 0, false), bed.app());
     reaches(500, "deleted rows", || cleaned(&relay));
@@ -111,7 +99,7 @@ fn an_old_partition_is_dropped_once_its_rows_are_delivered() {
          CREATE TABLE present PARTITION OF events FOR VALUES FROM ('2021-01-01') TO (MAXVALUE)",
     );
     let target = Target::new(|_, _| Answer::Hold);
-    let mut relay = to_target(&bed, &target, "{after: 1s, drop_partitions: true}");
+    let mut relay = stored::relay_to(&bed, &target, "", "cleanup: {after: 1s, drop_partitions: true}");
     relay.checked(
         0,
         &["partitions of `public.events` are dropped by `created_at`; 1 are old now"],

@@ -32,6 +32,16 @@ struct Library {
     header: (&'static str, &'static str),
 }
 
+const SPRING_MODULITH: Library = Library {
+    file: "spring_modulith",
+    table: "event_publication",
+    id: ID,
+    topic: MODULE_CLASS,
+    key: None,
+    order: "/orderId",
+    header: ("__TypeId__", MODULE_CLASS),
+};
+
 const LIBRARIES: [Library; 8] = [
     Library {
         file: "masstransit",
@@ -78,23 +88,10 @@ const LIBRARIES: [Library; 8] = [
         order: "/headers/event-aggregate-id",
         header: ("df-event-type", CLASS),
     },
-    Library {
-        file: "spring_modulith",
-        table: "event_publication",
-        id: ID,
-        topic: MODULE_CLASS,
-        key: None,
-        order: "/orderId",
-        header: ("__TypeId__", MODULE_CLASS),
-    },
+    SPRING_MODULITH,
     Library {
         file: "spring_modulith_v1",
-        table: "event_publication",
-        id: ID,
-        topic: MODULE_CLASS,
-        key: None,
-        order: "/orderId",
-        header: ("__TypeId__", MODULE_CLASS),
+        ..SPRING_MODULITH
     },
     Library {
         file: "namastack",

@@ -11,9 +11,9 @@ use super::kafka::Record;
 use super::load::{Account, Committed, Written};
 use super::mysql::Script;
 use super::relay::Relay;
+use super::target::Target;
 use super::{Bed, Db};
 
-/// `<more>` stands for more keys of the source, and `<sink>` for more keys of the sink.
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
 kind: Pipeline
@@ -56,6 +56,18 @@ pub fn with_start(bed: &Bed, pipeline: &str, start: &str) -> String {
 
 pub fn relay(bed: &Bed, start: &str, more: &str) -> Relay {
     bed.relay(&pipeline(bed, start, more))
+}
+
+/// Like [`relay`], but the pipeline sends to the target, in batches and in order.
+pub fn relay_to(bed: &Bed, target: &Target, start: &str, more: &str) -> Relay {
+    let sink = format!(
+        "{{type: http, config: {{id: t, url: '{}/in', ordering: source, batch: {{max_events: 500}}}}}}",
+        target.url()
+    );
+    let pipeline = pipeline(bed, start, more)
+        .replace("topic: '<topic>', ", "")
+        .replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    bed.relay(&pipeline)
 }
 
 /// Lets the relay's MySQL user delete rows. On PostgreSQL its role is a member of the application's.
