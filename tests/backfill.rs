@@ -1,5 +1,8 @@
 //! `start: {backfill: ...}` publishes the rows from before the first start, and then the log, without a gap.
 
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread;
+
 use serde_json::{Value, json};
 
 use crate::support::relay::Relay;
@@ -81,6 +84,28 @@ fn a_million_rows_survive_three_kills() {
         killed_three_times(db, 1_000_000, false);
         killed_three_times(db, 1_000_000, true);
     }
+}
+
+over_each!(commits_during_the_first_start_do_not_halt_the_backfill: mariadb + mysql, postgres);
+fn commits_during_the_first_start_do_not_halt_the_backfill(db: Db) {
+    const STARTS: usize = 10;
+    let bed = stored::bed(db);
+    let mut app = bed.app();
+    stored::insert(&mut app, 0..1);
+    app.run("CREATE TABLE other (n int)");
+    thread::scope(|scope| {
+        // The writer ends when `_running` is dropped, also after a failure.
+        let (_running, ended) = mpsc::sync_channel::<()>(0);
+        scope.spawn(move || {
+            while ended.try_recv() == Err(TryRecvError::Empty) {
+                app.run("INSERT INTO other VALUES (1)");
+            }
+        });
+        for _ in 0..STARTS {
+            stored::relay(&bed, ALL, "").run_once();
+        }
+    });
+    bed.reader(&["events"]).exactly(STARTS);
 }
 
 /// The records' values as JSON.

@@ -140,6 +140,17 @@ impl<'de> Deserialize<'de> for ByFile {
 }
 
 impl MysqlPosition {
+    /// This start position in a form that can be saved before any event is read.
+    ///
+    /// A first start asks for the GTIDs and for the binlog's end in two queries, so they disagree if a transaction commits
+    /// in between. The GTIDs decide where the stream starts, so the offset goes back to the start of its file.
+    pub fn without_unconfirmed_offset(mut self) -> Self {
+        if self.mark.last_file.is_none() && !matches!(self.base, MysqlBase::File(_)) {
+            self.place.pos = BinlogPlace::FILE_START;
+        }
+        self
+    }
+
     /// The position from which the server is asked to send its binlog.
     pub fn begin(&self) -> (&MysqlBase, &BinlogPlace) {
         match &self.reread {

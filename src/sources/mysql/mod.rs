@@ -141,7 +141,9 @@ impl MysqlSource {
             gtid_switch,
         } = session;
         self.report.update(&log.view, comparison);
-        let is_diverted = log.opened(&Position::Mysql(Box::new(position.clone())));
+        let is_diverted = log.opened(&Position::Mysql(Box::new(
+            position.clone().without_unconfirmed_offset(),
+        )));
         if self.options.word == OperatorWord::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
