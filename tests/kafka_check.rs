@@ -1,5 +1,6 @@
 //! `check` and `run` name the same cause when Kafka cannot be used.
 
+use crate::support::broker_proxy::BrokerProxy;
 use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually};
@@ -58,6 +59,12 @@ fn an_advertised_address_that_cannot_be_reached_is_named() {
     let cause =
         format!("sends its clients to {nobody}, which cannot be reached from here: correct advertised.listeners");
     relay.checked(1, &[&cause]);
+    // librdkafka asks for the brokers by itself, and then drops the connection with tailpost's own request.
+    let proxy = BrokerProxy::new();
+    proxy.forward_to(&broker.brokers());
+    proxy.answer_metadata_once();
+    bed.relay(&ANY_OUTBOX.replace("<brokers>", proxy.address()))
+        .checked(1, &[&cause]);
     relay.start();
     eventually(DEADLINE, "the slot is made", || bed.confirmed().is_some());
     bed.app().emit("outbox", r#"{"payload": 1}"#);

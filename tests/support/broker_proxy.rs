@@ -2,6 +2,7 @@
 //! provoke:
 //!
 //! - The metadata lists no broker, as just after a whole cluster has restarted.
+//! - Only the first metadata request of a connection is answered, as if the next answer came late.
 //! - No partition has a leader, as during an election.
 //! - A partition ends early, as on a new leader until its followers have fetched.
 //! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
@@ -42,6 +43,7 @@ pub struct BrokerProxy {
 struct Shared {
     target: Mutex<Option<String>>,
     names_none: AtomicBool,
+    answers_metadata_once: AtomicBool,
     leads_none: AtomicBool,
     ends_early: AtomicBool,
     /// The topic whose next batch is refused.
@@ -93,6 +95,11 @@ impl BrokerProxy {
     /// The metadata lists the brokers again.
     pub fn name_all(&self) {
         self.shared.names_none.store(false, Ordering::SeqCst);
+    }
+
+    /// From now on each connection gets an answer only to its first metadata request.
+    pub fn answer_metadata_once(&self) {
+        self.shared.answers_metadata_once.store(true, Ordering::SeqCst);
     }
 
     /// Sets whether the metadata shows all partitions without a leader.
@@ -192,6 +199,7 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             });
         }
     });
+    let mut metadata_requests = 0;
     let _ = carry(near, &far, |frame| {
         let api = frame.get(..2)?.try_into().ok().map(i16::from_be_bytes)?;
         let version = frame.get(2..4)?.try_into().ok().map(i16::from_be_bytes)?;
@@ -201,7 +209,9 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             let _ = far.shutdown(Shutdown::Both);
             return Some(Vec::new());
         }
-        if shared.withholds(api, correlation, frame) {
+        metadata_requests += usize::from(api == METADATA);
+        let is_late = metadata_requests > 1 && shared.answers_metadata_once.load(Ordering::SeqCst);
+        if is_late || shared.withholds(api, correlation, frame) {
             return Some(Vec::new());
         }
         if [PRODUCE, FETCH, METADATA].contains(&api) {

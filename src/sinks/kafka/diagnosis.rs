@@ -82,12 +82,11 @@ pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, 
 
 /// Queries the cluster for the reason why the producer waits. This call blocks.
 fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> Diagnosis {
-    let Ok(metadata) = reach::metadata(kafka, LOOK * 2) else {
-        return Diagnosis::NoAnswer;
+    let metadata = match reach::metadata(kafka, LOOK * 2) {
+        Ok(metadata) => metadata,
+        Err(reach::Unreached::NoAnswer(_)) => return Diagnosis::NoAnswer,
+        Err(reach::Unreached::Advertised(fault)) => return Diagnosis::Answers(Some(fault)),
     };
-    if let Some(fault) = reach::advertised_fault(&metadata, &kafka.brokers) {
-        return Diagnosis::Answers(Some(fault));
-    }
     let (Some(Stall { destinations, suspect }), Some(broker)) = (stall, metadata.brokers().first()) else {
         return Diagnosis::Answers(None);
     };

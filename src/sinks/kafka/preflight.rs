@@ -46,10 +46,7 @@ fn look(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Resu
         .set_log_level(RDKafkaLogLevel::Emerg)
         .create::<BaseProducer>()
         .map_err(unusable)?;
-    let metadata = reach::metadata(kafka, REQUEST)?;
-    if let Some(fault) = reach::advertised_fault(&metadata, &kafka.brokers) {
-        return Err(fault);
-    }
+    reach::metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
     let admin = Admin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
     let metadata = admin.cluster(None).map_err(|error| error.to_string())?;
