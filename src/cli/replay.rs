@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueEnum};
-use jiff::Timestamp;
+use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -78,6 +78,13 @@ fn condition(text: &str) -> Result<(String, String), &'static str> {
     Ok((field.to_owned(), value.to_owned()))
 }
 
+/// The default of `--until`. MariaDB's binlog and many time columns have whole seconds, so the events before a time in
+/// the middle of a second would still grow in number after that time.
+fn end_of_this_second() -> Result<Timestamp, String> {
+    let upwards = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
+    Timestamp::now().round(upwards).map_err(|error| error.to_string())
+}
+
 #[derive(Debug, thiserror::Error)]
 enum ReplayError {
     #[error("{0}")]
@@ -121,6 +128,10 @@ impl ReplayArguments {
         let pipeline = super::tail::of_sink(whole.clone(), self.sink.as_deref()).map_err(ReplayError::Usage)?;
         let times = self.times().map_err(ReplayError::Usage)?;
         let place = self.place(&pipeline).map_err(ReplayError::Usage)?;
+        if self.until.is_none() {
+            let rest = SystemTime::from(times.until).duration_since(SystemTime::now());
+            sleep(rest.unwrap_or_default()).await;
+        }
         let published = self.published(&whole).await?;
         let request = ReplayRequest {
             origin: self.origin(&pipeline, place).await?,
@@ -168,7 +179,7 @@ impl ReplayArguments {
 
     fn times(&self) -> Result<TimeRange, String> {
         let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
-        let (since, until) = (time(self.since)?, time(self.until.unwrap_or_else(SystemTime::now))?);
+        let (since, until) = (time(self.since)?, self.until.map_or_else(end_of_this_second, time)?);
         if since >= until {
             return Err(format!(
                 "--since is {since:.0}, expected a time before --until, which is {until:.0}"
