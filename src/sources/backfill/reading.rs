@@ -147,10 +147,23 @@ struct RowSender<'a> {
 
 impl RowSender<'_> {
     async fn send_all(mut self, mut snapshot: Snapshot) -> Result<(), SourceError> {
+        let tables: Vec<_> = snapshot.tables.iter().map(|planned| &planned.table).collect();
+        let mut watch = snapshot.connection.lock_watch(&tables).await?;
         let mut unsent = None;
-        let sent = self.send_tables(&mut snapshot, &mut unsent).await;
+        let sending = self.send_tables(&mut snapshot, &mut unsent);
+        let sent = match &mut watch {
+            None => sending.await,
+            Some(watch) => tokio::select! {
+                biased; // writers go first; a batch that was not handed over stays in `unsent`
+                error = watch.until_in_the_way() => Err(error.into()),
+                sent = sending => sent,
+            },
+        };
         snapshot.connection.close().await;
-        // The batch of a stall waits without a snapshot, which would keep the server from removing old row versions.
+        if let Some(watch) = watch {
+            watch.close().await;
+        }
+        // The last batch waits without a snapshot, which would keep the server from removing old row versions.
         if unsent.is_some() {
             self.batches.hand_over(&mut unsent).await;
         }

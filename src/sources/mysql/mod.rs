@@ -32,6 +32,7 @@ mod held;
 mod history;
 mod identity;
 mod lock;
+mod lock_watch;
 mod log_reader;
 mod managed;
 mod monitor;
@@ -84,6 +85,7 @@ pub use rows::{
 };
 pub use xid::XidError;
 
+pub(super) use lock_watch::LockWatch;
 pub(crate) use outbox_size::outbox_sizes;
 pub(crate) use place::{file_at, position_at};
 pub(super) use stored::{MysqlTables, quote_escaped};

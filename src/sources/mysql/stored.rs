@@ -9,8 +9,9 @@ use super::client::MysqlClient;
 use super::coverage::{self, ListedTable};
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
+use super::lock_watch::{ER_LOCK_WAIT_TIMEOUT, LockWatch};
 use super::schema::{Presence, SchemaConnection, quoted_table};
-use super::server::{LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote};
+use super::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote};
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::gtid::MariadbGtids;
@@ -22,8 +23,8 @@ use crate::sources::stored::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, St
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
-/// The error codes ER_LOCK_WAIT_TIMEOUT and ER_LOCK_DEADLOCK.
-const GAVE_WAY: [u16; 2] = [1205, 1213];
+const ER_LOCK_DEADLOCK: u16 = 1213;
+const GAVE_WAY: [u16; 2] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK];
 
 /// Values get the same text as in the binlog. READ COMMITTED keeps a DELETE from locking the gaps between rows, into which
 /// the application inserts.
@@ -178,6 +179,17 @@ impl MysqlTables {
             .query(READ, "ROLLBACK TO SAVEPOINT unlocked")
             .await
             .map(drop)
+    }
+
+    /// `None` on MySQL, where [`Self::release`] is enough.
+    pub(in crate::sources) async fn lock_watch(
+        &self,
+        tables: &[&StoredTable],
+    ) -> Result<Option<LockWatch>, MysqlError> {
+        match self.facts.flavor {
+            Flavor::Mysql => Ok(None),
+            Flavor::Mariadb => LockWatch::connect(&self.endpoint, tables).await.map(Some),
+        }
     }
 
     pub(in crate::sources) async fn log_end(&mut self) -> Result<LogEnd, MysqlError> {

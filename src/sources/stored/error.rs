@@ -67,6 +67,8 @@ pub enum TableError {
     TemporaryFile(#[from] rusqlite::Error),
     #[error("table `{table}` was rewritten or replaced during the backfill, which continues in a new snapshot")]
     Rewritten { table: String },
+    #[error("the backfill gave up its snapshot, because a migration needs a table's lock; it continues in a new one")]
+    GaveWay,
     #[error("the snapshot was lost, and the backfill continues in a new one")]
     Interrupted(#[source] Box<SourceError>),
     #[error("the snapshot is from another server or timeline than the log that is read")]
@@ -78,7 +80,7 @@ pub enum TableError {
 impl TableError {
     pub(in crate::sources) fn recovery(&self) -> Recovery {
         match self {
-            Self::Rewritten { .. } | Self::Interrupted(_) | Self::OtherLog => Recovery::Retry,
+            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog => Recovery::Retry,
             Self::Stalled { .. } => Recovery::RetryWhenThereIsRoom,
             _ => Recovery::Halt,
         }

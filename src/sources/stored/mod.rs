@@ -7,7 +7,7 @@ mod table;
 use bytes::Bytes;
 
 use super::SourceError;
-use super::mysql::MysqlTables;
+use super::mysql::{LockWatch, MysqlTables};
 use super::postgres::PostgresTables;
 use crate::config::SourceConfig;
 use crate::model::position::{LogPlace, Lsn, Position, ServerIdentity};
@@ -96,6 +96,14 @@ impl TableConnection {
         match self {
             Self::Postgres(connection) => connection.release(table).await,
             Self::Mysql(connection) => Ok(connection.release().await?),
+        }
+    }
+
+    /// A watch for a migration of these tables. `None` if the server needs none, because [`Self::release`] works there.
+    pub(super) async fn lock_watch(&self, tables: &[&StoredTable]) -> Result<Option<LockWatch>, SourceError> {
+        match self {
+            Self::Postgres(_) => Ok(None),
+            Self::Mysql(connection) => Ok(connection.lock_watch(tables).await?),
         }
     }
 
