@@ -86,8 +86,8 @@ fn a_million_rows_survive_three_kills() {
     }
 }
 
-over_each!(commits_during_the_first_start_do_not_halt_the_backfill: mariadb + mysql, postgres);
-fn commits_during_the_first_start_do_not_halt_the_backfill(db: Db) {
+over_each!(commits_during_the_first_start_do_not_halt_the_pipeline: mariadb + mysql, postgres);
+fn commits_during_the_first_start_do_not_halt_the_pipeline(db: Db) {
     const STARTS: usize = 10;
     let bed = stored::bed(db);
     let mut app = bed.app();
@@ -103,6 +103,9 @@ fn commits_during_the_first_start_do_not_halt_the_backfill(db: Db) {
         });
         for _ in 0..STARTS {
             stored::relay(&bed, ALL, "").run_once();
+            let mut latest = stored::relay(&bed, "latest", "");
+            latest.run_once();
+            latest.run_once();
         }
     });
     bed.reader(&["events"]).exactly(STARTS);
