@@ -4,7 +4,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
 use tailpost::stores::checkpoints::file::FileStore;
 use tailpost::stores::checkpoints::kafka::WrittenBy;
-use tailpost::stores::checkpoints::{CheckpointError, CheckpointStore, KafkaStoreError, Store};
+use tailpost::stores::checkpoints::{CheckpointError, CheckpointStore, Heading, KafkaStoreError, Store};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -34,7 +34,7 @@ impl Shelf {
 
     fn open(&self, pipeline: &str) -> Result<Store, CheckpointError> {
         Ok(match self {
-            Self::File(folder) => Store::File(FileStore::open(folder.path(), pipeline, "src1")?),
+            Self::File(folder) => Store::File(FileStore::open(folder.path(), Heading::new(pipeline, "src1"))?),
             Self::Kafka { .. } => Store::Kafka(self.positions().store(pipeline, WrittenBy::Own)),
         })
     }

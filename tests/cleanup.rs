@@ -80,6 +80,58 @@ fn rows_from_before_the_first_start_are_deleted_only_if_published_or_given_up(db
     stored::account(300, bed.reader(&["events"]).all()).assert_exact();
 }
 
+/// Adds `cleanup` to a pipeline that has run without it. `change` chooses the checkpoint's store.
+fn added_later(db: Db, change: impl Fn(String) -> String) {
+    let bed = stored::bed(db);
+    stored::allow_deletes(&bed);
+    let mut app = bed.app();
+    stored::insert(&mut app, 0..3);
+    let with = |cleanup: &str| change(stored::pipeline(&bed, "latest", cleanup));
+    let mut relay = bed.relay(&with(""));
+    relay.run_once();
+    let refuses = |relay: &mut Relay, pipeline: &str, table: &str| {
+        relay.rewrite(&bed.fill(pipeline));
+        let texts = [
+            &*format!("{table}`, so that table may have"),
+            "delete_unpublished: true",
+        ];
+        if relay.checkpoint().is_some() {
+            relay.checked(1, &texts);
+        }
+        relay.start();
+        relay.wait_halted(&texts);
+    };
+    let guarded = with("cleanup: {after: 0s}");
+    refuses(&mut relay, &guarded, "events");
+    assert_eq!(stored::count(&mut app, "events"), 3);
+
+    relay.rewrite(&bed.fill(&with("cleanup: {after: 0s, delete_unpublished: true}")));
+    stored::insert(&mut app, 3..4);
+    relay.run_once();
+    relay.rewrite(&bed.fill(&guarded));
+    relay.start_ready();
+    reaches(4, "deleted rows", || cleaned(&relay));
+    relay.stop();
+    refuses(
+        &mut relay,
+        &guarded.replace(".events]", ".events, <schema>.more]"),
+        "more",
+    );
+}
+
+over_each!(a_clean_up_that_is_added_later_needs_the_operators_word: postgres + mysql, mariadb);
+fn a_clean_up_that_is_added_later_needs_the_operators_word(db: Db) {
+    added_later(db, |pipeline| pipeline);
+}
+
+#[test]
+fn a_clean_up_that_is_added_later_needs_the_operators_word_with_exactly_once_too() {
+    added_later(Db::Postgres, |pipeline| {
+        pipeline.replace("id: k1,", "id: k1, exactly_once: true,")
+            + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n"
+    });
+}
+
 #[test]
 fn check_tells_of_a_missing_privilege_or_time_column() {
     let bed = stored::bed(Db::Mysql);

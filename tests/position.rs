@@ -9,6 +9,7 @@ use mysql_async::Row;
 use serde_json::{Value, json};
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
 use tailpost::stores::checkpoints::CheckpointStore;
+use tailpost::stores::checkpoints::Heading;
 use tailpost::stores::checkpoints::file::FileStore;
 
 use crate::support::cli::{Ended, tailpost_reading};
@@ -266,7 +267,7 @@ fn setting_needs_the_operators_word_and_one_place_of_the_right_kind() {
 fn a_store_that_a_process_holds_is_only_looked_at() {
     let offline = Offline::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut running = FileStore::open(&offline.state("state"), "orders", "pg1").unwrap();
+    let mut running = FileStore::open(&offline.state("state"), Heading::new("orders", "pg1")).unwrap();
     runtime.block_on(running.save(&at(0x10))).unwrap();
     assert!(offline.export("state").contains("\"0/10\""));
     assert!(offline.run("", "show", "state", &[]).stdout.contains("0/10"));

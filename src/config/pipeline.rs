@@ -192,9 +192,13 @@ impl SourceConfig {
 
     /// Whether the source selects at least one outbox table.
     pub fn selects_outbox_tables(&self) -> bool {
+        !self.outbox_tables().is_empty()
+    }
+
+    pub fn outbox_tables(&self) -> &[NamePattern] {
         match self {
-            Self::Postgres(postgres) => !postgres.outbox.tables.is_empty(),
-            Self::Mysql(mysql) => !mysql.outbox.is_empty(),
+            Self::Postgres(postgres) => &postgres.outbox.tables,
+            Self::Mysql(mysql) => &mysql.outbox,
         }
     }
 

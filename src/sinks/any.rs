@@ -47,8 +47,7 @@ impl SinkParts {
             config::SinkConfig::Http(http) => TargetParts::Http(http.clone()),
             config::SinkConfig::Queue(queue) => match &queue.target {
                 QueueTarget::Redis(redis) if redis.exactly_once => {
-                    let (name, source) = (&pipeline.name, pipeline.source.id());
-                    let parts = RedisTransactionParts::new(redis, &queue.sending, name, source);
+                    let parts = RedisTransactionParts::new(redis, &queue.sending, pipeline);
                     TargetParts::RedisExactlyOnce(Arc::new(parts))
                 }
                 _ => TargetParts::Queue(queue.clone()),

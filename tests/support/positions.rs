@@ -6,6 +6,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use tailpost::config::{self, CheckpointTopic, Envelope, OnFenced};
 use tailpost::model::position::Position;
 use tailpost::stores::checkpoints::CheckpointError;
+use tailpost::stores::checkpoints::Heading;
 use tailpost::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 
 use super::kafka::{ANSWER, Kafka};
@@ -53,7 +54,7 @@ impl<'a> Positions<'a> {
             replication_factor: 1,
             create,
         };
-        KafkaStore::new(Arc::new(kafka), topic, pipeline, "src1", writer)
+        KafkaStore::new(Arc::new(kafka), topic, Heading::new(pipeline, "src1"), writer)
     }
 
     /// The pipeline's last saved position. Reading it fences no instance.

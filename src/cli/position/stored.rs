@@ -10,7 +10,7 @@ use crate::model::position::Position;
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 use crate::stores::checkpoints::shared::SharedStore;
-use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Document, Store};
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Document, Heading, Store};
 
 use super::error::PositionError;
 use super::{PositionOwner, StoreKind};
@@ -83,7 +83,11 @@ impl<'p> StoredPosition<'p> {
     }
 
     pub(super) fn document(&self, position: &Position) -> Document {
-        Document::new(&self.pipeline.name, self.pipeline.source.id(), position)
+        self.heading().document(position)
+    }
+
+    fn heading(&self) -> Heading {
+        Heading::new(&self.pipeline.name, self.pipeline.source.id())
     }
 
     /// Reads the last saved position without shutting out a running instance.
@@ -92,7 +96,7 @@ impl<'p> StoredPosition<'p> {
         match &self.place {
             CheckpointLocation::File => Ok(FileStore::peek(self.state_dir, name, source)?),
             CheckpointLocation::Topic(cluster, topic) => self.kafka(cluster, topic).peek().await,
-            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, name, source).peek().await?),
+            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, self.heading()).peek().await?),
         }
     }
 
@@ -101,9 +105,7 @@ impl<'p> StoredPosition<'p> {
         Ok(match &self.place {
             CheckpointLocation::File => Store::File(self.open_file()?),
             CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka(cluster, topic)),
-            CheckpointLocation::Shared(place) => {
-                Store::Shared(SharedStore::new(place, &self.pipeline.name, self.pipeline.source.id()))
-            }
+            CheckpointLocation::Shared(place) => Store::Shared(SharedStore::new(place, self.heading())),
         })
     }
 
@@ -117,11 +119,7 @@ impl<'p> StoredPosition<'p> {
     }
 
     fn open_file(&self) -> Result<FileStore, CheckpointError> {
-        Ok(FileStore::open(
-            self.state_dir,
-            &self.pipeline.name,
-            self.pipeline.source.id(),
-        )?)
+        Ok(FileStore::open(self.state_dir, self.heading())?)
     }
 
     /// Loads the checkpoint, and saves the position that `choose` derives from it. `by_hand` marks that position as set
@@ -157,8 +155,7 @@ impl<'p> StoredPosition<'p> {
         KafkaStore::new(
             Arc::new(cluster.clone()),
             topic.clone(),
-            &self.pipeline.name,
-            self.pipeline.source.id(),
+            self.heading(),
             WrittenBy::Operator,
         )
     }

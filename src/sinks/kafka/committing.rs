@@ -17,6 +17,7 @@ use crate::config::{self, CheckpointTopic};
 use crate::model::acks::{Acks, Seq};
 use crate::model::failpoint;
 use crate::model::position::Position;
+use crate::stores::checkpoints::Heading;
 use crate::stores::checkpoints::kafka::{PARTITION, PositionRecord};
 
 use super::client::transaction_timeout;
@@ -37,8 +38,7 @@ const TROUBLE: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct PositionTarget {
     pub topic: CheckpointTopic,
-    pub pipeline: String,
-    pub source: String,
+    pub heading: Heading,
 }
 
 /// The state of the sink's current transaction, and the blocking call in progress.
@@ -148,12 +148,8 @@ impl Transactions {
 
     fn produce(&self, producer: &SharedProducer, seq: Seq, position: &Position) -> Result<(), KafkaSinkError> {
         const ACTION: &str = "save the checkpoint";
-        let PositionTarget {
-            topic,
-            pipeline,
-            source,
-        } = &self.positions;
-        let record = PositionRecord::new(pipeline, source, position).map_err(|error| KafkaSinkError::Transaction {
+        let PositionTarget { topic, heading } = &self.positions;
+        let record = PositionRecord::new(&heading.document(position)).map_err(|error| KafkaSinkError::Transaction {
             action: ACTION,
             reason: error.to_string(),
         })?;

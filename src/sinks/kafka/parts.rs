@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use crate::config;
 use crate::config::{Checkpoint, ErrorPolicy, Pipeline, Processor};
 use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, UnknownTopics};
+use crate::stores::checkpoints::Heading;
 
 /// Builds the settings of a `kafka` sink, which all sessions of the pipeline share.
 pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSinkParts {
@@ -15,8 +16,7 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
         positions: match &pipeline.checkpoint {
             Checkpoint::Kafka(topic) if kafka.exactly_once => Some(PositionTarget {
                 topic: topic.clone(),
-                pipeline: pipeline.name.clone(),
-                source: pipeline.source.id().to_owned(),
+                heading: Heading::of(pipeline),
             }),
             Checkpoint::Kafka(_) | Checkpoint::File | Checkpoint::Shared(_) => None,
         },

@@ -18,6 +18,9 @@ pub struct Document {
     /// clears this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub gap_accepted: bool,
+    /// The patterns of the outbox tables whose rows before the position may be deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) cleaned_tables: Vec<String>,
 }
 
 /// Only the version of a checkpoint document. It is parsed first, because a later version may have other fields.
@@ -51,15 +54,7 @@ impl Document {
             source: source.to_owned(),
             position: position.clone(),
             gap_accepted: false,
-        }
-    }
-
-    /// Creates the checkpoint for a position that an operator set by hand, accepting that earlier events may be
-    /// missing.
-    pub(super) fn by_hand(pipeline: &str, source: &str, position: &Position) -> Self {
-        Self {
-            gap_accepted: true,
-            ..Self::new(pipeline, source, position)
+            cleaned_tables: Vec::new(),
         }
     }
 

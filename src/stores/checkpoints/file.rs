@@ -11,7 +11,7 @@ use crate::model::position::Position;
 
 use super::AcceptedGap;
 use super::document::{Document, DocumentError, VERSION};
-use super::{CheckpointError, CheckpointStore};
+use super::{CheckpointError, CheckpointStore, Heading};
 
 /// Why the checkpoint file cannot be locked, read, saved or renamed.
 #[derive(Debug, thiserror::Error)]
@@ -65,8 +65,7 @@ impl FileStoreError {
 pub struct FileStore {
     folder: PathBuf,
     path: PathBuf,
-    pipeline: String,
-    source: String,
+    heading: Heading,
     gap: AcceptedGap,
     /// The lock file. It is only held open: closing it releases the lock.
     _lock: File,
@@ -77,7 +76,8 @@ impl FileStore {
     ///
     /// # Errors
     /// [`FileStoreError::Locked`] if another process holds the lock.
-    pub fn open(folder: &Path, pipeline: &str, source: &str) -> Result<Self, FileStoreError> {
+    pub fn open(folder: &Path, heading: Heading) -> Result<Self, FileStoreError> {
+        let pipeline = heading.pipeline.as_str();
         let failed = |source| FileStoreError::Folder {
             path: folder.to_owned(),
             source,
@@ -107,8 +107,7 @@ impl FileStore {
         Ok(Self {
             folder: folder.to_owned(),
             path: Self::path_in(folder, pipeline),
-            pipeline: pipeline.to_owned(),
-            source: source.to_owned(),
+            heading,
             gap: AcceptedGap::default(),
             _lock: lock,
         })
@@ -154,8 +153,7 @@ impl FileStore {
     /// # Errors
     /// The checkpoint file cannot be written.
     pub async fn set(&mut self, position: &Position) -> Result<(), FileStoreError> {
-        self.keep(Document::by_hand(&self.pipeline, &self.source, position))
-            .await
+        self.keep(self.heading.document_by_hand(position)).await
     }
 
     async fn keep(&self, document: Document) -> Result<(), FileStoreError> {
@@ -177,7 +175,7 @@ impl FileStore {
     }
 }
 
-fn read(path: &Path, pipeline: &str, source: &str) -> Result<Option<Document>, FileStoreError> {
+pub(super) fn read(path: &Path, pipeline: &str, source: &str) -> Result<Option<Document>, FileStoreError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -220,11 +218,13 @@ fn write(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
 
 impl CheckpointStore for FileStore {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        Ok(self.gap.loaded(read(&self.path, &self.pipeline, &self.source)?))
+        let document = read(&self.path, &self.heading.pipeline, &self.heading.source)?;
+        self.heading.admit(document.as_ref())?;
+        Ok(self.gap.loaded(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.keep(Document::new(&self.pipeline, &self.source, position)).await?)
+        Ok(self.keep(self.heading.document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {
@@ -256,19 +256,19 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
         assert_eq!(FileStore::peek(&state, "orders", "pg1").unwrap(), None);
-        let mut store = FileStore::open(&state, "orders", "pg1").unwrap();
+        let mut store = FileStore::open(&state, Heading::new("orders", "pg1")).unwrap();
         assert_eq!(store.load().await.unwrap(), None);
         store.save(&position()).await.unwrap();
         assert_eq!(FileStore::peek(&state, "orders", "pg1").unwrap(), Some(position()));
         drop(store);
-        let mut store = FileStore::open(&state, "orders", "pg1").unwrap();
+        let mut store = FileStore::open(&state, Heading::new("orders", "pg1")).unwrap();
         assert_eq!(store.load().await.unwrap(), Some(position()));
     }
 
     #[tokio::test]
     async fn a_cut_file_is_named_as_damaged() {
         let folder = tempfile::tempdir().unwrap();
-        let mut store = FileStore::open(folder.path(), "orders", "pg1").unwrap();
+        let mut store = FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
         store.save(&position()).await.unwrap();
         let whole = fs::read(folder.path().join("orders.json")).unwrap();
         for length in 0..whole.len() - 2 {
@@ -284,12 +284,12 @@ mod tests {
     #[tokio::test]
     async fn a_foreign_or_later_file_is_refused_by_name() {
         let folder = tempfile::tempdir().unwrap();
-        FileStore::open(folder.path(), "orders", "pg1")
+        FileStore::open(folder.path(), Heading::new("orders", "pg1"))
             .unwrap()
             .save(&position())
             .await
             .unwrap();
-        let text = FileStore::open(folder.path(), "orders", "pg2")
+        let text = FileStore::open(folder.path(), Heading::new("orders", "pg2"))
             .unwrap()
             .load()
             .await
@@ -301,7 +301,7 @@ mod tests {
             r#"{"version": 2, "place": "elsewhere"}"#,
         )
         .unwrap();
-        let text = FileStore::open(folder.path(), "orders", "pg1")
+        let text = FileStore::open(folder.path(), Heading::new("orders", "pg1"))
             .unwrap()
             .load()
             .await
@@ -313,13 +313,13 @@ mod tests {
     #[test]
     fn a_second_process_is_kept_out() {
         let folder = tempfile::tempdir().unwrap();
-        let first = FileStore::open(folder.path(), "orders", "pg1").unwrap();
+        let first = FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
         assert!(matches!(
-            FileStore::open(folder.path(), "orders", "pg1"),
+            FileStore::open(folder.path(), Heading::new("orders", "pg1")),
             Err(FileStoreError::Locked { .. })
         ));
-        FileStore::open(folder.path(), "payments", "pg1").unwrap();
+        FileStore::open(folder.path(), Heading::new("payments", "pg1")).unwrap();
         drop(first);
-        FileStore::open(folder.path(), "orders", "pg1").unwrap();
+        FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
     }
 }

@@ -4,6 +4,7 @@
 
 mod document;
 pub mod file;
+mod heading;
 pub mod kafka;
 pub mod shared;
 
@@ -23,6 +24,7 @@ use shared::SharedStore;
 
 pub use document::{Document, DocumentError};
 pub use file::FileStoreError;
+pub use heading::Heading;
 pub use kafka::KafkaStoreError;
 pub use shared::SharedStoreError;
 
@@ -78,8 +80,12 @@ pub(crate) fn position_in_file(pipeline: &Pipeline, state_dir: &Path) -> Result<
     if pipeline.checkpoint != Checkpoint::File {
         return Ok(None);
     }
-    match FileStore::peek(state_dir, &pipeline.name, pipeline.source.id()) {
-        Ok(position) => Ok(position),
+    let path = FileStore::path_in(state_dir, &pipeline.name);
+    match file::read(&path, &pipeline.name, pipeline.source.id()) {
+        Ok(document) => match Heading::of(pipeline).admit(document.as_ref()) {
+            Ok(()) => Ok(document.map(|document| document.position)),
+            Err(error) => Err(Finding::bad("checkpoint", error.to_string())),
+        },
         // A file that cannot be read at all is a fault of the state folder, or of the rights of whoever runs `check`.
         Err(FileStoreError::Read { .. }) => Ok(None),
         Err(error) => Err(Finding::bad("checkpoint", error.to_string())),
@@ -123,6 +129,11 @@ pub enum CheckpointError {
     Shared(#[from] SharedStoreError),
     #[error(transparent)]
     Audit(#[from] AuditLogError),
+    #[error(
+        "the checkpoint was saved without a clean-up of `{table}`, so that table may have rows that were never \
+         published: start once with `cleanup.delete_unpublished: true` to give up such rows, or remove `cleanup`"
+    )]
+    NewCleanup { table: String },
 }
 
 impl CheckpointError {
@@ -133,6 +144,7 @@ impl CheckpointError {
             Self::Kafka(error) => error.can_heal(),
             Self::Shared(error) => error.can_heal(),
             Self::Audit(_) => true,
+            Self::NewCleanup { .. } => false,
         }
     }
 
@@ -145,7 +157,7 @@ impl CheckpointError {
                 error,
                 SharedStoreError::Unreadable { .. } | SharedStoreError::Foreign { .. }
             ),
-            Self::Audit(_) => false,
+            Self::Audit(_) | Self::NewCleanup { .. } => false,
         }
     }
 
@@ -153,7 +165,7 @@ impl CheckpointError {
     /// save.
     pub fn is_fenced(&self) -> bool {
         match self {
-            Self::File(_) | Self::Audit(_) => false,
+            Self::File(_) | Self::Audit(_) | Self::NewCleanup { .. } => false,
             Self::Kafka(error) => matches!(error, KafkaStoreError::Fenced { .. }),
             Self::Shared(error) => matches!(error, SharedStoreError::Fenced { .. }),
         }
@@ -174,28 +186,27 @@ impl Store {
     /// # Errors
     /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
     pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
-        let (name, source, by_sink) = (&pipeline.name, pipeline.source.id(), pipeline.sink.is_exactly_once());
+        let (heading, by_sink) = (Heading::of(pipeline), pipeline.sink.is_exactly_once());
         let store = match (&pipeline.checkpoint, pipeline.sink.kafka()) {
             (Checkpoint::Kafka(topic), Some(cluster)) => {
                 let writer = if by_sink { WrittenBy::Sink } else { WrittenBy::Own };
                 Self::Kafka(KafkaStore::new(
                     Arc::new(cluster.clone()),
                     topic.clone(),
-                    name,
-                    source,
+                    heading,
                     writer,
                 ))
             }
             (Checkpoint::Shared(place), _) if by_sink => {
-                Self::Shared(SharedStore::new(place, name, source).written_by_sink())
+                Self::Shared(SharedStore::new(place, heading).written_by_sink())
             }
-            (Checkpoint::Shared(place), _) => Self::Shared(SharedStore::new(place, name, source)),
+            (Checkpoint::Shared(place), _) => Self::Shared(SharedStore::new(place, heading)),
             (Checkpoint::File | Checkpoint::Kafka(_), _) => {
-                return Ok(Self::File(FileStore::open(state_dir, name, source)?));
+                return Ok(Self::File(FileStore::open(state_dir, heading)?));
             }
         };
         // Ignoring a leftover file would silently restart the stream without its position.
-        FileStore::refuse_leftover(state_dir, name)?;
+        FileStore::refuse_leftover(state_dir, &pipeline.name)?;
         Ok(store)
     }
 

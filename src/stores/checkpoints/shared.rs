@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{AcceptedGap, CheckpointError, CheckpointStore, Document, DocumentError};
+use super::{AcceptedGap, CheckpointError, CheckpointStore, Document, DocumentError, Heading};
 use crate::config::SharedPlace;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
@@ -47,8 +47,7 @@ impl SharedStoreError {
 #[derive(Debug)]
 pub struct SharedStore {
     state: SharedState,
-    pipeline: String,
-    source: String,
+    heading: Heading,
     /// This instance's name as the checkpoint's owner; `None` if the sink owns and saves the checkpoint.
     owner: Option<String>,
     /// Whether a position is known to have been saved, by this instance or a former one.
@@ -57,11 +56,10 @@ pub struct SharedStore {
 }
 
 impl SharedStore {
-    pub fn new(place: &Arc<SharedPlace>, pipeline: &str, source: &str) -> Self {
+    pub fn new(place: &Arc<SharedPlace>, heading: Heading) -> Self {
         Self {
-            state: SharedState::new(place, pipeline),
-            pipeline: pipeline.to_owned(),
-            source: source.to_owned(),
+            state: SharedState::new(place, &heading.pipeline),
+            heading,
             owner: Some(String::new()),
             is_saved: false,
             gap: AcceptedGap::default(),
@@ -84,8 +82,7 @@ impl SharedStore {
 
     /// Saves a position that an operator names: see [`Store::set`](super::Store::set).
     pub(super) async fn set(&mut self, position: &Position) -> Result<(), SharedStoreError> {
-        self.keep(Document::by_hand(&self.pipeline, &self.source, position))
-            .await
+        self.keep(self.heading.document_by_hand(position)).await
     }
 
     async fn keep(&mut self, document: Document) -> Result<(), SharedStoreError> {
@@ -98,7 +95,7 @@ impl SharedStore {
         Ok(())
     }
 
-    async fn claim(&mut self) -> Result<Option<Position>, SharedStoreError> {
+    async fn claim(&mut self) -> Result<Option<Document>, SharedStoreError> {
         // Each session has its own name, so that a late save of the previous session fails.
         let text = match &mut self.owner {
             Some(owner) => {
@@ -108,23 +105,22 @@ impl SharedStore {
             None => self.state.read().await?,
         };
         let document = self.document(text)?;
-        let position = self.gap.loaded(document);
-        if self.is_saved && position.is_none() {
-            let (place, pipeline) = (self.place(), self.pipeline.clone());
+        if self.is_saved && document.is_none() {
+            let (place, pipeline) = (self.place(), self.heading.pipeline.clone());
             return Err(SharedStoreError::Vanished { place, pipeline });
         }
-        self.is_saved |= position.is_some();
-        Ok(position)
+        self.is_saved |= document.is_some();
+        Ok(document)
     }
 
     fn document(&self, text: Option<String>) -> Result<Option<Document>, SharedStoreError> {
         let place = self.place();
         match text.map(|text| Document::read(text.as_bytes())).transpose() {
             Err(reason) => Err(SharedStoreError::Unreadable { place, reason }),
-            Ok(Some(document)) if document.source != self.source => Err(SharedStoreError::Foreign {
+            Ok(Some(document)) if document.source != self.heading.source => Err(SharedStoreError::Foreign {
                 place,
                 found: document.source,
-                expected: self.source.clone(),
+                expected: self.heading.source.clone(),
             }),
             Ok(document) => Ok(document),
         }
@@ -141,11 +137,13 @@ impl CheckpointStore for SharedStore {
     }
 
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        Ok(self.claim().await?)
+        let document = self.claim().await?;
+        self.heading.admit(document.as_ref())?;
+        Ok(self.gap.loaded(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.keep(Document::new(&self.pipeline, &self.source, position)).await?)
+        Ok(self.keep(self.heading.document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {

@@ -16,7 +16,7 @@ use tracing::Instrument;
 use super::entry;
 use super::writer::{RedisCommit, RedisWriter, WriterAnswer, WriterRequest};
 use crate::clients::redis::{PackedCommands, RedisNodes};
-use crate::config::{QueueSending, RedisConfig};
+use crate::config::{Pipeline, QueueSending, RedisConfig};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
@@ -25,7 +25,7 @@ use crate::model::position::Position;
 use crate::model::record::Record;
 use crate::sinks::dead_letter_store::DeadLetterMedium;
 use crate::sinks::{ExactlyOnce, Fencing, GivenBack, NotTaken, Sink, SinkError};
-use crate::stores::checkpoints::Document;
+use crate::stores::checkpoints::Heading;
 use crate::stores::shared::RedisCheckpoint;
 
 /// The size at which a transaction is committed. Redis does nothing else while it runs one.
@@ -40,19 +40,17 @@ pub(in crate::sinks) struct RedisTransactionParts {
     pub(super) checkpoint: RedisCheckpoint,
     /// The most records and dead letters in one transaction.
     most_records: usize,
-    pipeline: String,
-    source: String,
+    heading: Heading,
 }
 
 impl RedisTransactionParts {
-    pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSending, pipeline: &str, source: &str) -> Self {
+    pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSending, pipeline: &Pipeline) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
-            checkpoint: RedisCheckpoint::new(config, pipeline),
+            checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
             most_records: sending.batch_size.saturating_mul(sending.concurrency),
-            pipeline: pipeline.to_owned(),
-            source: source.to_owned(),
+            heading: Heading::of(pipeline),
         }
     }
 }
@@ -230,7 +228,7 @@ impl ExactlyOnce for RedisTransactions {
             entries: open.entries,
             topics: open.topics,
             dead_letters: open.dead_letters,
-            document: Document::new(&self.parts.pipeline, &self.parts.source, position).to_line(),
+            document: self.parts.heading.document(position).to_line(),
         });
         self.ask(None, |answer| WriterRequest::Commit(commit, answer));
     }

@@ -20,7 +20,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
 
 use super::document::{Document, VERSION};
-use super::{AcceptedGap, CheckpointError, CheckpointStore};
+use super::{AcceptedGap, CheckpointError, CheckpointStore, Heading};
 
 pub(crate) use record::{PARTITION, PositionRecord};
 
@@ -105,8 +105,7 @@ impl From<DeliveryError> for KafkaStoreError {
 pub struct KafkaStore {
     kafka: Arc<config::Kafka>,
     topic: CheckpointTopic,
-    pipeline: String,
-    source: String,
+    heading: Heading,
     /// The store's own producer; `None` if the sink saves the checkpoints.
     own: Option<Own>,
     /// Whether a position is known to have been saved, by this instance or a former one.
@@ -125,20 +124,14 @@ impl fmt::Debug for KafkaStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KafkaStore")
             .field("topic", &self.topic)
-            .field("pipeline", &self.pipeline)
-            .field("source", &self.source)
+            .field("pipeline", &self.heading.pipeline)
+            .field("source", &self.heading.source)
             .finish_non_exhaustive()
     }
 }
 
 impl KafkaStore {
-    pub fn new(
-        kafka: Arc<config::Kafka>,
-        topic: CheckpointTopic,
-        pipeline: &str,
-        source: &str,
-        writer: WrittenBy,
-    ) -> Self {
+    pub fn new(kafka: Arc<config::Kafka>, topic: CheckpointTopic, heading: Heading, writer: WrittenBy) -> Self {
         // Use another transactional id than the sink's, because both can be in use at the same time.
         let own = format!("{}.checkpoint", kafka.transactional_id);
         let transactional_id = match writer {
@@ -150,8 +143,7 @@ impl KafkaStore {
         Self {
             kafka,
             topic,
-            pipeline: pipeline.to_owned(),
-            source: source.to_owned(),
+            heading,
             own: transactional_id.map(|transactional_id| Own {
                 transactional_id: transactional_id.into(),
                 writer: Arc::default(),
@@ -184,14 +176,13 @@ impl KafkaStore {
     /// # Errors
     /// When the checkpoint cannot be saved.
     pub async fn set(&mut self, position: &Position) -> Result<(), KafkaStoreError> {
-        self.keep(Document::by_hand(&self.pipeline, &self.source, position))
-            .await
+        self.keep(self.heading.document_by_hand(position)).await
     }
 
     async fn keep(&mut self, document: Document) -> Result<(), KafkaStoreError> {
         // Without a producer there is nothing to write: the sink has saved the checkpoint already.
         if let Some(own) = self.own.clone() {
-            let record = PositionRecord::of(&document).map_err(|error| KafkaStoreError::Unavailable {
+            let record = PositionRecord::new(&document).map_err(|error| KafkaStoreError::Unavailable {
                 reason: format!("cannot save checkpoint: {error}"),
             })?;
             let topic = self.topic.name.clone();
@@ -204,7 +195,7 @@ impl KafkaStore {
     /// Reads the pipeline's checkpoint document. The topic must exist.
     async fn read(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
-        let key = record::key(&self.pipeline, &self.source);
+        let key = record::key(&self.heading.pipeline, &self.heading.source);
         let read = blocking(move || match read::last_value(&kafka, &topic, &key)? {
             Some(value) => record::document(&topic, &key, &value).map(Some),
             None => Ok(None),
@@ -224,11 +215,12 @@ impl CheckpointStore for KafkaStore {
             blocking(move || own.claim(&kafka, &topic)).await?;
         }
         let read = self.read().await?;
+        self.heading.admit(read.as_ref())?;
         let position = self.gap.loaded(read);
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {
                 topic: self.topic.name.clone(),
-                pipeline: self.pipeline.clone(),
+                pipeline: self.heading.pipeline.clone(),
             }));
         }
         self.is_saved |= position.is_some();
@@ -236,7 +228,7 @@ impl CheckpointStore for KafkaStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.keep(Document::new(&self.pipeline, &self.source, position)).await?)
+        Ok(self.keep(self.heading.document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {

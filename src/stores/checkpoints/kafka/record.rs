@@ -1,6 +1,5 @@
 //! Encodes and decodes the records of the checkpoint topic.
 
-use crate::model::position::Position;
 use crate::stores::checkpoints::document::{Document, DocumentError};
 
 use super::KafkaStoreError;
@@ -15,19 +14,11 @@ pub(crate) struct PositionRecord {
 }
 
 impl PositionRecord {
-    /// Encodes a position as a checkpoint record.
-    ///
-    /// # Errors
-    /// When the position cannot be serialised, which would be a bug in tailpost.
-    pub(crate) fn new(pipeline: &str, source: &str, position: &Position) -> Result<Self, serde_json::Error> {
-        Self::of(&Document::new(pipeline, source, position))
-    }
-
-    /// Encodes a whole checkpoint document, which may hold more than the position.
+    /// Encodes a checkpoint document.
     ///
     /// # Errors
     /// When the document cannot be serialised, which would be a bug in tailpost.
-    pub(super) fn of(document: &Document) -> Result<Self, serde_json::Error> {
+    pub(crate) fn new(document: &Document) -> Result<Self, serde_json::Error> {
         Ok(Self {
             key: key(&document.pipeline, &document.source),
             value: serde_json::to_vec(document)?,
@@ -65,7 +56,7 @@ pub(super) fn document(topic: &str, key: &str, value: &[u8]) -> Result<Document,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::position::{Lsn, PostgresPosition};
+    use crate::model::position::{Lsn, Position, PostgresPosition};
 
     fn at(base: u64) -> Position {
         Position::Postgres(PostgresPosition {
@@ -79,14 +70,14 @@ mod tests {
 
     #[test]
     fn a_position_comes_back_from_its_record() {
-        let record = PositionRecord::new("orders", "pg1", &at(5)).unwrap();
+        let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
         assert_eq!(record.key, "orders/pg1");
         assert_eq!(document("t", &record.key, &record.value).unwrap().position, at(5));
     }
 
     #[test]
     fn a_value_that_is_cut_foreign_or_of_a_later_version_is_refused_by_name() {
-        let record = PositionRecord::new("orders", "pg1", &at(5)).unwrap();
+        let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
         let refusal = |key: &str, value: &[u8]| document("positions", key, value).unwrap_err().to_string();
         for length in 0..record.value.len() {
             let text = refusal(&record.key, &record.value[..length]);
