@@ -25,6 +25,7 @@ pub fn pipeline(name: &str, source: String, topic: &str) -> Pipeline {
         processor: String::new(),
         delivery: Delivery::AtLeastOnce,
         sink: None,
+        more: String::new(),
     }
 }
 

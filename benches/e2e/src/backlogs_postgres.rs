@@ -41,6 +41,7 @@ pub fn pipeline(name: &str, dsn: &str, slot: &str, topic: &str) -> Pipeline {
         processor: String::new(),
         delivery: Delivery::AtLeastOnce,
         sink: None,
+        more: String::new(),
     }
 }
 

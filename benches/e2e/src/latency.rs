@@ -244,7 +244,7 @@ fn receive(consumer: &BaseConsumer, first: u64, count: u64, failed: &AtomicBool)
     Ok(arrived.into_iter().flatten().collect())
 }
 
-fn quantiles(mut times: Vec<f64>) -> Quantiles {
+pub fn quantiles(mut times: Vec<f64>) -> Quantiles {
     times.sort_by(f64::total_cmp);
     // The nearest-rank method.
     let at = |quantile: f64| {

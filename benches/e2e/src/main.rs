@@ -11,6 +11,7 @@
 mod backlogs_mysql;
 mod backlogs_postgres;
 mod bench;
+mod cleanup;
 mod compare;
 mod error;
 mod event;
@@ -101,6 +102,8 @@ fn measure() -> Result<(), BenchError> {
     peers::measure(&bench, &mut results, &server)?;
     so_far(&results)?;
     latencies(&bench, &mut results, &server, &mysqls)?;
+    so_far(&results)?;
+    cleanup::measure(&bench, &mut results, &server, &mysqls)?;
     so_far(&results)?;
     backlogs_postgres::of_shapes(&bench, &mut results, &server)?;
     so_far(&results)?;

@@ -146,6 +146,21 @@ impl Backlog<'_> {
             .tried(format!("run {:.60}", statement.trim()))
     }
 
+    /// The result of a `SELECT count(*)`.
+    pub fn count(&mut self, statement: &str) -> Result<u64, BenchError> {
+        Ok(self.conn.query_first(statement).tried(statement)?.unwrap_or_default())
+    }
+
+    /// Lets the connector's user delete rows in this database.
+    pub fn allow_deletes(&mut self) -> Result<(), BenchError> {
+        let (user, name) = (&self.mysql.connector.user, self.name.clone());
+        let hosts = self
+            .conn
+            .query(format!("SELECT host FROM mysql.user WHERE user = '{user}'"));
+        let hosts: Vec<String> = hosts.tried("ask for the connector's hosts")?;
+        (hosts.iter()).try_for_each(|host| self.execute(&format!("GRANT DELETE ON {name}.* TO {user}@'{host}'")))
+    }
+
     /// Appends these events, `batch` rows per statement.
     pub fn fill(&mut self, numbers: Range<u64>, batch: u64, pad: usize) -> Result<(), BenchError> {
         self.execute(&format!(

@@ -19,6 +19,8 @@ pub struct Pipeline {
     pub delivery: Delivery,
     /// Its sink as YAML in one line; `None` for Kafka.
     pub sink: Option<String>,
+    /// One more key of `spec`, as YAML in one line.
+    pub more: String,
 }
 
 /// The delivery guarantee.
@@ -37,6 +39,7 @@ impl Pipeline {
             processor,
             delivery,
             sink,
+            more,
         } = self;
         let exactly_once = *delivery == Delivery::ExactlyOnce;
         let kafka =
@@ -49,7 +52,8 @@ impl Pipeline {
              spec:\n\
              \x20 source: {source}\n\
              \x20 processors: [{{type: outbox, topic: '{topic}', raw_payload: true{processor}}}]\n\
-             \x20 sinks: [{sink}]\n"
+             \x20 sinks: [{sink}]\n\
+             \x20 {more}\n"
         )
     }
 }

@@ -212,9 +212,13 @@ impl Backlog<'_> {
     /// Number of active readers.
     pub fn readers(&mut self) -> Result<usize, BenchError> {
         let statement = "SELECT count(*) FROM pg_replication_slots WHERE active AND database = current_database()";
-        let row = self.client.query_one(statement, &[]).tried("count readers")?;
-        let count: i64 = row.try_get(0).tried("count readers")?;
-        Ok(usize::try_from(count).unwrap_or_default())
+        Ok(usize::try_from(self.count(statement)?).unwrap_or_default())
+    }
+
+    /// The result of a `SELECT count(*)`.
+    pub fn count(&mut self, statement: &str) -> Result<u64, BenchError> {
+        let row = self.client.query_one(statement, &[]).tried(statement)?;
+        row.try_get(0).map(i64::unsigned_abs).tried(statement)
     }
 
     /// The connector's server and login, and the database's name.

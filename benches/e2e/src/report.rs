@@ -43,6 +43,8 @@ with a figure of another machine or another run.
 * **Latency.** Events are written when they are due, whether earlier ones have arrived or not: a transaction each millisecond, which has ten
   events at 10,000/s. The clock runs from the answer to COMMIT until a consumer on the same machine has the record. The ping is a bare
   producer's record without linger, from before it is given to the client. Rounds of 3 s, in turn.
+* **Clean-up.** One connection inserts a row each millisecond for 5 s, and times each transaction. The pipeline runs with and without `cleanup` in
+  turn. The table has enough old rows that the clean-up deletes at its default rate for the whole round.
 * **The servers** have small caches and no `fsync` (they are those of the tests); the broker has the full JIT and 1 GB of heap. Server, broker,
   consumer and tailpost share the machine's cores.
 ";
@@ -109,7 +111,8 @@ fn page(results: &Results) -> String {
     section("Machine and versions", &machine(results));
     section("Targets", &verdicts(results));
     section("Backlogs", &comparisons(&results.comparisons));
-    section("Latency", &latencies(&results.latencies));
+    section("Latency", &latencies("commit to visible, ms", &results.latencies));
+    section("Clean-up", &latencies("a transaction, ms", &results.cleanups));
     section("Start and size", &start(results));
     section("Growth", &growths(&results.growth));
     page.push_str(METHOD);
@@ -197,11 +200,11 @@ fn cells(comparison: &Comparison, side: &Side, title: String) -> [String; 10] {
     ]
 }
 
-fn latencies(latencies: &[Latency]) -> String {
+fn latencies(what: &str, latencies: &[Latency]) -> String {
     if latencies.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(&["commit to visible, ms", "who", "p50", "p99", "p99.9"]);
+    let mut table = Table::new(&[what, "who", "p50", "p99", "p99.9"]);
     for latency in latencies {
         for (at, side) in latency.sides.iter().enumerate() {
             let title = if at == 0 { latency.title.as_str() } else { "" };

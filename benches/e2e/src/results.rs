@@ -13,6 +13,8 @@ pub struct Results {
     pub machine: Vec<(String, String)>,
     pub comparisons: Vec<Comparison>,
     pub latencies: Vec<Latency>,
+    /// The time of an application's transaction, with and without a clean-up.
+    pub cleanups: Vec<Latency>,
     pub growth: Vec<Growth>,
     pub start: Vec<Start>,
     pub binary_bytes: u64,

@@ -1,0 +1,164 @@
+//! Measures how long an application's transactions take while the clean-up deletes old rows at its default rate. The
+//! baseline is the same pipeline without a clean-up.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::bench::Bench;
+use crate::error::BenchError;
+use crate::latency::quantiles;
+use crate::mysql::Mysql;
+use crate::pipeline::Pipeline;
+use crate::postgres::{PUBLICATION, Postgres, Way};
+use crate::results::{Latency, LatencySide, Quantiles, Results};
+use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres};
+
+/// The new rows are younger than `after` for a whole round. With this `after`, the first clean-up comes after a second.
+const CLEANUP: &str = "cleanup: {after: 10s, delete_unpublished: true}";
+const TICK: Duration = Duration::from_millis(1);
+const TRANSACTIONS: u64 = 5_000;
+/// The old rows for one round: twice as many as the clean-up can delete in that time.
+const OLD_ROWS: u64 = 60_000;
+const PATIENCE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+const COUNT_OLD: &str = "SELECT count(*) FROM kept WHERE created_at < '2021-01-01'";
+const PAYLOAD: &str = "repeat('7', 200)";
+
+/// A database with the outbox table `kept`.
+trait KeptRows {
+    fn run(&mut self, statement: &str) -> Result<(), BenchError>;
+    fn old_rows(&mut self) -> Result<u64, BenchError>;
+    /// A table expression with 100 rows.
+    fn hundred(&self) -> &'static str;
+}
+
+impl KeptRows for postgres::Backlog<'_> {
+    fn run(&mut self, statement: &str) -> Result<(), BenchError> {
+        self.execute(statement)
+    }
+
+    fn old_rows(&mut self) -> Result<u64, BenchError> {
+        self.count(COUNT_OLD)
+    }
+
+    fn hundred(&self) -> &'static str {
+        "generate_series(1, 100)"
+    }
+}
+
+impl KeptRows for mysql::Backlog<'_> {
+    fn run(&mut self, statement: &str) -> Result<(), BenchError> {
+        self.execute(statement)
+    }
+
+    fn old_rows(&mut self) -> Result<u64, BenchError> {
+        self.count(COUNT_OLD)
+    }
+
+    fn hundred(&self) -> &'static str {
+        "hundred"
+    }
+}
+
+pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: &[Mysql]) -> Result<(), BenchError> {
+    if bench.settings.wants("cleanup-postgres") {
+        let name = bench.unique_name();
+        let mut database = server.backlog(&name)?;
+        database.execute(&format!(
+            "CREATE TABLE kept (id bigserial PRIMARY KEY, payload text, created_at timestamptz DEFAULT now()); \
+             GRANT SELECT, DELETE ON kept TO PUBLIC; ALTER PUBLICATION {PUBLICATION} ADD TABLE kept"
+        ))?;
+        let mut pipeline = backlogs_postgres::pipeline(&name, &database.dsn(Way::Tcp), &name, &name);
+        pipeline.source = pipeline.source.replace("prefixes: [outbox]", "tables: [public.kept]");
+        let sides = in_turn(bench, &mut database, &pipeline)?;
+        results.cleanups.push(latency("cleanup-postgres", "PostgreSQL", sides));
+    }
+    for server in mysqls {
+        let row = format!("cleanup-{}", server.flavor.name());
+        if bench.settings.wants(&row) {
+            let name = bench.unique_name();
+            let mut database = server.backlog(&name)?;
+            database.execute(
+                "CREATE TABLE kept (id bigint AUTO_INCREMENT PRIMARY KEY, payload text, \
+                 created_at timestamp(6) DEFAULT now(6)) ENGINE = InnoDB",
+            )?;
+            database.allow_deletes()?;
+            let source = database.source().replace(".outbox]", ".kept]");
+            let sides = in_turn(bench, &mut database, &backlogs_mysql::pipeline(&name, source, &name))?;
+            results.cleanups.push(latency(&row, server.flavor.title(), sides));
+        }
+    }
+    Ok(())
+}
+
+fn latency(row: &str, database: &str, sides: [LatencySide; 2]) -> Latency {
+    Latency {
+        row: row.to_owned(),
+        title: database.to_owned(),
+        per_second: 1_000,
+        sides,
+    }
+}
+
+/// Runs rounds with and without the clean-up in turn. The first pair does not count.
+fn in_turn(bench: &Bench, database: &mut dyn KeptRows, plain: &Pipeline) -> Result<[LatencySide; 2], BenchError> {
+    let _topic = bench.broker.topic(&plain.topic)?;
+    let cleaning = Pipeline {
+        more: CLEANUP.to_owned(),
+        ..plain.clone()
+    };
+    let mut sides = ["with clean-up", "without"].map(|name| LatencySide {
+        name: name.to_owned(),
+        rounds: Vec::new(),
+    });
+    // The first start makes the slot, so that all rows below are events.
+    bench.tailpost.drain(std::slice::from_ref(plain))?;
+    for pair in 0..=bench.settings.pairs {
+        for at in [pair % 2, 1 - pair % 2] {
+            let times = round(bench, database, [&cleaning, plain][at], plain)?;
+            eprintln!("{}, {}: {times:?}", plain.name, sides[at].name);
+            sides[at].rounds.extend((pair > 0).then_some(times));
+        }
+    }
+    Ok(sides)
+}
+
+/// Fills the table with old, delivered rows. Then times the transactions while `pipeline` runs.
+fn round(
+    bench: &Bench,
+    database: &mut dyn KeptRows,
+    pipeline: &Pipeline,
+    plain: &Pipeline,
+) -> Result<Quantiles, BenchError> {
+    let hundred = database.hundred();
+    let missing = OLD_ROWS.saturating_sub(database.old_rows()?);
+    database.run(&format!(
+        "INSERT INTO kept (payload, created_at) SELECT {PAYLOAD}, '2020-01-01' \
+         FROM {hundred} a, {hundred} b, {hundred} c LIMIT {missing}"
+    ))?;
+    bench.tailpost.drain(std::slice::from_ref(plain))?;
+    let insert = format!("INSERT INTO kept (payload) VALUES ({PAYLOAD})");
+    let (published, cleans) = (bench.broker.count(&plain.topic)?, !pipeline.more.is_empty());
+    let running = bench.tailpost.start(std::slice::from_ref(pipeline))?;
+    database.run(&insert)?;
+    let begun = Instant::now();
+    while bench.broker.count(&plain.topic)? == published || cleans && database.old_rows()? >= OLD_ROWS {
+        if begun.elapsed() > PATIENCE {
+            let (what, seconds) = ("no event or no clean-up".to_owned(), PATIENCE.as_secs());
+            return Err(BenchError::Late { what, seconds });
+        }
+        thread::sleep(POLL);
+    }
+    let (before, begun, mut times) = (database.old_rows()?, Instant::now(), Vec::new());
+    for tick in 0..bench.settings.events(TRANSACTIONS) {
+        let due = begun + TICK * u32::try_from(tick).unwrap_or(u32::MAX);
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        let sent = Instant::now();
+        database.run(&insert)?;
+        times.push(sent.elapsed().as_secs_f64() * 1e3);
+    }
+    let deleted = before.saturating_sub(database.old_rows()?);
+    eprintln!("{deleted} old rows were deleted in {:.1?}", begun.elapsed());
+    running.stop()?;
+    Ok(quantiles(times))
+}
