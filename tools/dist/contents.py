@@ -28,7 +28,7 @@ C_LIBRARIES = [
     ("zstd", "BSD-3-Clause", "zstd-sys", "zstd", "../Cargo.toml", r'version = ".*\+zstd\.([\d.]+)"'),
     ("zlib", "Zlib", "libz-sys", "src/zlib", "zlib.h", r'#define ZLIB_VERSION "(.*)"'),
     ("sqlite", "blessing", "libsqlite3-sys", "sqlite3", "sqlite3.h", r'#define SQLITE_VERSION +"(.*)"'),
-    ("mimalloc", "MIT", "libmimalloc-sys", "c_src/mimalloc/v2", "include/mimalloc.h", r"#define MI_MALLOC_VERSION (\d+)(\d\d)(\d\d) "),
+    ("mimalloc", "MIT", "libmimalloc-sys", "c_src/mimalloc/v3", "include/mimalloc.h", r"#define MI_MALLOC_VERSION (\d+)(\d\d)(\d\d) "),
 ]
 # This crate only compiles OpenSSL, and is not linked itself.
 LINKED_BY = {"openssl-src": "openssl-sys"}
