@@ -20,6 +20,13 @@
       <groupId>io.eventuate.tram.core</groupId>
       <artifactId>eventuate-tram-spring-producer-jdbc</artifactId>
       <version>0.36.0.RELEASE</version>
+      <exclusions>
+        <!-- This old MySQL driver would hide the newer driver below, and its TLS handshake with MariaDB fails. -->
+        <exclusion>
+          <groupId>mysql</groupId>
+          <artifactId>mysql-connector-java</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
     <!-- The application uses only the table's script from this artifact, and does not need Flyway. -->
     <dependency>
