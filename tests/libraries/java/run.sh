@@ -30,9 +30,10 @@ build() {
   cp "$pom" "$app.new"
   cp "${sources[@]}" "$app.new/src/main/java"
   cp "$settings" "$app.new/src/main/resources"
+  # Spring Modulith's annotation processor writes to the working directory, so Maven runs in the new folder.
   # Java reads the home folder from the passwd entry, which not every user has.
   MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1 -Duser.home=$HOME" \
-    mvn -q -B -f "$app.new/pom.xml" compile dependency:copy-dependencies
+    env -C "$app.new" mvn -q -B compile dependency:copy-dependencies
   mv "$app.new" "$app" # rename last, so that the folder is never incomplete
 }
 
