@@ -75,6 +75,13 @@ fn the_payload_keeps_its_bytes_whatever_the_case_of_its_member() {
     assert_eq!(serde_json::json!(message.headers), serde_json::json!({"b": "1"}));
 }
 
+#[test]
+fn an_envelope_gives_its_time_as_a_header() {
+    let without_headers = b"\xb9\x99\x4c\xac\x6d\x63\xdf\x48\0\0\0\0\0\0\0\0";
+    let (headers, _) = wolverine::envelope(Bytes::from_static(without_headers)).unwrap();
+    assert_eq!(headers["sent-at"], "2026-12-26 16:31:20:318610 Z");
+}
+
 proptest! {
     #[test]
     fn an_envelope_is_read_whole_or_not_at_all(value in "\\PC{0,200}", data: Vec<u8>, cut: prop::sample::Index) {

@@ -2,6 +2,7 @@
 //! bytes of time, the number of headers, each header's name and value, and the message.
 
 use bytes::{Buf, Bytes};
+use jiff::Timestamp;
 
 use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header};
 
@@ -47,13 +48,21 @@ pub(super) fn message(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, Lay
 
 /// The headers and the message; `None` if the bytes are not an envelope.
 pub(super) fn envelope(mut rest: Bytes) -> Option<(LibraryHeaders, Bytes)> {
-    rest.try_get_u64_le().ok()?;
-    let mut headers = LibraryHeaders::new();
+    let sent_at = sent_at(rest.try_get_u64_le().ok()?);
+    let mut headers = LibraryHeaders::from_iter(sent_at.map(|text| ("sent-at".to_owned(), text.into())));
     for _ in 0..rest.try_get_u32_le().ok()? {
         headers.insert(string(&mut rest)?, string(&mut rest)?.into());
     }
     let length = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;
     (length == rest.len()).then_some((headers, rest))
+}
+
+/// Formats a .NET time as Wolverine's transports send it. Its lower 62 bits count tenths of a microsecond from the year 1.
+fn sent_at(binary: u64) -> Option<String> {
+    const MICROSECONDS_BEFORE_1970: i64 = 62_135_596_800_000_000;
+    let microseconds = i64::try_from((binary & (u64::MAX >> 2)) / 10).ok()?;
+    let time = Timestamp::from_microsecond(microseconds - MICROSECONDS_BEFORE_1970).ok()?;
+    Some(time.strftime("%Y-%m-%d %H:%M:%S:%6f Z").to_string())
 }
 
 /// Reads UTF-8 text after its length. The length has seven bits in each byte, the lowest first.
