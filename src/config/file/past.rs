@@ -47,6 +47,7 @@ keys! {
         /// [whole partitions](cleanup.md#partitions) instead of rows.
         drop_partitions: bool = boolean().default(false),
         /// With `true`, rows from before the first start are deleted too, although tailpost did not publish them.
+        /// You need it once if you add `cleanup` or an outbox table later.
         delete_unpublished: bool = boolean().default(false),
     }
 }
