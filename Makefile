@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build dist test-dist check bench bench-micro test servers-test test-all test-chart test-versions versions-test test-debezium test-targets simulate chaos demo up down
+.PHONY: help setup build dist test-dist check bench bench-micro test servers-test test-all test-chart test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -62,11 +62,11 @@ servers-test:
 test-chart: ## lint and render the Helm chart, and validate the result
 	tools/test-chart.sh
 
-# The three skipped modules download other products, and have their own targets.
+# The four skipped modules download other products, and have their own targets.
 test-all: test test-chart ## run test, then each behaviour on the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh with pg mysql mariadb kafka -- \
-	  $(TEST) --test main -- --test-threads 4 --ignored --skip migration:: --skip solr:: --skip rdf4j::
+	  $(TEST) --test main -- --test-threads 4 --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::
 
 SEEDS ?= 1000000
 FROM ?= 0
@@ -107,6 +107,10 @@ test-targets: ## test the HTTP sink with Apache Solr and RDF4J's server; downloa
 	@tools/setup.sh rust build kafka
 	eval "$$(tools/servers/targets.sh)" && tools/servers.sh with pg mysql kafka -- \
 	  $(TEST) --test main -- --test-threads 1 --include-ignored solr:: rdf4j::
+
+test-libraries: ## test the layouts with the real Java libraries; downloads them and Spring Boot
+	@tools/setup.sh rust build kafka
+	tools/servers.sh with pg mysql mariadb kafka -- $(TEST) --test main -- --test-threads 2 --include-ignored java_libraries::
 
 # The development profile is enough, because the demo measures nothing.
 DB ?= postgres

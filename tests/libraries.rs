@@ -1,10 +1,12 @@
 //! `layout` reads the outbox table of a library. Each file in tests/libraries has such a table, with an event for order 42
-//! and one for order 43.
+//! and one for order 43. The rows of the .NET libraries were written by the real libraries, except MassTransit's on MySQL.
+//! A model wrote the others from the libraries' source code.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::support::relay::Relay;
 use crate::support::{Bed, Db, over_each, stored};
 
 const PIPELINE: &str = "
@@ -42,67 +44,81 @@ const SPRING_MODULITH: Library = Library {
     header: ("__TypeId__", MODULE_CLASS),
 };
 
-const LIBRARIES: [Library; 8] = [
-    Library {
-        file: "masstransit",
-        table: "OutboxMessage",
-        id: ID,
-        topic: "Shop.Contracts.OrderPlaced",
-        key: None,
-        order: "/orderId",
-        header: ("MessageId", ID),
-    },
-    Library {
-        file: "nservicebus",
-        table: "Sales_OutboxData",
-        id: ID,
-        topic: "Shop.Contracts.OrderPlaced",
-        key: Some("019bc134-7a13-4c3e-9f6b-5d2a8e000042"),
-        order: "/OrderId",
-        header: ("NServiceBus.MessageIntent", "Publish"),
-    },
-    Library {
-        file: "cap",
-        table: "*published",
-        id: "2011748291234567142",
-        topic: "shop.order.placed",
-        key: Some("2011748291234567142"),
-        order: "/OrderId",
-        header: ("cap-msg-name", "shop.order.placed"),
-    },
-    Library {
-        file: "wolverine",
-        table: "wolverine_outgoing_envelopes",
-        id: ID,
-        topic: "orders",
-        key: Some("42"),
-        order: "/orderId",
-        header: ("message-type", "Shop.Contracts.OrderPlaced"),
-    },
-    Library {
-        file: "eventuate",
-        table: "message",
-        id: "0000019bc1351ccb-0242ac1200050000",
-        topic: "com.example.shop.Order",
-        key: Some("42"),
-        order: "/headers/event-aggregate-id",
-        header: ("df-event-type", CLASS),
-    },
-    SPRING_MODULITH,
-    Library {
-        file: "spring_modulith_v1",
-        ..SPRING_MODULITH
-    },
-    Library {
-        file: "namastack",
-        table: "outbox_record",
-        id: ID,
-        topic: "outbox-events",
-        key: Some("42"),
-        order: "/orderId",
-        header: ("__TypeId__", CLASS),
-    },
-];
+fn libraries(db: Db) -> [Library; 8] {
+    let either = |postgres, mysql| if db == Db::Postgres { postgres } else { mysql };
+    let masstransit_id = either("2e350000-4e8a-2af1-ea46-08df636cf04f", ID);
+    let cap_id = either("11093976670629889", "11093976694657025");
+    [
+        Library {
+            file: "masstransit",
+            table: "OutboxMessage",
+            id: masstransit_id,
+            topic: "Shop.Contracts.OrderPlaced",
+            key: None,
+            order: "/orderId",
+            header: ("MessageId", masstransit_id),
+        },
+        Library {
+            file: "nservicebus",
+            table: "Sales_OutboxData",
+            id: either(
+                "7b7b357e-2ee7-43ca-8396-b52c0110f808",
+                "ea444753-61c4-436c-8152-b52c0110ff21",
+            ),
+            topic: "Shop.Contracts.OrderPlaced",
+            key: Some(either(
+                "5724567b-db48-4921-89fa-b52c0110f7e9",
+                "8423c4c8-4206-4ca1-8184-b52c0110fef3",
+            )),
+            order: "/OrderId",
+            header: ("NServiceBus.MessageIntent", "Publish"),
+        },
+        Library {
+            file: "cap",
+            table: "*published",
+            id: cap_id,
+            topic: "shop.order.placed",
+            key: Some(cap_id),
+            order: "/OrderId",
+            header: ("cap-msg-name", "shop.order.placed"),
+        },
+        Library {
+            file: "wolverine",
+            table: "wolverine_outgoing_envelopes",
+            id: either(
+                "08df636d-ac4d-b392-2af1-4e8a70500000",
+                "08df636d-af85-04ac-2af1-4e8ad6500000",
+            ),
+            topic: "orders",
+            key: Some("42"),
+            order: "/orderId",
+            header: ("message-type", "Shop.Contracts.OrderPlaced"),
+        },
+        Library {
+            file: "eventuate",
+            table: "message",
+            id: "0000019bc1351ccb-0242ac1200050000",
+            topic: "com.example.shop.Order",
+            key: Some("42"),
+            order: "/headers/event-aggregate-id",
+            header: ("df-event-type", CLASS),
+        },
+        SPRING_MODULITH,
+        Library {
+            file: "spring_modulith_v1",
+            ..SPRING_MODULITH
+        },
+        Library {
+            file: "namastack",
+            table: "outbox_record",
+            id: ID,
+            topic: "outbox-events",
+            key: Some("42"),
+            order: "/orderId",
+            header: ("__TypeId__", CLASS),
+        },
+    ]
+}
 
 impl Library {
     /// Creates the table with its first row. Returns the pipeline, and the statement for the second row.
@@ -116,22 +132,27 @@ impl Library {
         let script = std::fs::read_to_string(path).unwrap();
         let (first, second) = script.split_at(script.rfind("INSERT INTO").unwrap());
         bed.app().run(first.trim().trim_end_matches(';'));
-        bed.kafka.create_topic(&bed.events(), 1, &[]);
-        let layout = self.file.trim_end_matches("_v1");
-        let table = match (layout, bed.db()) {
-            ("spring_modulith", Db::Mysql | Db::Mariadb) => self.table.to_uppercase(),
-            _ => self.table.to_owned(),
-        };
-        let pipeline = PIPELINE
-            .replace("TABLE", &format!("'<schema>.{table}'"))
-            .replace("LAYOUT", layout);
-        (pipeline, second.trim().trim_end_matches(';').to_owned())
+        let second = second.trim().trim_end_matches(';').to_owned();
+        (pipeline_of(bed, self.file, self.table), second)
     }
+}
+
+/// Creates the topic, and returns the pipeline for a library's table.
+pub(crate) fn pipeline_of(bed: &Bed, library: &str, table: &str) -> String {
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let layout = library.trim_end_matches("_v1");
+    let table = match (layout, bed.db()) {
+        ("spring_modulith", Db::Mysql | Db::Mariadb) => table.to_uppercase(),
+        _ => table.to_owned(),
+    };
+    PIPELINE
+        .replace("TABLE", &format!("'<schema>.{table}'"))
+        .replace("LAYOUT", layout)
 }
 
 over_each!(each_layout_gives_the_records_of_its_library: postgres + mysql, mariadb);
 fn each_layout_gives_the_records_of_its_library(db: Db) {
-    for library in &LIBRARIES {
+    for library in &libraries(db) {
         let bed = Bed::new(db);
         let (pipeline, second_row) = library.prepare(&bed);
         let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
@@ -163,7 +184,7 @@ fn each_layout_gives_the_records_of_its_library(db: Db) {
 #[test]
 fn a_kill_between_the_messages_of_one_row_loses_and_doubles_none() {
     let bed = Bed::new(Db::Postgres);
-    let (pipeline, _) = LIBRARIES[1].prepare(&bed);
+    let (pipeline, _) = libraries(Db::Postgres)[1].prepare(&bed);
     let pipeline = pipeline.replace("id: k1,", "id: k1, exactly_once: true,")
         + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n\
            \x20 delivery: {max_in_flight_events: 2}\n";
@@ -196,7 +217,7 @@ fn a_kill_between_the_messages_of_one_row_loses_and_doubles_none() {
 #[test]
 fn a_row_or_a_table_that_does_not_fit_its_layout_is_named() {
     let bed = Bed::new(Db::Postgres);
-    let (pipeline, second_row) = LIBRARIES[2].prepare(&bed);
+    let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
     let other = bed.relay(&pipeline.replace("layout: cap", "layout: wolverine"));
     other.checked(1, &["has no column `body`, expected the table of `layout: wolverine`"]);
     let mut relay = bed.relay(&pipeline);
@@ -204,4 +225,29 @@ fn a_row_or_a_table_that_does_not_fit_its_layout_is_named() {
     bed.app().run(&second_row.replace("cap-kafka-key", "cap-delaytime"));
     relay.start();
     relay.wait_halted(&["`layout: cap`", "scheduled for later"]);
+}
+
+#[test]
+fn the_log_warns_once_if_no_row_is_for_tailpost() {
+    const WARNING: &str = "no row has been for tailpost so far";
+    let bed = Bed::new(Db::Postgres);
+    let (pipeline, second_row) = SPRING_MODULITH.prepare(&bed);
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    let mut app = bed.app();
+    let mut write = |relay: &Relay, listener: &str| {
+        app.run(&second_row.replace("tailpost", listener));
+        app.run("DELETE FROM event_publication");
+        bed.wait_done_to_the_end(relay);
+    };
+    write(&relay, "stock");
+    write(&relay, "stock");
+    assert_eq!((relay.count_log(WARNING), relay.published()), (1, 0));
+    relay.wait_log("listener id contains `tailpost`");
+    relay.stop();
+
+    relay.start_ready();
+    write(&relay, "tailpost");
+    write(&relay, "stock");
+    assert_eq!((relay.count_log(WARNING), relay.published()), (0, 1));
 }

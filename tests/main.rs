@@ -53,6 +53,7 @@ mod gaps;
 mod giving_up;
 mod group;
 mod http_sink;
+mod java_libraries;
 mod kafka_check;
 mod kafka_policy;
 mod kafka_replicas;

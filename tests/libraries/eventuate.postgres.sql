@@ -1,5 +1,5 @@
 CREATE TABLE message (
-  id varchar(1000),
+  id varchar(255),
   destination text NOT NULL,
   headers text NOT NULL,
   payload text NOT NULL,

@@ -9,54 +9,8 @@ CREATE TABLE "Sales_OutboxData" (
 CREATE INDEX "Index_DispatchedAt" ON "Sales_OutboxData" ("DispatchedAt");
 CREATE INDEX "Index_Dispatched" ON "Sales_OutboxData" ("Dispatched");
 
-INSERT INTO "Sales_OutboxData" ("MessageId", "Operations", "PersistenceVersion")
-VALUES ('019bc134-7a13-4c3e-9f6b-5d2a8e000042', '[
-  {
-    "Body": "eyJPcmRlcklkIjo0MiwiVG90YWxDZW50cyI6NDI5OX0=",
-    "Headers": {
-      "NServiceBus.MessageId": "019bc134-7a10-4c3e-9f6b-5d2a8e000042",
-      "NServiceBus.MessageIntent": "Publish",
-      "NServiceBus.RelatedTo": "019bc134-7a13-4c3e-9f6b-5d2a8e000042",
-      "NServiceBus.ConversationId": "019bc134-7a11-4c3e-9f6b-5d2a8e000042",
-      "NServiceBus.CorrelationId": "019bc134-7a13-4c3e-9f6b-5d2a8e000042",
-      "NServiceBus.ReplyToAddress": "Sales",
-      "NServiceBus.OriginatingMachine": "web1",
-      "NServiceBus.OriginatingEndpoint": "Sales",
-      "NServiceBus.ContentType": "application/json",
-      "NServiceBus.EnclosedMessageTypes": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null",
-      "NServiceBus.Version": "10.0.0",
-      "NServiceBus.TimeSent": "2026-01-15 10:30:42:123456 Z",
-      "traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4742-00f067aa0ba902b7-01"
-    },
-    "MessageId": "019bc134-7a10-4c3e-9f6b-5d2a8e000042",
-    "Options": {
-      "EventType": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null"
-    }
-  }
-]', '9.0.3.0');
+INSERT INTO "Sales_OutboxData" ("MessageId", "PersistenceVersion", "Operations")
+VALUES ('5724567b-db48-4921-89fa-b52c0110f7e9', '9.0.3.0', '[{"Body": "eyJPcmRlcklkIjo0MiwiVG90YWxDZW50cyI6NDI5OX0=", "Headers": {"NServiceBus.Version": "10.1.4", "NServiceBus.TimeSent": "2026-12-26 16:33:50:961260 Z", "NServiceBus.MessageId": "7b7b357e-2ee7-43ca-8396-b52c0110f808", "NServiceBus.RelatedTo": "5724567b-db48-4921-89fa-b52c0110f7e9", "NServiceBus.ContentType": "application/json", "NServiceBus.CorrelationId": "5724567b-db48-4921-89fa-b52c0110f7e9", "NServiceBus.MessageIntent": "Publish", "NServiceBus.ConversationId": "c139f29a-2a2d-4cc1-b89a-b52c0110f7eb", "NServiceBus.ReplyToAddress": "Sales", "NServiceBus.OriginatingMachine": "web1", "NServiceBus.OriginatingEndpoint": "Sales", "$.diagnostics.originating.hostid": "11111111111111111111111111111111", "NServiceBus.EnclosedMessageTypes": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null", "NServiceBus.OpenTelemetry.StartNewTrace": "True"}, "Options": {"EventType": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null"}, "MessageId": "7b7b357e-2ee7-43ca-8396-b52c0110f808"}]');
 
-INSERT INTO "Sales_OutboxData" ("MessageId", "Operations", "PersistenceVersion")
-VALUES ('019bc134-7a13-4c3e-9f6b-5d2a8e000043', '[
-  {
-    "Body": "eyJPcmRlcklkIjo0MywiVG90YWxDZW50cyI6NDM5OX0=",
-    "Headers": {
-      "NServiceBus.MessageId": "019bc134-7a10-4c3e-9f6b-5d2a8e000043",
-      "NServiceBus.MessageIntent": "Publish",
-      "NServiceBus.RelatedTo": "019bc134-7a13-4c3e-9f6b-5d2a8e000043",
-      "NServiceBus.ConversationId": "019bc134-7a11-4c3e-9f6b-5d2a8e000043",
-      "NServiceBus.CorrelationId": "019bc134-7a13-4c3e-9f6b-5d2a8e000043",
-      "NServiceBus.ReplyToAddress": "Sales",
-      "NServiceBus.OriginatingMachine": "web1",
-      "NServiceBus.OriginatingEndpoint": "Sales",
-      "NServiceBus.ContentType": "application/json",
-      "NServiceBus.EnclosedMessageTypes": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null",
-      "NServiceBus.Version": "10.0.0",
-      "NServiceBus.TimeSent": "2026-01-15 10:30:43:123456 Z",
-      "traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4743-00f067aa0ba902b7-01"
-    },
-    "MessageId": "019bc134-7a10-4c3e-9f6b-5d2a8e000043",
-    "Options": {
-      "EventType": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null"
-    }
-  }
-]', '9.0.3.0');
+INSERT INTO "Sales_OutboxData" ("MessageId", "PersistenceVersion", "Operations")
+VALUES ('b4a89858-b4a6-4785-b9db-b52c0110fa4b', '9.0.3.0', '[{"Body": "eyJPcmRlcklkIjo0MywiVG90YWxDZW50cyI6NDM5OX0=", "Headers": {"NServiceBus.Version": "10.1.4", "NServiceBus.TimeSent": "2026-12-26 16:33:52:902074 Z", "NServiceBus.MessageId": "28af3477-7e5e-4dee-89f8-b52c0110fa50", "NServiceBus.RelatedTo": "b4a89858-b4a6-4785-b9db-b52c0110fa4b", "NServiceBus.ContentType": "application/json", "NServiceBus.CorrelationId": "b4a89858-b4a6-4785-b9db-b52c0110fa4b", "NServiceBus.MessageIntent": "Publish", "NServiceBus.ConversationId": "cd43fe5c-0680-49d7-906c-b52c0110fa4b", "NServiceBus.ReplyToAddress": "Sales", "NServiceBus.OriginatingMachine": "web1", "NServiceBus.OriginatingEndpoint": "Sales", "$.diagnostics.originating.hostid": "11111111111111111111111111111111", "NServiceBus.EnclosedMessageTypes": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null", "NServiceBus.OpenTelemetry.StartNewTrace": "True"}, "Options": {"EventType": "Shop.Contracts.OrderPlaced, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null"}, "MessageId": "28af3477-7e5e-4dee-89f8-b52c0110fa50"}, {"Body": "eyJPcmRlcklkIjowfQ==", "Headers": {"NServiceBus.Version": "10.1.4", "NServiceBus.TimeSent": "2026-12-26 16:33:52:901866 Z", "NServiceBus.DeliverAt": "2026-12-26 17:33:52:901866 Z", "NServiceBus.MessageId": "2c056cda-3540-4f73-bdd8-b52c0110fa50", "NServiceBus.RelatedTo": "b4a89858-b4a6-4785-b9db-b52c0110fa4b", "NServiceBus.ContentType": "application/json", "NServiceBus.CorrelationId": "b4a89858-b4a6-4785-b9db-b52c0110fa4b", "NServiceBus.MessageIntent": "Send", "NServiceBus.ConversationId": "cd43fe5c-0680-49d7-906c-b52c0110fa4b", "NServiceBus.ReplyToAddress": "Sales", "NServiceBus.OriginatingMachine": "web1", "NServiceBus.OriginatingEndpoint": "Sales", "$.diagnostics.originating.hostid": "11111111111111111111111111111111", "NServiceBus.EnclosedMessageTypes": "Shop.Contracts.ShipOrder, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null", "NServiceBus.OpenTelemetry.StartNewTrace": "False"}, "Options": {"Destination": "Shipping", "DelayDeliveryFor": "01:00:00"}, "MessageId": "2c056cda-3540-4f73-bdd8-b52c0110fa50"}, {"Body": "eyJPcmRlcklkIjo0M30=", "Headers": {"NServiceBus.Version": "10.1.4", "NServiceBus.TimeSent": "2026-12-26 16:33:52:900583 Z", "NServiceBus.MessageId": "a7eaf3ad-9678-436b-8544-b52c0110fa4e", "NServiceBus.RelatedTo": "b4a89858-b4a6-4785-b9db-b52c0110fa4b", "NServiceBus.ContentType": "application/json", "NServiceBus.CorrelationId": "b4a89858-b4a6-4785-b9db-b52c0110fa4b", "NServiceBus.MessageIntent": "Send", "NServiceBus.ConversationId": "cd43fe5c-0680-49d7-906c-b52c0110fa4b", "NServiceBus.ReplyToAddress": "Sales", "NServiceBus.OriginatingMachine": "web1", "NServiceBus.OriginatingEndpoint": "Sales", "$.diagnostics.originating.hostid": "11111111111111111111111111111111", "NServiceBus.EnclosedMessageTypes": "Shop.Contracts.ShipOrder, Shop.Contracts, Version=1.0.0.0, Culture=neutral, PublicKeyToken=null", "NServiceBus.OpenTelemetry.StartNewTrace": "False"}, "Options": {"Destination": "Shipping"}, "MessageId": "a7eaf3ad-9678-436b-8544-b52c0110fa4e"}]');

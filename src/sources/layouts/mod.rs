@@ -31,6 +31,8 @@ pub(super) struct Unpacker {
     begin: Option<Position>,
     /// The row at which the session resumes, until the source delivers that row again.
     resumed: Option<InRowPosition>,
+    /// Whether a row has given a message, or the log has warned that none did.
+    is_settled: bool,
 }
 
 impl Unpacker {
@@ -41,6 +43,7 @@ impl Unpacker {
             known: None,
             begin: None,
             resumed: None,
+            is_settled: false,
         })
     }
 
@@ -56,6 +59,7 @@ impl Unpacker {
     pub(super) fn unpack(&mut self, batch: &mut LogBatch) {
         let begin = self.begin.replace(batch.end.clone());
         let mut previous: Option<EventPosition> = None;
+        let mut skipped_from = None;
         for event in std::mem::take(&mut batch.events) {
             let at = event.position.clone();
             let before = || match &previous {
@@ -64,13 +68,26 @@ impl Unpacker {
             };
             let resumed = self.resumed.take().filter(|resumed| resumed.row == at.to_string());
             match self.events_of(event, before) {
-                events if events.is_empty() => batch.skipped.add(SkipReason::Filtered, 1),
+                events if events.is_empty() => {
+                    batch.skipped.add(SkipReason::Filtered, 1);
+                    skipped_from.clone_from(&self.known);
+                }
                 events => {
                     let done = resumed.map_or(0, |resumed| resumed.parts as usize);
                     batch.events.extend(events.into_iter().skip(done));
                 }
             }
             previous = Some(at);
+        }
+        // Warn only after the batch, because the row for tailpost may be the last of its transaction.
+        if let (false, Some((table, Some((layout, _))))) = (self.is_settled, skipped_from) {
+            self.is_settled = true;
+            tracing::warn!(
+                table = table.name,
+                "rows are skipped, and no row has been for tailpost so far: `layout: {}` publishes only {}",
+                layout.name(),
+                wanted_rows(layout)
+            );
         }
         // Until the row comes, the checkpoint must remember which of its messages are done.
         if let Some(resumed) = &mut self.resumed {
@@ -111,6 +128,7 @@ impl Unpacker {
                 return vec![event];
             }
         };
+        self.is_settled |= !messages.is_empty();
         let (count, before) = (messages.len(), (messages.len() > 1).then(before).flatten());
         let events = messages.into_iter().zip(1..).map(|(message, number)| ChangeEvent {
             position: match &before {
@@ -155,6 +173,19 @@ fn messages_of(layout: TableLayout, row: LibraryRow<'_>) -> Result<Vec<LibraryMe
         TableLayout::Namastack => java::namastack(row)?,
     };
     Ok(Vec::from_iter(message))
+}
+
+/// Describes the rows for which [`messages_of`] returns a message.
+fn wanted_rows(layout: TableLayout) -> &'static str {
+    match layout {
+        TableLayout::MassTransit => "rows of the bus outbox, which have an `OutboxId`",
+        TableLayout::NServiceBus => "events, and no commands, replies or time-outs",
+        TableLayout::Cap => "rows with a message",
+        TableLayout::Wolverine => "messages for a `kafka://` destination",
+        TableLayout::Eventuate => "rows that are not marked as published",
+        TableLayout::SpringModulith => "rows whose listener id contains `tailpost`",
+        TableLayout::Namastack => "rows of a handler whose class has `Tailpost` in its name",
+    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ public class Shop {
   /** The empty listener of docs/libraries.md. */
   @Component
   static class Outgoing {
-    @ApplicationModuleListener(id = "tailpost") void on(OrderPlaced event) {}
+    @ApplicationModuleListener(id = "tailpost-placed") void on(OrderPlaced event) {}
   }
 
   /** This listener gets its own row for each event. tailpost must skip that row. */
