@@ -21,13 +21,14 @@ const TRANSACTIONS: u64 = 5_000;
 const OLD_ROWS: u64 = 60_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
+const COUNT_ALL: &str = "SELECT count(*) FROM kept";
 const COUNT_OLD: &str = "SELECT count(*) FROM kept WHERE created_at < '2021-01-01'";
 const PAYLOAD: &str = "repeat('7', 200)";
 
 /// A database with the outbox table `kept`.
 trait KeptRows {
     fn run(&mut self, statement: &str) -> Result<(), BenchError>;
-    fn old_rows(&mut self) -> Result<u64, BenchError>;
+    fn rows(&mut self, statement: &str) -> Result<u64, BenchError>;
     /// A table expression with 100 rows.
     fn hundred(&self) -> &'static str;
 }
@@ -37,8 +38,8 @@ impl KeptRows for postgres::Backlog<'_> {
         self.execute(statement)
     }
 
-    fn old_rows(&mut self) -> Result<u64, BenchError> {
-        self.count(COUNT_OLD)
+    fn rows(&mut self, statement: &str) -> Result<u64, BenchError> {
+        self.count(statement)
     }
 
     fn hundred(&self) -> &'static str {
@@ -51,8 +52,8 @@ impl KeptRows for mysql::Backlog<'_> {
         self.execute(statement)
     }
 
-    fn old_rows(&mut self) -> Result<u64, BenchError> {
-        self.count(COUNT_OLD)
+    fn rows(&mut self, statement: &str) -> Result<u64, BenchError> {
+        self.count(statement)
     }
 
     fn hundred(&self) -> &'static str {
@@ -131,7 +132,7 @@ fn round(
     plain: &Pipeline,
 ) -> Result<Quantiles, BenchError> {
     let hundred = database.hundred();
-    let missing = OLD_ROWS.saturating_sub(database.old_rows()?);
+    let missing = OLD_ROWS.saturating_sub(database.rows(COUNT_OLD)?);
     database.run(&format!(
         "INSERT INTO kept (payload, created_at) SELECT {PAYLOAD}, '2020-01-01' \
          FROM {hundred} a, {hundred} b, {hundred} c LIMIT {missing}"
@@ -142,14 +143,14 @@ fn round(
     let running = bench.tailpost.start(std::slice::from_ref(pipeline))?;
     database.run(&insert)?;
     let begun = Instant::now();
-    while bench.broker.count(&plain.topic)? == published || cleans && database.old_rows()? >= OLD_ROWS {
+    while bench.broker.count(&plain.topic)? == published || cleans && database.rows(COUNT_OLD)? >= OLD_ROWS {
         if begun.elapsed() > PATIENCE {
             let (what, seconds) = ("no event or no clean-up".to_owned(), PATIENCE.as_secs());
             return Err(BenchError::Late { what, seconds });
         }
         thread::sleep(POLL);
     }
-    let (before, begun, mut times) = (database.old_rows()?, Instant::now(), Vec::new());
+    let (before, begun, mut times) = (database.rows(COUNT_ALL)?, Instant::now(), Vec::new());
     for tick in 0..bench.settings.events(TRANSACTIONS) {
         let due = begun + TICK * u32::try_from(tick).unwrap_or(u32::MAX);
         thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -157,8 +158,8 @@ fn round(
         database.run(&insert)?;
         times.push(sent.elapsed().as_secs_f64() * 1e3);
     }
-    let deleted = before.saturating_sub(database.old_rows()?);
-    eprintln!("{deleted} old rows were deleted in {:.1?}", begun.elapsed());
+    let deleted = (before + times.len() as u64).saturating_sub(database.rows(COUNT_ALL)?);
+    eprintln!("{deleted} rows were deleted in {:.1?}", begun.elapsed());
     running.stop()?;
     Ok(quantiles(times))
 }
