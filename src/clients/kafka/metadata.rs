@@ -2,11 +2,27 @@
 
 use std::time::Duration;
 
+use rdkafka::error::KafkaResult;
 use rdkafka::metadata::{Metadata, MetadataBroker};
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 pub(crate) const REQUEST: Duration = Duration::from_secs(10);
+
+/// Repeats a new client's metadata request until an advertised broker answers it. This call blocks.
+///
+/// librdkafka closes the connection to the configured address as soon as it knows the brokers. A call that meets that
+/// moment waits 0.5 to 0.7 s before it tries again, which would delay a take-over. A failure shows in the next call.
+pub(crate) fn leave_configured_address(mut ask: impl FnMut(Duration) -> KafkaResult<Metadata>) {
+    const MOST_REQUESTS: usize = 3;
+    const ANSWER: Duration = Duration::from_secs(2);
+    for _ in 0..MOST_REQUESTS {
+        // The configured address has the broker id -1.
+        if !ask(ANSWER).is_ok_and(|metadata| metadata.orig_broker_id() < 0) {
+            break;
+        }
+    }
+}
 
 /// The id of the first broker. Any broker can be asked for any topic's settings.
 ///

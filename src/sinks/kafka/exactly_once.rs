@@ -7,6 +7,7 @@ use rdkafka::producer::Producer as _;
 use tokio::time::sleep;
 
 use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
+use crate::clients::kafka::metadata::leave_configured_address;
 use crate::config::CheckpointTopic;
 use crate::model::acks::Seq;
 use crate::model::delivery::DeliveryError;
@@ -41,6 +42,17 @@ impl KafkaSink {
         // Check the checkpoint topic before fencing: an instance without access must not stop an instance that works.
         let ready = self.checkpoint_topic(&transactions.positions.topic);
         self.reports.during(ready).await?;
+        let (producer, topic) = (Arc::clone(&self.producer), transactions.positions.topic.name.clone());
+        let connected = tokio::task::spawn_blocking(move || {
+            leave_configured_address(|limit| {
+                producer
+                    .context()
+                    .asking
+                    .metadata(producer.client(), Some(&topic), limit)
+            });
+        });
+        // This step only saves time, so its failure does not matter.
+        let _ = self.reports.during(connected).await;
         if let Some(transactions) = &mut self.transactions {
             transactions.init(&self.producer);
             let settled = transactions.settled(&self.producer, &self.settings.acks);

@@ -15,12 +15,13 @@ use std::time::{Duration, Instant};
 
 use rdkafka::ClientContext;
 use rdkafka::config::ClientConfig;
-use rdkafka::consumer::{Consumer, ConsumerContext};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use crate::clients::kafka::connection::{client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
+use crate::clients::kafka::metadata::leave_configured_address;
 use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
@@ -42,10 +43,10 @@ const GROWTH: i64 = 8;
 
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
 pub(super) fn last_value(kafka: &config::Kafka, topic: &str, key: &str) -> Result<Option<Vec<u8>>, KafkaStoreError> {
-    let plain = consumer(kafka, "read_uncommitted")?;
+    let plain = consumer(kafka, topic, "read_uncommitted")?;
     let (low, end) = watermarks(kafka, &plain, topic)?;
     close(plain);
-    let committed = consumer(kafka, "read_committed")?;
+    let committed = consumer(kafka, topic, "read_committed")?;
     let value = last_before(kafka, &committed, topic, key, low..end);
     close(committed);
     value
@@ -92,7 +93,7 @@ impl ConsumerContext for QuietReadContext {}
 
 type CheckpointConsumer = polling::PolledConsumer<QuietReadContext>;
 
-fn consumer(kafka: &config::Kafka, isolation: &str) -> Result<CheckpointConsumer, KafkaStoreError> {
+fn consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<CheckpointConsumer, KafkaStoreError> {
     let mut settings: ClientConfig = client_config(kafka);
     settings
         // A consumer needs a group id to be assigned partitions. The group has no members and no offsets.
@@ -103,12 +104,15 @@ fn consumer(kafka: &config::Kafka, isolation: &str) -> Result<CheckpointConsumer
         .set("auto.offset.reset", "earliest")
         // Keep this wait short: the end of the partition is only detected by a fetch that returns nothing.
         .set("fetch.wait.max.ms", "5");
-    let made = settings
-        .create_with_context(QuietReadContext)
-        .map_err(|error| KafkaStoreError::Client {
-            reason: client_reason(&error, kafka),
-        })?;
-    CheckpointConsumer::new(TokenClient::new(made, kafka)).ok_or_else(|| KafkaStoreError::Client {
+    let made: BaseConsumer<_> =
+        settings
+            .create_with_context(QuietReadContext)
+            .map_err(|error| KafkaStoreError::Client {
+                reason: client_reason(&error, kafka),
+            })?;
+    let made = TokenClient::new(made, kafka);
+    leave_configured_address(|limit| made.fetch_metadata(Some(topic), limit));
+    CheckpointConsumer::new(made).ok_or_else(|| KafkaStoreError::Client {
         reason: "the consumer has no group id".to_owned(),
     })
 }

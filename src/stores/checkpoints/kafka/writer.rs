@@ -15,6 +15,7 @@ use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
+use crate::clients::kafka::metadata::leave_configured_address;
 use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
 use crate::clients::kafka::replicas::shortage_of;
 use crate::clients::kafka::transaction::{
@@ -106,10 +107,8 @@ impl PositionWriter {
             transactional_id: transactional_id.to_owned(),
             pending: None,
         };
-        // If no broker is connected yet, librdkafka waits half a second before it looks for the coordinator again. The
-        // first request only learns the brokers, and the second connects to one. A failure shows in the next call.
         let (asking, client) = (&writer.producer.context().asking, writer.producer.client());
-        let _ = (0..2).try_for_each(|_| asking.metadata(client, Some(topic), ANSWER).map(drop));
+        leave_configured_address(|limit| asking.metadata(client, Some(topic), limit));
         let known = writer.until_known(PATIENCE, init);
         match known {
             Ok(()) => Ok(writer),
