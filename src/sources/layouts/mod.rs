@@ -31,8 +31,8 @@ pub(super) struct Unpacker {
     begin: Option<Position>,
     /// The row at which the session resumes, until the source delivers that row again.
     resumed: Option<InRowPosition>,
-    /// Whether a row has given a message, or the log has warned that none did.
-    is_settled: bool,
+    /// True until a row has given a message, or the log has warned that none did.
+    may_warn: bool,
 }
 
 impl Unpacker {
@@ -43,7 +43,7 @@ impl Unpacker {
             known: None,
             begin: None,
             resumed: None,
-            is_settled: false,
+            may_warn: true,
         })
     }
 
@@ -80,8 +80,8 @@ impl Unpacker {
             previous = Some(at);
         }
         // Warn only after the batch, because the row for tailpost may be the last of its transaction.
-        if let (false, Some((table, Some((layout, _))))) = (self.is_settled, skipped_from) {
-            self.is_settled = true;
+        if let (true, Some((table, Some((layout, _))))) = (self.may_warn, skipped_from) {
+            self.may_warn = false;
             tracing::warn!(
                 table = table.name,
                 "rows are skipped, and no row has been for tailpost so far: `layout: {}` publishes only {}",
@@ -128,7 +128,7 @@ impl Unpacker {
                 return vec![event];
             }
         };
-        self.is_settled |= !messages.is_empty();
+        self.may_warn &= messages.is_empty();
         let (count, before) = (messages.len(), (messages.len() > 1).then(before).flatten());
         let events = messages.into_iter().zip(1..).map(|(message, number)| ChangeEvent {
             position: match &before {
