@@ -35,6 +35,22 @@ pub enum Position {
     InRow(Box<InRowPosition>),
 }
 
+/// The position from which the log is read. It is never inside a backfill or a row.
+#[derive(Debug, Clone, Copy)]
+pub enum LogPosition<'a> {
+    Postgres(&'a PostgresPosition),
+    Mysql(&'a MysqlPosition),
+}
+
+impl From<LogPosition<'_>> for Position {
+    fn from(position: LogPosition<'_>) -> Self {
+        match position {
+            LogPosition::Postgres(position) => Self::Postgres(position.clone()),
+            LogPosition::Mysql(position) => Self::Mysql(Box::new(position.clone())),
+        }
+    }
+}
+
 /// A byte offset in a database's log, with a file number if the log consists of several files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct LogPlace {
@@ -85,10 +101,10 @@ pub enum LogHistory {
 }
 
 impl Position {
-    /// The position from which the log is read. It is never inside a backfill or a row.
-    pub fn in_log(&self) -> &Self {
+    pub fn in_log(&self) -> LogPosition<'_> {
         match self {
-            Self::Postgres(_) | Self::Mysql(_) => self,
+            Self::Postgres(position) => LogPosition::Postgres(position),
+            Self::Mysql(position) => LogPosition::Mysql(position),
             Self::Backfill(backfill) => backfill.log.in_log(),
             Self::InRow(inside) => inside.before.in_log(),
         }
@@ -104,13 +120,12 @@ impl Position {
     }
 
     pub fn history(&self) -> LogHistory {
-        match self {
-            Self::Backfill(_) | Self::InRow(_) => self.in_log().history(),
-            Self::Postgres(position) => LogHistory::Postgres {
+        match self.in_log() {
+            LogPosition::Postgres(position) => LogHistory::Postgres {
                 system_identifier: position.system_identifier,
                 timeline: position.timeline,
             },
-            Self::Mysql(position) => match &position.base {
+            LogPosition::Mysql(position) => match &position.base {
                 MysqlBase::File(_) => LogHistory::Files(position.server.clone()),
                 MysqlBase::Gtids(_) | MysqlBase::Mariadb(_) => LogHistory::Gtids,
             },
@@ -119,22 +134,20 @@ impl Position {
 
     /// The LSN, or the binlog file and offset, of this position.
     pub fn place(&self) -> ShownPlace {
-        match self {
-            Self::Postgres(position) => ShownPlace::Lsn(position.base),
-            Self::Mysql(position) => ShownPlace::Binlog(position.place.clone()),
-            Self::Backfill(_) | Self::InRow(_) => self.in_log().place(),
+        match self.in_log() {
+            LogPosition::Postgres(position) => ShownPlace::Lsn(position.base),
+            LogPosition::Mysql(position) => ShownPlace::Binlog(position.place.clone()),
         }
     }
 
     /// The file number and byte offset, which can be compared with the end of the log.
     pub fn log_place(&self) -> LogPlace {
-        match self {
-            Self::Postgres(position) => LogPlace {
+        match self.in_log() {
+            LogPosition::Postgres(position) => LogPlace {
                 file: 0,
                 offset: position.base.0,
             },
-            Self::Mysql(position) => position.place.log_place(),
-            Self::Backfill(_) | Self::InRow(_) => self.in_log().log_place(),
+            LogPosition::Mysql(position) => position.place.log_place(),
         }
     }
 

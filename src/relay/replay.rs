@@ -67,7 +67,7 @@ pub(crate) async fn replay(
     let (purpose, from, span_of_log) = match request.origin {
         // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
         ReplayOrigin::Rows { time_column } => {
-            let from = Position::Backfill(Box::new(BackfillPosition::before(published.in_log().clone())));
+            let from = Position::Backfill(Box::new(BackfillPosition::before(published.in_log().into())));
             (BackfillPurpose::Replay { times, time_column }, Some(from), None)
         }
         ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {

@@ -206,7 +206,7 @@ fn own_position<P: TryFrom<Position, Error = Position>>(
     from: Option<Position>,
     word: OperatorWord,
 ) -> Result<Option<P>, SourceError> {
-    match from.map(|from| P::try_from(from.in_log().clone())) {
+    match from.map(|from| P::try_from(Position::from(from.in_log()))) {
         None => Ok(None),
         Some(Ok(position)) => Ok(Some(position)),
         Some(Err(_)) if word == OperatorWord::FromSlot => Ok(None),

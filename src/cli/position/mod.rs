@@ -17,7 +17,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::error_text::error_chain;
-use crate::model::position::Position;
+use crate::model::position::{LogPosition, Position};
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::sources;
@@ -232,13 +232,13 @@ fn read_document(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Posi
         return Err(PositionError::Foreign { found, expected });
     }
     match (document.position.in_log(), &pipeline.source) {
-        (Position::Postgres(_), SourceConfig::Postgres(_)) | (Position::Mysql(_), SourceConfig::Mysql(_)) => {
+        (LogPosition::Postgres(_), SourceConfig::Postgres(_)) | (LogPosition::Mysql(_), SourceConfig::Mysql(_)) => {
             Ok(document.position)
         }
         (position, source) => Err(PositionError::OtherDatabase {
             found: match position {
-                Position::Postgres(_) => show::POSTGRES,
-                _ => show::MYSQL,
+                LogPosition::Postgres(_) => show::POSTGRES,
+                LogPosition::Mysql(_) => show::MYSQL,
             },
             expected: match source {
                 SourceConfig::Postgres(_) => show::POSTGRES,

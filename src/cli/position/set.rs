@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::config::{GtidStart, MysqlStart, SourceConfig};
-use crate::model::position::{Lsn, Position, PostgresPosition};
+use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition};
 use crate::sources;
 use crate::sources::SourceError;
 
@@ -108,7 +108,7 @@ fn keep_last_event(position: Position, saved: &Saved) -> Position {
         return position;
     };
     if let Saved::Position(saved) = saved
-        && let Position::Postgres(saved) = saved.in_log()
+        && let LogPosition::Postgres(saved) = saved.in_log()
         && (saved.system_identifier, saved.timeline) == (position.system_identifier, position.timeline)
     {
         position.last_event_end = position.last_event_end.min(saved.last_event_end);

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::model::position::{MysqlBase, MysqlPosition, Position, PostgresPosition};
+use crate::model::position::{LogPosition, MysqlBase, MysqlPosition, Position, PostgresPosition};
 
 use super::error::PositionError;
 use super::stored::{CheckpointLocation, StoredPosition};
@@ -50,10 +50,9 @@ fn lines(stored: &StoredPosition<'_>, position: Option<&Position>) -> String {
         lines.push(("backfill", format!("{} rows are done; the log follows", backfill.rows)));
     }
     match position.map(Position::in_log) {
-        Some(Position::Backfill(_) | Position::InRow(_)) => {}
         None => lines.push(("position", "none is saved".to_owned())),
-        Some(Position::Postgres(position)) => lines.extend(of_postgres(position)),
-        Some(Position::Mysql(position)) => lines.extend(of_mysql(position)),
+        Some(LogPosition::Postgres(position)) => lines.extend(of_postgres(position)),
+        Some(LogPosition::Mysql(position)) => lines.extend(of_mysql(position)),
     }
     let lines: Vec<String> = lines
         .into_iter()

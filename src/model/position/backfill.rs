@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MysqlBase, Position};
+use super::{LogPosition, MysqlBase, Position};
 
 /// The text before the digits of a backfilled row's position.
 const ROW_PREFIX: &str = "backfill-";
@@ -71,12 +71,10 @@ pub enum DatabaseKind {
 
 impl Position {
     pub fn database(&self) -> DatabaseKind {
-        match self {
-            Self::Postgres(_) => DatabaseKind::Postgres,
-            Self::Mysql(position) if matches!(position.base, MysqlBase::Mariadb(_)) => DatabaseKind::Mariadb,
-            Self::Mysql(_) => DatabaseKind::Mysql,
-            Self::Backfill(backfill) => backfill.log.database(),
-            Self::InRow(inside) => inside.before.database(),
+        match self.in_log() {
+            LogPosition::Postgres(_) => DatabaseKind::Postgres,
+            LogPosition::Mysql(position) if matches!(position.base, MysqlBase::Mariadb(_)) => DatabaseKind::Mariadb,
+            LogPosition::Mysql(_) => DatabaseKind::Mysql,
         }
     }
 }

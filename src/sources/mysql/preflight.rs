@@ -6,7 +6,7 @@ mod tables;
 use crate::config::{self, MysqlHost};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::model::position::Position;
+use crate::model::position::{LogPosition, Position};
 
 use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
@@ -68,7 +68,7 @@ async fn look(
     gtids(config, &facts, findings);
     findings.extend(retention::findings(&mut client, &facts.variables).await?);
     durability(&facts, findings);
-    if let Some(Position::Mysql(saved)) = saved.map(Position::in_log)
+    if let Some(LogPosition::Mysql(saved)) = saved.map(Position::in_log)
         && let Some(mismatch) = identity::compare(&endpoint, &facts, saved).await?
     {
         findings.push(Finding::bad("binlog", mismatch.into_error(saved).to_string()));

@@ -10,7 +10,7 @@ use crate::clients::tls;
 use crate::config::{self, Start};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::model::position::{Position, PostgresPosition};
+use crate::model::position::{LogPosition, Position, PostgresPosition};
 use crate::sources::{OperatorWord, Recovery};
 
 use super::choice::identify;
@@ -27,7 +27,7 @@ use super::{OLDEST_VERSION, managed, pooler, publication, replay_slot, synchrono
 /// checkpoint, if it could be read.
 pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, saved: Option<&Position>) -> Vec<Finding> {
     let saved = match saved.map(Position::in_log) {
-        Some(Position::Postgres(saved)) => Some(saved),
+        Some(LogPosition::Postgres(saved)) => Some(saved),
         _ => None,
     };
     let mut findings = Vec::new();

@@ -14,7 +14,7 @@ use super::super::synchronous::Unconfirmed;
 use super::{WalStream, WalStreamOptions, leave_if_shutting_down};
 use crate::model::error_text::error_chain;
 use crate::model::failpoint;
-use crate::model::position::{Lsn, Position, ShownPlace};
+use crate::model::position::{LogPosition, Lsn, Position, ShownPlace};
 use crate::sources::LogChannel;
 
 /// How long a stopping stream waits for the monitor to check the last position.
@@ -70,7 +70,7 @@ impl WalStream {
     /// moves back, and never exceeds what this connection has received.
     pub(super) fn offer_confirmation(&mut self, log: &LogChannel) {
         let saved = log.confirmed.borrow();
-        let Some(Position::Postgres(saved)) = saved.as_ref().map(Position::in_log) else {
+        let Some(LogPosition::Postgres(saved)) = saved.as_ref().map(Position::in_log) else {
             return;
         };
         let position = self.assembler.confirmable(saved.base);
