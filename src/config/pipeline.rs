@@ -55,6 +55,7 @@ use super::pattern::{NamePattern, PrefixPattern};
 use super::template::Template;
 use crate::model::gtid::{GtidSet, MariadbGtids};
 use crate::model::position::Lsn;
+use crate::model::scope::Scope;
 
 /// The configuration of one pipeline: a source, its processors and its sinks.
 #[derive(Debug, Clone)]
@@ -187,6 +188,19 @@ impl SourceConfig {
         match self {
             Self::Postgres(postgres) => !postgres.tables.is_empty(),
             Self::Mysql(mysql) => !mysql.tables.is_empty(),
+        }
+    }
+
+    /// The patterns that select the pipeline's events.
+    pub fn scope(&self) -> Scope {
+        let (prefixes, tables) = match self {
+            Self::Postgres(postgres) => (postgres.outbox.prefixes.as_slice(), &postgres.tables),
+            Self::Mysql(mysql) => (&[][..], &mysql.tables),
+        };
+        Scope {
+            prefixes: prefixes.iter().map(ToString::to_string).collect(),
+            outboxes: self.outbox_tables().iter().map(ToString::to_string).collect(),
+            tables: tables.iter().map(ToString::to_string).collect(),
         }
     }
 

@@ -21,6 +21,7 @@ pub mod position;
 pub mod progress;
 pub mod record;
 pub mod row;
+pub mod scope;
 pub mod sequence_fault;
 pub mod skip;
 pub mod status;
