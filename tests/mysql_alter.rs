@@ -103,9 +103,13 @@ fn migrations(db: Db) -> Vec<&'static str> {
     ];
     if db == Db::Mariadb {
         statements.extend([
-            "ALTER TABLE outbox ADD w INT FIRST, MODIFY w TEXT", "ALTER TABLE outbox DROP w",
-"/*M!100801 SET binlog_alter_two_phase = ON */; ALTER TABLE outbox ADD z INT FIRST",
-            "SET STATEMENT lock_wait_timeout = 5 FOR ALTER TABLE outbox NOWAIT ADD IF NOT EXISTS payload INT FIRST, DROP IF EXISTS z, DROP IF EXISTS never",
+            "ALTER TABLE outbox ADD w INT FIRST, MODIFY w TEXT",
+            "ALTER TABLE outbox DROP w",
+            "/*M!100801 SET binlog_alter_two_phase = ON */; ALTER TABLE outbox ADD z INT FIRST",
+            "SET STATEMENT lock_wait_timeout = 5 FOR ALTER TABLE outbox WAIT 60 ADD IF NOT EXISTS payload INT FIRST, DROP IF EXISTS z, DROP IF EXISTS never",
+            // NOWAIT needs a table that never had a row: InnoDB's purge thread locks a table at any time after a write.
+            "CREATE TABLE _outbox_gho LIKE outbox; ALTER TABLE _outbox_gho NOWAIT MODIFY event_type VARCHAR(64) AFTER aggregate_type; \
+             RENAME TABLE outbox TO _outbox_del, _outbox_gho TO outbox; DROP TABLE _outbox_del",
         ]);
     }
     statements
