@@ -29,6 +29,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} misses changes of a selected table"
           description: "/readyz and tailpost's log name the table and the remedy. Events may be lost until the problem is fixed."
+      - alert: TailpostLeftOut
+        expr: tailpost_events_skipped_total{reason="left_out"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} skips events that its pipeline file no longer selects"
+          description: "Put the prefix or table back into the pipeline file, or confirm the change by starting once with --accept-gap."
       - alert: TailpostGroup
         expr: tailpost_group_ready == 0
         for: 5m

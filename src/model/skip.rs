@@ -66,6 +66,9 @@ pub enum SkipReason {
     /// A row of a table that matches no configured pattern. For PostgreSQL, each such row in the publication is
     /// counted. For a binlog, each binlog event is counted, because its rows are not decoded.
     UnlistedTable,
+    /// The checkpoint was saved with a selection that had this event, and the pipeline file no longer selects it. An
+    /// operator has not confirmed that change.
+    LeftOut,
     /// An UPDATE of an outbox table's row.
     OutboxUpdate,
     /// A DELETE of an outbox table's row.
@@ -89,6 +92,10 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
+    /// Advice for the operator on events that are skipped as [`Self::LeftOut`].
+    pub const LEFT_OUT_REMEDY: &str = "put the prefix or table back into the pipeline file, or confirm the change by \
+                                       starting once with `--accept-gap`";
+
     /// The reason to skip this operation on an outbox table; `None` for an INSERT. Only INSERTs are events:
     /// applications delete the rows that they inserted, often in the same transaction.
     pub fn of_outbox_row(operation: Operation) -> Option<Self> {
@@ -105,6 +112,7 @@ impl SkipReason {
         match self {
             Self::ForeignPrefix => "foreign_prefix",
             Self::UnlistedTable => "unlisted_table",
+            Self::LeftOut => "left_out",
             Self::OutboxUpdate => "outbox_update",
             Self::OutboxDelete => "outbox_delete",
             Self::OutboxTruncate => "outbox_truncate",

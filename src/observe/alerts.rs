@@ -10,6 +10,7 @@ use crate::config::quantity::{show_duration, show_size};
 
 use super::facts::{age, size};
 use super::report::{PipelineReport, Report};
+use crate::model::skip::SkipReason;
 use crate::model::status::State;
 
 /// The thresholds of all alerts. Counts are measured since the process started.
@@ -64,6 +65,8 @@ pub enum AlertKind {
     Down,
     /// Changes of a selected table do not arrive as the pipeline file asks.
     NotCaptured,
+    /// Events are skipped because the pipeline file selects less than the checkpoint did.
+    LeftOut,
     /// The machine's group does not work, so a pipeline may be running nowhere.
     Group,
     DeadLetters,
@@ -75,11 +78,12 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
         Self::NotCaptured,
+        Self::LeftOut,
         Self::Group,
         Self::DeadLetters,
         Self::Restarts,
@@ -95,6 +99,7 @@ impl AlertKind {
             Self::Failed => "failed",
             Self::Down => "down",
             Self::NotCaptured => "not_captured",
+            Self::LeftOut => "left_out",
             Self::Group => "group",
             Self::DeadLetters => "dead_letters",
             Self::Restarts => "restarts",
@@ -164,6 +169,11 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     }
     for line in &p.not_captured {
         alert(AlertKind::NotCaptured, line.clone());
+    }
+    if let count @ 1.. = p.left_out() {
+        let remedy = SkipReason::LEFT_OUT_REMEDY;
+        let text = format!("{count} events were skipped because the pipeline file no longer selects them: {remedy}");
+        alert(AlertKind::LeftOut, text);
     }
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");
     if let Some(limit) = t.dead_letters.reached_by(p.states.dead) {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::ready::ReadyBounds;
 use crate::model::group::GroupView;
 use crate::model::position::Position;
+use crate::model::skip::SkipReason;
 use crate::model::status::{
     NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot, State,
 };
@@ -268,6 +269,12 @@ impl Report {
 }
 
 impl PipelineReport {
+    /// Number of events that the checkpoint's selection had, and that the pipeline file leaves out.
+    pub(super) fn left_out(&self) -> u64 {
+        let count = self.events.skipped.get(SkipReason::LeftOut.label());
+        count.copied().unwrap_or(0)
+    }
+
     fn of(status: &PipelineStatus, bounds: &ReadyBounds) -> Self {
         let s = status.snapshot_with(bounds.max_attempts);
         let exceeded = bounds.exceeded_by(&s);
@@ -369,7 +376,6 @@ pub(super) mod tests {
     use super::*;
     use crate::model::acks::Seq;
     use crate::model::position::{LogPlace, Lsn, Position, PostgresPosition};
-    use crate::model::skip::SkipReason;
     use crate::model::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceView, WaitingEvent};
 
     fn position(base: u64) -> Position {

@@ -152,6 +152,20 @@ fn a_pipeline_that_ended_is_an_alert_at_once_and_one_that_waits_after_a_while() 
 }
 
 #[test]
+fn one_event_that_the_file_leaves_out_is_an_alert_and_a_foreign_prefix_is_not() {
+    let skipping = |reason: SkipReason| {
+        let mut pipeline = streaming();
+        pipeline.events.skipped.insert(reason.label().to_owned(), 1);
+        found(pipeline, 1000)
+    };
+    assert_eq!(skipping(SkipReason::ForeignPrefix), []);
+    let [(AlertKind::LeftOut, text)] = &skipping(SkipReason::LeftOut)[..] else {
+        panic!("expected only the alert `left_out`")
+    };
+    assert!(text.ends_with(SkipReason::LEFT_OUT_REMEDY), "{text}");
+}
+
+#[test]
 fn what_is_off_is_never_reached() {
     let overrides = Overrides {
         dead_letters: Some(Limit::Off),

@@ -1,5 +1,6 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
+use crate::model::skip::SkipReason;
 use crate::model::status::{NotReady, PipelinePart, State};
 use crate::observe::facts::{Mood, mood};
 use crate::observe::history::Trend;
@@ -81,6 +82,11 @@ impl Health {
             warnings.extend(cause.map(|cause| ("sink fails", cause)));
         }
         // These causes contain no number, so that the overview can show each cause once for all pipelines.
+        if pipeline.left_out() > 0 {
+            let remedy = SkipReason::LEFT_OUT_REMEDY;
+            let cause = format!("events are skipped because the pipeline file no longer selects them: {remedy}");
+            warnings.push(("left out", cause));
+        }
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
             warnings.push(("late", "an event has waited for more than a minute".to_owned()));
         }

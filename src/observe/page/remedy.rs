@@ -20,6 +20,7 @@ const OPENINGS: &[&str] = &[
     "fix ",
     "give this ",
     "grant ",
+    "put the ",
     "run ALTER ",
     "restore it",
     "stop the ",

@@ -159,6 +159,19 @@ fn dead_letters_of_more_than_an_hour_ago_are_no_warning() {
 }
 
 #[test]
+fn an_event_that_the_file_leaves_out_is_a_warning_with_its_remedy() {
+    let mut pipeline = streaming("p", |_| {});
+    pipeline.events.skipped.insert("left_out".to_owned(), 1);
+    let health = Health::of(&pipeline, &Trend::default());
+    assert_eq!((health.level, health.word), (Urgency::Warning, "left out"));
+    let page = page(vec![pipeline], &Trend::default(), "");
+    assert!(
+        page.contains("<b>What to do</b> put the prefix or table back"),
+        "{page}"
+    );
+}
+
+#[test]
 fn troubled_pipelines_come_first_and_a_shared_cause_is_told_once() {
     let mut pipelines: Vec<_> = ["a", "b", "c"].map(|name| streaming(name, |_| {})).into();
     pipelines.extend([stuck("z", "no broker"), stuck("y", "no broker"), stuck("x", "no disk")]);
