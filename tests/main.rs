@@ -117,6 +117,7 @@ mod sequences;
 mod service;
 mod several_sinks;
 mod shutdown;
+mod skips;
 mod slot;
 mod solr;
 mod staged_faults;

@@ -48,6 +48,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has new dead letters"
           description: "{{ $value | humanize }} events were dead-lettered in the last 15 minutes."
+      - alert: TailpostSkipped
+        expr: sum by (pipeline) (increase(tailpost_events_skipped_by_policy_total[15m])) >= 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} skips events that it cannot deliver"
+          description: "An error policy skipped {{ $value | humanize }} events in the last 15 minutes. tailpost's log has the cause of each. The policy dead_letter keeps such events."
       - alert: TailpostRestarts
         expr: increase(tailpost_restarts_total[1h]) >= 50
         labels: {severity: warning}

@@ -53,6 +53,9 @@ struct AlertCheckArguments {
     /// Alert at this number of dead letters [default: 1]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = count)]
     dead_letters: Option<Limit<u64>>,
+    /// Alert at this number of events that an error policy skipped [default: 1]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_SKIPPED", value_parser = count)]
+    skipped: Option<Limit<u64>>,
     /// Alert at this number of restarts of a source or sink [default: 50]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = count)]
     restarts: Option<Limit<u64>>,
@@ -103,6 +106,7 @@ impl AlertCheckArguments {
     fn overrides(&self) -> Overrides {
         Overrides {
             dead_letters: self.dead_letters,
+            skipped: self.skipped,
             restarts: self.restarts,
             pending_events: self.pending_events,
             oldest_unpublished: self.oldest_unpublished,
@@ -268,6 +272,7 @@ mod tests {
         let document = std::fs::read_to_string(document).unwrap();
         for (flag, text) in [
             ("dead-letters", count(default.dead_letters)),
+            ("skipped", count(default.skipped)),
             ("restarts", count(default.restarts)),
             ("pending-events", count(default.pending_events)),
             ("oldest-unpublished", age(default.oldest_unpublished)),

@@ -16,7 +16,6 @@ use crate::config::quantity::show_duration;
 use crate::config::{Pipeline, SinkConfig, SourceConfig};
 use crate::model::error_text::error_chain;
 use crate::model::position::Position;
-use crate::model::skip::SkipReason;
 use crate::model::status::Totals;
 use crate::observe::logs::{self, LogFormat};
 use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
@@ -250,9 +249,7 @@ impl ReplayArguments {
     }
 
     fn report(&self, totals: &Totals, times: TimeRange) -> ExitCode {
-        let failures = [SkipReason::Invalid, SkipReason::Unroutable, SkipReason::Rejected];
-        let failed = totals.skipped.iter().filter(|(reason, _)| failures.contains(reason));
-        let failed: u64 = failed.map(|(_, count)| count).sum();
+        let failed = totals.skipped.by_policy();
         let verb = if self.dry_run { "would replay" } else { "replayed" };
         let since = times.since.unwrap_or(Timestamp::UNIX_EPOCH);
         say(format!(

@@ -33,6 +33,7 @@ impl<T: PartialOrd> Limit<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Overrides {
     pub dead_letters: Option<Limit<u64>>,
+    pub skipped: Option<Limit<u64>>,
     pub restarts: Option<Limit<u64>>,
     pub pending_events: Option<Limit<u64>>,
     pub oldest_unpublished: Option<Limit<Duration>>,

@@ -59,6 +59,7 @@ fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
         Ok::<_, super::reader::Reported>(limit.map(|limit| limit.map(i64::unsigned_abs)))
     };
     let dead_letters = count("dead_letters");
+    let skipped = count("skipped");
     let restarts = count("restarts");
     let pending_events = count("pending_events");
     let mut age = |name| {
@@ -78,6 +79,7 @@ fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
     Ok(AlertFile {
         overrides: Overrides {
             dead_letters: dead_letters?,
+            skipped: skipped?,
             restarts: restarts?,
             pending_events: pending_events?,
             oldest_unpublished: oldest_unpublished?,
@@ -122,11 +124,12 @@ mod tests {
     fn every_key_sets_its_threshold() {
         let file = load(
             "dead_letters: 5\nrestarts: off\npending_events: 1000\noldest_unpublished: 1h\nstalled: 30s\nlag: 2GiB\n\
-             webhook: ${HOOK}\n",
+             skipped: 7\nwebhook: ${HOOK}\n",
         )
         .unwrap();
         let expected = Thresholds {
             dead_letters: Limit::At(5),
+            skipped: Limit::At(7),
             restarts: Limit::Off,
             pending_events: Limit::At(1000),
             oldest_unpublished: Limit::At(Duration::from_secs(3600)),

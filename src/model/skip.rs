@@ -36,6 +36,12 @@ impl SkipCounts {
         self.by_source
     }
 
+    /// The number of events that could not be delivered, and that an error policy skipped.
+    pub fn by_policy(&self) -> u64 {
+        let reasons = [SkipReason::Invalid, SkipReason::Unroutable, SkipReason::Rejected];
+        reasons.iter().filter_map(|reason| self.by_reason.get(reason)).sum()
+    }
+
     pub fn total(&self) -> u64 {
         self.by_reason.values().sum()
     }
@@ -95,6 +101,10 @@ impl SkipReason {
     /// Advice for the operator on events that are skipped as [`Self::LeftOut`].
     pub const LEFT_OUT_REMEDY: &str = "put the prefix or table back into the pipeline file, or confirm the change by \
                                        starting once with `--accept-gap`";
+
+    /// Advice for the operator on events that an error policy skipped.
+    pub const POLICY_REMEDY: &str = "fix the cause that the log names in `event skipped`, and set the policy in \
+                                     `spec.errors` to `dead_letter`, which keeps such events";
 
     /// The reason to skip this operation on an outbox table; `None` for an INSERT. Only INSERTs are events:
     /// applications delete the rows that they inserted, often in the same transaction.

@@ -17,6 +17,8 @@ use crate::model::status::State;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thresholds {
     pub dead_letters: Limit<u64>,
+    /// Limit on the events that an error policy skipped.
+    pub skipped: Limit<u64>,
     pub restarts: Limit<u64>,
     /// Limit on the events that were read and are still waiting.
     pub pending_events: Limit<u64>,
@@ -31,6 +33,7 @@ impl Default for Thresholds {
     fn default() -> Self {
         Self {
             dead_letters: Limit::At(1),
+            skipped: Limit::At(1),
             restarts: Limit::At(50),
             pending_events: Limit::At(200),
             oldest_unpublished: Limit::At(Duration::from_secs(15 * 60)),
@@ -44,6 +47,7 @@ impl Thresholds {
     pub fn with(self, overrides: &Overrides) -> Self {
         Self {
             dead_letters: overrides.dead_letters.unwrap_or(self.dead_letters),
+            skipped: overrides.skipped.unwrap_or(self.skipped),
             restarts: overrides.restarts.unwrap_or(self.restarts),
             pending_events: overrides.pending_events.unwrap_or(self.pending_events),
             oldest_unpublished: overrides.oldest_unpublished.unwrap_or(self.oldest_unpublished),
@@ -70,6 +74,8 @@ pub enum AlertKind {
     /// The machine's group does not work, so a pipeline may be running nowhere.
     Group,
     DeadLetters,
+    /// An error policy has skipped events.
+    Skipped,
     Restarts,
     PendingEvents,
     OldestUnpublished,
@@ -78,7 +84,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
@@ -86,6 +92,7 @@ impl AlertKind {
         Self::LeftOut,
         Self::Group,
         Self::DeadLetters,
+        Self::Skipped,
         Self::Restarts,
         Self::PendingEvents,
         Self::OldestUnpublished,
@@ -102,6 +109,7 @@ impl AlertKind {
             Self::LeftOut => "left_out",
             Self::Group => "group",
             Self::DeadLetters => "dead_letters",
+            Self::Skipped => "skipped",
             Self::Restarts => "restarts",
             Self::PendingEvents => "pending_events",
             Self::OldestUnpublished => "oldest_unpublished",
@@ -179,6 +187,11 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     if let Some(limit) = t.dead_letters.reached_by(p.states.dead) {
         let text = counted(p.states.dead, "dead letters since the process started", limit);
         alert(AlertKind::DeadLetters, text);
+    }
+    if let Some(limit) = t.skipped.reached_by(p.skipped_by_policy()) {
+        let what = "events were skipped by an error policy since the process started";
+        let text = counted(p.skipped_by_policy(), what, limit);
+        alert(AlertKind::Skipped, format!("{text}: {}", SkipReason::POLICY_REMEDY));
     }
     if let Some(limit) = t.restarts.reached_by(p.restarts) {
         let text = counted(p.restarts, "restarts since the process started", limit);

@@ -1,5 +1,6 @@
 //! The status lines that an operator sees for a pipeline. The terminal and the web page show the same lines.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -48,7 +49,8 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, size(p.in_flight_bytes));
     let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
     say("claimed", Some(claimed));
-    say("dead", Some(dead(p)));
+    say("dead", Some(by_reason(&p.events.dead_lettered)));
+    say("skipped", Some(by_reason(&p.events.skipped)));
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", seconds_text(seconds)),
         _ => "none".to_owned(),
@@ -118,6 +120,9 @@ fn sink(sink: &SinkReport) -> String {
     if sink.dead > 0 {
         add(format!(", dead {}", sink.dead));
     }
+    if sink.skipped_by_policy > 0 {
+        add(format!(", skipped by policy {}", sink.skipped_by_policy));
+    }
     if sink.oldest_unpublished_seconds > 0.0 {
         add(format!(
             ", oldest in flight {}",
@@ -182,12 +187,14 @@ fn pending(p: &PipelineReport) -> String {
     format!("{bytes}; events read and waiting: {}", pending.events_read)
 }
 
-fn dead(p: &PipelineReport) -> String {
-    let reasons = p.events.dead_lettered.iter().filter(|(_, count)| **count > 0);
+/// The sum, followed by the count of each reason that has occurred.
+fn by_reason(counts: &BTreeMap<String, u64>) -> String {
+    let total: u64 = counts.values().sum();
+    let reasons = counts.iter().filter(|(_, count)| **count > 0);
     let reasons: Vec<String> = reasons.map(|(reason, count)| format!("{reason} {count}")).collect();
     match reasons.is_empty() {
-        true => p.states.dead.to_string(),
-        false => format!("{} ({})", p.states.dead, reasons.join(", ")),
+        true => total.to_string(),
+        false => format!("{total} ({})", reasons.join(", ")),
     }
 }
 

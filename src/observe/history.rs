@@ -29,6 +29,7 @@ pub(super) struct TrendPoint {
     /// p50 and p99 of the seconds from commit to acknowledgement; `None` if nothing was acknowledged in this step.
     pub(super) latency: Option<[f32; 2]>,
     pub(super) dead_letters: u32,
+    pub(super) skipped_by_policy: u32,
 }
 
 /// The points of one pipeline, oldest first.
@@ -37,6 +38,8 @@ pub(super) struct Trend {
     pub(super) points: VecDeque<TrendPoint>,
     /// Number of dead letters that are older than the first point.
     pub(super) older_dead_letters: u64,
+    /// Number of events that an error policy skipped before the first point.
+    pub(super) older_skipped_by_policy: u64,
     last: Option<StepEnd>,
 }
 
@@ -46,6 +49,7 @@ struct StepEnd {
     at: Instant,
     published: u64,
     dead_letters: u64,
+    skipped_by_policy: u64,
     end_to_end: Histogram,
 }
 
@@ -56,19 +60,22 @@ impl Trend {
             at,
             published: snapshot.totals.published,
             dead_letters: snapshot.dead_lettered.values().sum(),
+            skipped_by_policy: snapshot.sinks.iter().map(|sink| sink.skipped_by_policy).sum(),
             end_to_end: snapshot.end_to_end.clone(),
         };
         if let Some(begin) = self.last.take() {
             self.make_room(at);
             let seconds = (at - begin.at).as_secs_f32().max(f32::EPSILON);
             let latency = |share| quantile(&begin.end_to_end, &end.end_to_end, share);
+            let added = |begin, end: u64| u32::try_from(end.saturating_sub(begin)).unwrap_or(u32::MAX);
             self.points.push_back(TrendPoint {
                 at,
                 published_per_second: end.published.saturating_sub(begin.published) as f32 / seconds,
                 lag_bytes: snapshot.lag_bytes.map(|bytes| bytes as f32),
                 oldest_unpublished_seconds: snapshot.oldest_unpublished_seconds as f32,
                 latency: latency(0.5).zip(latency(0.99)).map(<[f32; 2]>::from),
-                dead_letters: u32::try_from(end.dead_letters.saturating_sub(begin.dead_letters)).unwrap_or(u32::MAX),
+                dead_letters: added(begin.dead_letters, end.dead_letters),
+                skipped_by_policy: added(begin.skipped_by_policy, end.skipped_by_policy),
             });
         }
         self.last = Some(end);
@@ -79,6 +86,7 @@ impl Trend {
             && (self.points.len() >= MAX_POINTS || now - first.at >= SPAN)
         {
             self.older_dead_letters += u64::from(first.dead_letters);
+            self.older_skipped_by_policy += u64::from(first.skipped_by_policy);
             self.points.pop_front();
         }
     }
@@ -181,9 +189,11 @@ mod tests {
         let (mut snapshot, begin, mut trend) = (eventful().snapshot(), Instant::now(), Trend::default());
         for step in 0..=1000 {
             snapshot.dead_lettered = [("poison_message", u64::from(step))].into();
+            snapshot.sinks[0].skipped_by_policy = u64::from(step) * 2;
             trend.add(&snapshot, begin + Duration::from_secs(1) * step);
         }
         assert_eq!((trend.points.len(), trend.older_dead_letters), (360, 640));
+        assert_eq!(trend.older_skipped_by_policy, 1280);
         trend.add(&snapshot, begin + SPAN * 2);
         assert_eq!((trend.points.len(), trend.older_dead_letters), (1, 1000));
     }

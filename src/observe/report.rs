@@ -101,6 +101,8 @@ pub struct SinkReport {
     pub retry: Option<SinkRetryReport>,
     pub published: u64,
     pub dead: u64,
+    /// Number of events that this sink did not get because an error policy skipped them.
+    pub skipped_by_policy: u64,
     /// Number of events that this sink missed because the pipeline does not wait for it.
     pub lost: u64,
     pub in_flight_records: u64,
@@ -116,6 +118,7 @@ impl From<SinkSnapshot> for SinkReport {
             retry: sink.retry.map(SinkRetryReport::from),
             published: sink.published,
             dead: sink.dead_lettered,
+            skipped_by_policy: sink.skipped_by_policy,
             lost: sink.lost,
             in_flight_records: sink.in_flight_records,
             oldest_unpublished_seconds: sink.oldest_unpublished_seconds,
@@ -269,6 +272,11 @@ impl Report {
 }
 
 impl PipelineReport {
+    /// Number of events that an error policy skipped, summed over all sinks.
+    pub(super) fn skipped_by_policy(&self) -> u64 {
+        self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
+    }
+
     /// Number of events that the checkpoint's selection had, and that the pipeline file leaves out.
     pub(super) fn left_out(&self) -> u64 {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());

@@ -69,6 +69,7 @@ mod tests {
             "  pending             32.0 KiB of log; events read and waiting: 0",
             "  claimed             3 in flight; with the sink: 2, 900 B",
             "  dead                2 (poison_message 2)",
+            "  skipped             3 (foreign_prefix 3)",
             "  lag                 28.0 KiB of log; oldest event in flight: ",
             "  acked               0/2000",
             "  server keeps        16.0 MiB of WAL for slot orders_slot, wal_status reserved",

@@ -34,6 +34,14 @@ pub const METRICS: &[Metric] = &[
         }),
     },
     Metric {
+        name: "events_skipped_by_policy",
+        unit: "events",
+        labels: &["sink"],
+        help: "Events that could not be delivered to the sink, and whose error policy is `skip`. Use increase() to \
+             alert on them",
+        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.skipped_by_policy)),
+    },
+    Metric {
         name: "events_dead_lettered",
         unit: "events",
         labels: &["reason"],

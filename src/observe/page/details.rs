@@ -1,6 +1,7 @@
 //! The details of one pipeline: its problems, its event flow, its graphs, and each line of `tailpost status`.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::figures::count;
 use super::html::{Escaped, message};
@@ -26,7 +27,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
     format!(
         "<section class=\"{class}\" aria-label=\"{name}\">\n\
          <header><h2>{name}</h2>{badge}{}<span class=\"dim since\">{}</span></header>\n\
-         {alarm}{}<h3>Event flow</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}</div>\n\
+         {alarm}{}<h3>Event flow</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}{}</div>\n\
          <h3>Status details</h3>\n<table>\n{}</table>\n</section>\n",
         labels(pipeline),
         Escaped(&headline),
@@ -34,6 +35,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
         flow::render(view),
         graph::render(view),
         dead_letters(pipeline),
+        skips(pipeline).unwrap_or_default(),
         rows.collect::<String>(),
     )
 }
@@ -59,27 +61,43 @@ fn last_error(view: &PipelineView<'_>, now: u64) -> Option<String> {
     ))
 }
 
-/// A bar for each reason, the most frequent first, and the remedy for the most frequent reason.
+/// The dead letters by reason, and the remedy for the most frequent reason.
 fn dead_letters(pipeline: &PipelineReport) -> String {
-    let reasons = pipeline.events.dead_lettered.iter();
-    let mut reasons: Vec<(&String, &u64)> = reasons.filter(|(_, number)| **number > 0).collect();
-    reasons.sort_by_key(|(_, number)| Reverse(**number));
-    let total = pipeline.states.dead;
-    let bars = reasons.iter().map(|(reason, number)| {
-        let (reason, percent) = (Escaped(reason), (100.0 * **number as f64 / total as f64).ceil());
-        let number = count(**number);
-        format!(r#"<li><code>{reason}</code><b>{number}</b><span style="width:{percent}%"></span></li>"#)
-    });
-    let bars: String = bars.collect();
-    let most = reasons.first().map(|(label, _)| label.as_str());
+    let reasons = most_frequent_first(&pipeline.events.dead_lettered);
+    let most = reasons.first().map(|(label, _)| *label);
     let most = DeadLetterReason::ALL
         .into_iter()
         .find(|reason| Some(reason.label()) == most);
     let note = most.map_or("none since the process started", DeadLetterReason::remedy);
+    bars("Dead letters by reason", &reasons, note)
+}
+
+/// `None` if nothing was skipped.
+fn skips(pipeline: &PipelineReport) -> Option<String> {
+    let reasons = most_frequent_first(&pipeline.events.skipped);
+    (!reasons.is_empty()).then(|| bars("Skipped by reason", &reasons, "since the process started"))
+}
+
+fn most_frequent_first(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
+    let reasons = counts.iter().map(|(reason, number)| (reason.as_str(), *number));
+    let mut reasons: Vec<_> = reasons.filter(|(_, number)| *number > 0).collect();
+    reasons.sort_by_key(|(_, number)| Reverse(*number));
+    reasons
+}
+
+/// A figure with a bar for each reason.
+fn bars(title: &str, reasons: &[(&str, u64)], note: &str) -> String {
+    let total: u64 = reasons.iter().map(|(_, number)| number).sum();
+    let bars = reasons.iter().map(|(reason, number)| {
+        let (reason, percent) = (Escaped(reason), (100.0 * *number as f64 / total as f64).ceil());
+        let number = count(*number);
+        format!(r#"<li><code>{reason}</code><b>{number}</b><span style="width:{percent}%"></span></li>"#)
+    });
     format!(
-        "<figure><figcaption><h4>Dead letters by reason</h4><b>{}</b></figcaption>\
-         <ul class=\"reasons\">{bars}</ul><small>{}</small></figure>\n",
+        "<figure><figcaption><h4>{title}</h4><b>{}</b></figcaption>\
+         <ul class=\"reasons\">{}</ul><small>{}</small></figure>\n",
         count(total),
+        bars.collect::<String>(),
         message(note)
     )
 }

@@ -90,6 +90,13 @@ impl Health {
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
             warnings.push(("late", "an event has waited for more than a minute".to_owned()));
         }
+        if pipeline.skipped_by_policy() > trend.older_skipped_by_policy {
+            let cause = format!(
+                "an error policy skipped events in the last hour: {}",
+                SkipReason::POLICY_REMEDY
+            );
+            warnings.push(("skips", cause));
+        }
         if pipeline.states.dead > trend.older_dead_letters {
             warnings.push(("dead letters", "events were dead-lettered in the last hour".to_owned()));
         }

@@ -42,6 +42,7 @@ fn full_hour() -> Trend {
             oldest_unpublished_seconds: value,
             latency: Some([value / 1000.0, value / 100.0]),
             dead_letters: steps % 7,
+            skipped_by_policy: 0,
         }
     }));
     trend
@@ -93,6 +94,7 @@ fn the_details_have_each_fact_the_place_of_the_fault_and_the_dead_letters() {
         r#"<div class="box trouble"><h4>Sink k1"#,
         "saved <code>0/1800</code>",
         "<code>poison_message</code><b>2</b>",
+        "<code>foreign_prefix</code><b>3</b>",
         ": at most 100/s\"",
     ] {
         assert!(page.contains(part), "{part} is not in\n{page}");
@@ -132,6 +134,7 @@ fn each_state_has_its_level_and_its_word() {
             "late",
         ),
         (changed(|p| p.states.dead = 1), Urgency::Warning, "dead letters"),
+        (changed(|p| p.sinks[0].skipped_by_policy = 1), Urgency::Warning, "skips"),
         (entered(State::Starting), Urgency::Inactive, "starting"),
         (
             entered(State::StandBy { reason: reason() }),
@@ -152,9 +155,10 @@ fn each_state_has_its_level_and_its_word() {
 }
 
 #[test]
-fn dead_letters_of_more_than_an_hour_ago_are_no_warning() {
+fn dead_letters_and_skips_of_more_than_an_hour_ago_are_no_warning() {
     let (mut pipeline, mut trend) = (streaming("p", |_| {}), Trend::default());
     (pipeline.states.dead, trend.older_dead_letters) = (5, 5);
+    (pipeline.sinks[0].skipped_by_policy, trend.older_skipped_by_policy) = (3, 3);
     assert_eq!(Health::of(&pipeline, &trend).level, Urgency::Fine);
 }
 

@@ -171,6 +171,7 @@ fn there_is_a_rule_for_each_alert_of_the_command_with_its_limit() {
         Limit::Off => f64::INFINITY,
     };
     assert_eq!(limit_of(AlertKind::DeadLetters), count(default.dead_letters));
+    assert_eq!(limit_of(AlertKind::Skipped), count(default.skipped));
     assert_eq!(limit_of(AlertKind::Restarts), count(default.restarts));
     assert_eq!(limit_of(AlertKind::PendingEvents), count(default.pending_events));
     assert_eq!(

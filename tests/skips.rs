@@ -1,0 +1,57 @@
+//! Events that are not published, and how an operator sees them.
+
+use crate::support::cli::tailpost;
+use crate::support::relay::Relay;
+use crate::support::target::{Answer, Target};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each};
+
+fn status(relay: &Relay) -> String {
+    tailpost(["status", "--http", &relay.http()]).stdout
+}
+
+/// The exit code and the lines of `tailpost alert check`.
+fn alerts(relay: &Relay, options: &[&str]) -> (i32, String) {
+    let http = relay.http();
+    let ended = tailpost([&["alert", "check", "--fail-on-alert", "--http", &http], options].concat());
+    (ended.code, ended.stdout)
+}
+
+over_each!(skips_by_policy_are_shown_by_reason_and_raise_an_alert);
+fn skips_by_policy_are_shown_by_reason_and_raise_an_alert(db: Db) {
+    let bed = Bed::new(db);
+    let pipeline = ANY_OUTBOX.replace("topic: '<topic>'", "topic: '<name>.${event_type}'");
+    let mut relay = bed.relay(&format!("{pipeline}  errors: {{unroutable: skip}}\n"));
+    relay.start_ready();
+    let page = |relay: &Relay| relay.get("/").expect("the page").body;
+    assert_eq!(alerts(&relay, &[]), (0, String::new()));
+    assert!(page(&relay).contains("<section class=\"fine\""));
+
+    bed.app().emit_all(&vec![Event::of("1"); 5]).unwrap();
+    eventually(DEADLINE, "five skips", || relay.skipped("unroutable") == 5);
+    let shown = status(&relay);
+    let line = shown.lines().find(|line| line.starts_with("  skipped "));
+    assert!(line.is_some_and(|line| line.contains("unroutable 5")), "{shown}");
+    assert_eq!(relay.status()["pipelines"][0]["events"]["skipped"]["unroutable"], 5);
+    assert_eq!(relay.metric("tailpost_events_skipped_by_policy_total", &[]), 5.0);
+    let page = page(&relay);
+    for part in ["<section class=\"warning\"", "<code>unroutable</code><b>5</b>"] {
+        assert!(page.contains(part), "{part} is not in\n{page}");
+    }
+    let (code, lines) = alerts(&relay, &[]);
+    assert!(code == 3 && lines.contains(": skipped: 5 events"), "{lines}");
+    assert_eq!(alerts(&relay, &["--skipped", "6"]).0, 0);
+}
+
+#[test]
+fn a_skip_of_a_further_sink_raises_the_alert() {
+    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(400)));
+    let hook = format!("    - {{type: http, config: {{id: hook, url: '{}'}}}}", target.url());
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{hook}\n  errors: {{rejected: skip}}\n"));
+    relay.start_ready();
+    bed.app().emit(&Event::of("1"));
+    eventually(DEADLINE, "the alert", || {
+        alerts(&relay, &[]).1.contains(": skipped: 1 events")
+    });
+    let shown = status(&relay);
+    assert!(shown.contains("hook: published 0, skipped by policy 1"), "{shown}");
+}
