@@ -3,7 +3,7 @@
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, OUTBOX, TestBed, eventually, over_each};
 
 fn status(relay: &Relay) -> String {
     tailpost(["status", "--http", &relay.http()]).stdout
@@ -54,4 +54,34 @@ fn a_skip_of_a_further_sink_raises_the_alert() {
     });
     let shown = status(&relay);
     assert!(shown.contains("hook: published 0, skipped by policy 1"), "{shown}");
+}
+
+#[test]
+fn each_near_prefix_and_the_first_non_transactional_message_get_one_warning() {
+    let bed = TestBed::new();
+    let mut relay = bed.relay(OUTBOX);
+    relay.start_ready();
+    let mut app = bed.app();
+    for prefix in ["Outbox", "heartbeat", "outbox.orders", "Outbox", "outbox"] {
+        app.emit(prefix, "1");
+    }
+    bed.run("SELECT pg_logical_emit_message(false, 'heartbeat', '2')");
+    app.emit("outbox", "3");
+    relay.wait_published(2);
+    relay.stop();
+    assert_eq!(relay.count_log("nearly a selected one"), 2, "{}", relay.log());
+    for prefix in ["Outbox", "outbox.orders"] {
+        assert_eq!(relay.count_log(&format!("prefix=\"{prefix}\" selected=\"outbox\"")), 1);
+    }
+    assert_eq!(
+        relay.count_log("non-transactional"),
+        0,
+        "a foreign prefix is no mistake"
+    );
+
+    bed.run("SELECT pg_logical_emit_message(false, 'outbox', n::text) FROM generate_series(4, 5) n");
+    app.emit("outbox", "6");
+    relay.run_once();
+    assert_eq!(bed.values(5), ["1", "3", "4", "5", "6"]);
+    assert_eq!(relay.count_log("writes non-transactional messages"), 1);
 }

@@ -7,6 +7,7 @@ use std::fmt;
 
 use thiserror::Error;
 
+use super::suggest::nearest;
 use crate::model::row::NameCase;
 
 use glob::Glob;
@@ -40,6 +41,23 @@ impl PrefixPattern {
     /// Whether the pattern matches the whole prefix of a message.
     pub fn matches(&self, prefix: &str) -> bool {
         self.glob.matches(prefix)
+    }
+
+    /// Whether a prefix that the pattern does not match was probably meant to match. Such a prefix differs by case,
+    /// punctuation or a typing mistake, or has a further word after a pattern without wildcards.
+    pub fn nearly_matches(&self, prefix: &str) -> bool {
+        let is_near = |text: &str, wanted: &str| !wanted.is_empty() && nearest(text, [wanted]).is_some();
+        let text = self.as_str();
+        match text.split_once(['*', '%', '?']) {
+            None => {
+                let rest = prefix.strip_prefix(text);
+                is_near(prefix, text) || rest.is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
+            }
+            Some((head, _)) => {
+                let start: String = prefix.chars().take(head.chars().count()).collect();
+                self.glob.matches_in(NameCase::Insensitive, prefix.trim()) || is_near(&start, head)
+            }
+        }
     }
 
     /// Whether the pattern has no wildcards, and so matches only its own text.
@@ -200,6 +218,32 @@ mod tests {
             (['?', rest @ ..], [_, after @ ..]) => naive(rest, after),
             ([wanted, rest @ ..], [found, after @ ..]) => wanted == found && naive(rest, after),
             _ => false,
+        }
+    }
+
+    #[test]
+    fn a_prefix_with_a_small_mistake_nearly_matches() {
+        for (pattern, near, far) in [
+            (
+                "outbox",
+                &["Outbox", "OUTBOX", "outbox ", "outbx", "out_box", "outbox.orders"][..],
+                &["audit", "heartbeat", "outboxed_items", ""][..],
+            ),
+            (
+                "outbox.%",
+                &["Outbox.orders", "outbox_orders", "outbox"],
+                &["audit.orders", ""],
+            ),
+            ("*_events", &["Order_Events"], &["audit"]),
+        ] {
+            let pattern = PrefixPattern::parse(pattern).unwrap();
+            for prefix in near.iter().chain(far) {
+                assert_eq!(
+                    pattern.nearly_matches(prefix),
+                    near.contains(prefix),
+                    "{pattern} {prefix:?}"
+                );
+            }
         }
     }
 

@@ -81,6 +81,11 @@ impl Selector {
         self.prefixes.iter().any(|pattern| pattern.matches(prefix))
     }
 
+    /// The pattern that a foreign prefix was probably meant to match.
+    pub(super) fn near_prefix(&self, prefix: &str) -> Option<&PrefixPattern> {
+        self.prefixes.iter().find(|pattern| pattern.nearly_matches(prefix))
+    }
+
     /// Whether the table is an outbox or an ordinary table; `None` if it is not selected. A table in both lists is an
     /// outbox.
     pub(super) fn table(&self, schema: &str, table: &str) -> Option<Selection> {

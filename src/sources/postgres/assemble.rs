@@ -9,6 +9,7 @@
 //!   us.
 
 mod adoption;
+mod mistakes;
 mod rows;
 mod tables;
 
@@ -28,6 +29,7 @@ use crate::model::batch::LogBatch;
 use crate::model::skip::{SkipCounts, SkipReason};
 
 use self::adoption::Adoptions;
+use self::mistakes::MessageMistakes;
 use self::rows::{RowOutcome, RowParts};
 use self::tables::StreamTables;
 use super::encoding::{Encoding, Transcoded, Transcoder};
@@ -58,6 +60,7 @@ pub(super) struct PgoutputAssembler {
     /// The message to apply again after the lookup is answered, with its start LSN and send time.
     deferred: Option<(Lsn, i64, Bytes)>,
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
+    mistakes: MessageMistakes,
     position: PostgresPosition,
     unit: Option<Unit>,
     events: Vec<ChangeEvent>,
@@ -107,6 +110,7 @@ impl PgoutputAssembler {
             lookup: None,
             deferred: None,
             prefixes: HashMap::new(),
+            mistakes: MessageMistakes::default(),
             position,
             unit: None,
             events: Vec::new(),
@@ -482,6 +486,9 @@ impl PgoutputAssembler {
         match self.prefix(prefix) {
             None => self.skip(SkipReason::ForeignPrefix),
             Some(prefix) => {
+                if index.is_none() {
+                    self.mistakes.non_transactional(&prefix);
+                }
                 self.kept_bytes += content.len();
                 self.event(
                     lsn,
@@ -559,6 +566,9 @@ impl PgoutputAssembler {
             return known.clone();
         }
         let choice = self.selector.prefix(prefix).then(|| Arc::from(prefix));
+        if choice.is_none() {
+            self.mistakes.foreign_prefix(prefix, &self.selector);
+        }
         if self.prefixes.len() >= PREFIX_CACHE {
             self.prefixes.clear();
         }

@@ -1,0 +1,69 @@
+//! Warns about messages that the application has probably written by mistake.
+
+use std::collections::HashSet;
+use std::mem;
+
+use crate::model::error_text::shown_text;
+use crate::sources::select::Selector;
+
+/// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
+/// or the log.
+const MAX_PREFIXES: usize = 100;
+
+/// The mistakes that a stream has already warned about.
+#[derive(Debug, Default)]
+pub(super) struct MessageMistakes {
+    near_prefixes: HashSet<String>,
+    has_non_transactional: bool,
+}
+
+impl MessageMistakes {
+    /// Warns once for each prefix that is nearly a selected one.
+    #[cold]
+    pub(super) fn foreign_prefix(&mut self, prefix: &str, selector: &Selector) {
+        if self.near_prefixes.len() >= MAX_PREFIXES {
+            return;
+        }
+        let Some(selected) = selector.near_prefix(prefix) else {
+            return;
+        };
+        let prefix = shown_text(prefix.as_bytes());
+        if self.near_prefixes.insert(prefix.clone()) {
+            tracing::warn!(
+                prefix,
+                selected = selected.as_str(),
+                "messages are skipped because their prefix is not selected, but it is nearly a selected one; if they \
+                 are events of this pipeline, add the prefix to `outbox.prefixes` or correct the application"
+            );
+        }
+    }
+
+    /// Warns about the first selected message that is not part of a transaction.
+    #[cold]
+    pub(super) fn non_transactional(&mut self, prefix: &str) {
+        if !mem::replace(&mut self.has_non_transactional, true) {
+            tracing::warn!(
+                prefix = shown_text(prefix.as_bytes()),
+                "the application writes non-transactional messages, which are published even if their transaction \
+                 rolls back; pass `true` as the first argument of pg_logical_emit_message"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::PrefixPattern;
+
+    #[test]
+    fn the_remembered_prefixes_are_bounded_in_number_and_length() {
+        let selector = Selector::of(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
+        let mut mistakes = MessageMistakes::default();
+        for number in 0..1000 {
+            mistakes.foreign_prefix(&format!("outbox.{number}{}", "x".repeat(1000)), &selector);
+        }
+        assert_eq!(mistakes.near_prefixes.len(), MAX_PREFIXES);
+        assert!(mistakes.near_prefixes.iter().all(|prefix| prefix.len() < 400));
+    }
+}
