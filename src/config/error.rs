@@ -89,6 +89,8 @@ pub enum FileProblem {
     EmptyFolder,
     #[error("the pipeline name `{name}` is also used in {}: give each pipeline its own name", .other.display())]
     SameName { name: String, other: PathBuf },
+    #[error("slot `{slot}` is also used in {}, for the same server: give each pipeline its own `slot`", .other.display())]
+    SameSlot { slot: String, other: PathBuf },
     #[error("server id {id} is also used in {}, for the same server: give each pipeline its own \
              `server_id`", .other.display())]
     SameServerId { id: u32, other: PathBuf },

@@ -168,7 +168,13 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
 
 /// Returns an error for each file that conflicts with an earlier file.
 fn conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
-    let checks = [same_names, same_server_ids, same_transactional_ids, same_audit_logs];
+    let checks = [
+        same_names,
+        same_slots,
+        same_server_ids,
+        same_transactional_ids,
+        same_audit_logs,
+    ];
     checks.into_iter().flat_map(|check| check(loaded)).collect()
 }
 
@@ -185,6 +191,36 @@ fn same_names(loaded: &[Loaded]) -> Vec<ConfigError> {
             errors.push(file.error(file.name_place, "metadata.name", problem));
         } else {
             first.insert(name, &file.path);
+        }
+    }
+    errors
+}
+
+/// Finds pipelines that use the same slot on one PostgreSQL server. Each would confirm past the other's events.
+fn same_slots(loaded: &[Loaded]) -> Vec<ConfigError> {
+    let mut first: HashMap<(String, String), &Loaded> = HashMap::new();
+    let mut errors = Vec::new();
+    for file in loaded {
+        let SourceConfig::Postgres(postgres) = &file.pipeline.source else {
+            continue;
+        };
+        let slots = std::iter::once(postgres.slot.clone()).chain(postgres.replay_keep.map(|_| postgres.replay_slot()));
+        let on_each_server = |slot: String| {
+            postgres
+                .dsn
+                .servers()
+                .into_iter()
+                .map(move |server| (server, slot.clone()))
+        };
+        let used: Vec<(String, String)> = slots.flat_map(on_each_server).collect();
+        match used.iter().find_map(|key| first.get_key_value(key)) {
+            // Two files with one name have their own error.
+            Some((_, other)) if other.pipeline.name == file.pipeline.name => {}
+            Some(((_, slot), other)) => {
+                let (slot, other) = (slot.clone(), other.path.clone());
+                errors.push(file.error(None, "spec.source.config.slot", FileProblem::SameSlot { slot, other }));
+            }
+            None => first.extend(used.into_iter().map(|key| (key, file))),
         }
     }
     errors

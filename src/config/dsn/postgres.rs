@@ -98,14 +98,9 @@ impl PostgresDsn {
     pub fn redacted(&self) -> String {
         self.to_string()
     }
-}
 
-impl fmt::Display for PostgresDsn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("postgres://")?;
-        if let Some(user) = self.config.get_user() {
-            write!(f, "{}@", percent_encode(user))?;
-        }
+    /// Each server as `host:port`.
+    pub(crate) fn servers(&self) -> Vec<String> {
         let ports = self.config.get_ports();
         let port_of = |index: usize| ports.get(index).or(ports.first()).copied().unwrap_or(5432);
         let names: Vec<String> = match self.config.get_hosts() {
@@ -117,9 +112,18 @@ impl fmt::Display for PostgresDsn {
                 .collect(),
             hosts => hosts.iter().map(host_text).collect(),
         };
-        for (index, name) in names.iter().enumerate() {
-            write!(f, "{}{name}:{}", if index > 0 { "," } else { "" }, port_of(index))?;
+        let with_port = |(index, name)| format!("{name}:{}", port_of(index));
+        names.into_iter().enumerate().map(with_port).collect()
+    }
+}
+
+impl fmt::Display for PostgresDsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("postgres://")?;
+        if let Some(user) = self.config.get_user() {
+            write!(f, "{}@", percent_encode(user))?;
         }
+        f.write_str(&self.servers().join(","))?;
         match self.config.get_dbname() {
             Some(database) => write!(f, "/{}", percent_encode(database)),
             None => Ok(()),

@@ -4,7 +4,13 @@ use super::*;
 
 fn file(folder: &Path, name: &str, pipeline: &str) -> PathBuf {
     let path = folder.join(name);
-    fs::write(&path, ours().replace("order-events", pipeline)).unwrap();
+    fs::write(
+        &path,
+        ours()
+            .replace("order-events", pipeline)
+            .replace("orders_slot", &pipeline.replace('-', "_")),
+    )
+    .unwrap();
     path
 }
 
@@ -102,6 +108,7 @@ fn two_files_with_one_transactional_id_for_one_kafka_are_refused() {
     let write = |name: &str, brokers: &str, sink: &str| {
         let text = sink_with(sink)
             .replace("name: order-events", &format!("name: {name}"))
+            .replace("orders_slot", &name.replace('-', "_"))
             .replace("${KAFKA_BROKERS}", &format!("'{brokers}'"));
         let path = folder.path().join(format!("{name}.yaml"));
         fs::write(&path, text).unwrap();
@@ -129,8 +136,9 @@ fn two_files_with_one_transactional_id_for_one_kafka_are_refused() {
 fn two_files_with_one_audit_log_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, audit_log: &str| {
-        let text =
-            spec_with(&format!("audit: {{path: {audit_log}}}")).replace("name: order-events", &format!("name: {name}"));
+        let text = spec_with(&format!("audit: {{path: {audit_log}}}"))
+            .replace("name: order-events", &format!("name: {name}"))
+            .replace("orders_slot", &name.replace('-', "_"));
         let path = folder.path().join(format!("{name}.yaml"));
         fs::write(&path, text).unwrap();
         path
