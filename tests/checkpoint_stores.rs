@@ -90,6 +90,8 @@ fn at(base: u64) -> Position {
         base: Lsn(base),
         partial: None,
         last_event_end: Lsn(base),
+        landmark: None,
+        read_by: None,
     })
 }
 

@@ -512,9 +512,9 @@ fn no_secret_is_in_any_output_of_a_whole_run_at_trace() {
         relay.sigterm();
         assert_eq!(relay.wait_exit(DEADLINE), 0);
         assert!(relay.log().contains("TRACE"), "this shows nothing without trace");
-        bed.admin()
-            .execute("SELECT pg_drop_replication_slot($1)", &[&bed.slot])
-            .unwrap();
+        // The next run is a first start again.
+        let forget = bed.fill("SELECT pg_drop_replication_slot('<slot>'); DROP PUBLICATION <publication>");
+        bed.admin().batch_execute(&forget).unwrap();
     }
     let mut relay = bed
         .relay(&pipeline)

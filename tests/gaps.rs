@@ -199,13 +199,13 @@ fn rows_older_than_their_publication_halt_with_what_happened_and_the_way_out() {
 }
 
 #[test]
-fn started_at_latest_it_leaves_out_what_the_slot_still_has() {
+fn started_at_latest_with_accept_gap_it_leaves_out_what_the_slot_still_has() {
     let bed = TestBed::new();
     make_slot(&bed);
     let mut app = bed.app();
     app.emit("outbox", r#"{"payload": "older"}"#);
     let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", "start: latest, slot: <slot>"));
-    relay.start();
+    relay.start_with(&["--accept-gap"]);
     relay.wait_ready();
     app.emit("outbox", r#"{"payload": "newer"}"#);
     relay.wait_settled(1);

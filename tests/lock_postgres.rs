@@ -11,8 +11,8 @@ use tailpost::model::position::Position;
 use tailpost::model::status::SourceView;
 use tailpost::sources::postgres::PostgresSource;
 use tailpost::sources::{
-    BatchSender, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord, Recovery, Source, SourceError,
-    SourceOptions,
+    BatchSender, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord, PipelineIdentity, Recovery,
+    Source, SourceError, SourceOptions,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
@@ -49,7 +49,13 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
         word: OperatorWord::Nothing,
         again: false,
     };
-    PostgresSource::new(Arc::new(source.as_ref().clone()), options, Default::default())
+    let identity = PipelineIdentity::visiting(pipeline.name.clone(), &pipeline.source);
+    PostgresSource::new(
+        Arc::new(source.as_ref().clone()),
+        Arc::new(identity),
+        options,
+        Default::default(),
+    )
 }
 
 fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {

@@ -60,8 +60,8 @@ impl Door {
         count
     }
 
-    /// Checks that an event arrives with this DSN, and that either both connections to the server are encrypted or
-    /// neither is.
+    /// Checks that an event arrives with this DSN, and that either all connections to the server are encrypted or none is.
+    /// A first start has three: the lock, the stream, and a short one that reads the date of its first transaction.
     fn lets_in(&self, dsn: &str, encrypted: bool) {
         println!("{dsn}");
         let mut admin = self.bed.admin();
@@ -70,7 +70,7 @@ impl Door {
         relay.start();
         relay.wait_ready();
         let shaken = self.handshakes(&mut admin) - before;
-        assert_eq!(shaken, if encrypted { 2 } else { 0 }, "{dsn}");
+        assert_eq!(shaken, if encrypted { 3 } else { 0 }, "{dsn}");
         self.bed.app().run("INSERT INTO outbox (payload) VALUES ('1')").unwrap();
         relay.wait_published(1);
         relay.sigterm();

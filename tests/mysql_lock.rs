@@ -9,8 +9,8 @@ use tailpost::model::batch::LogBatch;
 use tailpost::model::status::SourceView;
 use tailpost::sources::mysql::{AcceptedLog, MysqlSource};
 use tailpost::sources::{
-    BatchSender, CaptureReport, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord, Source,
-    SourceError, SourceOptions,
+    BatchSender, CaptureReport, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord,
+    PipelineIdentity, Source, SourceError, SourceOptions,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
@@ -58,7 +58,7 @@ impl Bench {
         let config = Arc::new(config.as_ref().clone());
         let source = MysqlSource::new(
             config,
-            &pipeline.name,
+            Arc::new(PipelineIdentity::visiting(pipeline.name.clone(), &pipeline.source)),
             options,
             AcceptedLog::default(),
             CaptureReport::default(),

@@ -283,12 +283,12 @@ fn a_quiet_outbox_lets_the_log_be_purged(binlog: Binlog) {
     assert_eq!(values(&bed, 1), ["1"]);
 }
 
-fn without_a_checkpoint_it_begins_as_start_says_again(binlog: Binlog) {
+fn without_any_state_it_begins_as_start_says_again(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     insert(&bed, 1);
     let mut relay = starting(&bed, "earliest", "events");
     once(&mut relay);
-    std::fs::remove_file(relay.checkpoint_file()).unwrap();
+    std::fs::remove_dir_all(relay.state_dir()).unwrap();
     insert(&bed, 2);
     once(&mut relay);
     assert_eq!(values(&bed, 3), ["1", "1", "2"]);
@@ -421,7 +421,7 @@ over_each_binlog!(a_place_inside_an_event_is_refused: files, gtids, mariadb);
 over_each_binlog!(what_was_purged_before_the_first_start_counts_as_done);
 over_each_binlog!(files_are_ordered_as_numbers: files, gtids, mariadb);
 over_each_binlog!(a_quiet_outbox_lets_the_log_be_purged);
-over_each_binlog!(without_a_checkpoint_it_begins_as_start_says_again);
+over_each_binlog!(without_any_state_it_begins_as_start_says_again);
 
 /// Two pipelines use the same server_id. The first reports the conflict and does not reconnect.
 #[test]

@@ -66,7 +66,7 @@ fn an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_oper
     wrong.run("REPLACE INTO outbox (payload) VALUES (4)").unwrap();
     let place = end_of_statement(&bed, "REPLACE INTO outbox");
     relay.wait_halted(&["`REPLACE`", &table, &place, "--accept-gap"]);
-    relay.start_with(&["--accept-gap", "--once"]);
+    relay.start_with(&["--accept-gap=2", "--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     insert(&mut app, 5);
     relay.start_with(&["--once"]);
@@ -86,16 +86,16 @@ fn each_form_of_a_statement_that_writes_an_outbox_row_halts(db: Db) {
     wrong
         .run("CREATE TABLE source (payload INT); INSERT INTO source VALUES (1); SET SESSION binlog_format = STATEMENT")
         .unwrap();
-    for statement in [
+    for (number, statement) in (1..).zip([
         "INSERT INTO <name>.outbox (payload) SELECT payload FROM source",
         "insert low_priority ignore into `<name>` . `outbox` SET payload = 1",
         "/* by a framework */ INSERT INTO outbox (payload) VALUES (1)",
         "BEGIN; INSERT INTO source VALUES (2); INSERT INTO outbox (payload) VALUES (1); COMMIT",
         "PREPARE p FROM 'INSERT INTO outbox (payload) VALUES (?)'; SET @payload = 1; EXECUTE p USING @payload",
-    ] {
+    ]) {
         println!("{statement}");
         // Ignore everything that was logged before.
-        relay.start_with(&["--from-slot"]);
+        relay.start_with(&[&format!("--from-slot={number}")]);
         relay.wait_ready();
         wrong.run(&statement.replace("<name>", &bed.name)).unwrap();
         relay.wait_halted(&["`INSERT`", &format!("table `{}.outbox`", bed.name)]);

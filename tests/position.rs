@@ -91,6 +91,8 @@ fn at(base: u64) -> Position {
         base: Lsn(base),
         partial: None,
         last_event_end: Lsn(16),
+        landmark: None,
+        read_by: None,
     })
 }
 

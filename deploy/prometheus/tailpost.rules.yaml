@@ -30,7 +30,7 @@ groups:
           summary: "Pipeline {{ $labels.pipeline }} misses changes of a selected table"
           description: "/readyz and tailpost's log name the table and the remedy. Events may be lost until the problem is fixed."
       - alert: TailpostLeftOut
-        expr: tailpost_events_skipped_total{reason="left_out"} > 0
+        expr: tailpost_left_out_events > 0
         labels: {severity: critical}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} skips events that its pipeline file no longer selects"

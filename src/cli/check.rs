@@ -2,14 +2,18 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
+use tokio::time::timeout;
 
 use super::group::{self, GroupArguments};
 use super::output::say;
 use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
+use crate::model::error_text::error_chain;
 use crate::model::event::Flaw;
 use crate::model::finding::{Finding, Verdict};
 use crate::observe::logs;
@@ -18,7 +22,12 @@ use crate::processors::Chain;
 use crate::sinks;
 use crate::sources;
 use crate::sources::mysql::FirstStart;
+use crate::sources::{Beginning, PipelineIdentity};
+use crate::stores::marks::MarkSearch;
 use crate::stores::{audit, checkpoints, dead_letters, sequences, shared};
+
+/// How long `check` waits for a checkpoint on a server.
+const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {
@@ -51,9 +60,16 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         worst = worst.max(finding.verdict);
         say(format!("  {finding}\n"));
     };
+    let neighbours: Arc<[String]> = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
     for file in &loaded {
         say(format!("{} ({})\n", file.pipeline.name, file.path.display()));
-        let mut findings = runtime.block_on(findings(&file.pipeline, &arguments.state_dir));
+        let marks = MarkSearch {
+            pipeline: file.pipeline.clone(),
+            state_dir: arguments.state_dir.clone(),
+            neighbours: Arc::clone(&neighbours),
+        };
+        let identity = PipelineIdentity::checking(marks, file.path.clone());
+        let mut findings = runtime.block_on(findings(&file.pipeline, &identity, &arguments.state_dir));
         findings.extend(group::findings(&file.pipeline).filter(|_| place.is_some()));
         findings.into_iter().for_each(&mut show);
     }
@@ -62,6 +78,8 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         let pipelines = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
         show(kafka::group::preflight(place, &pipelines));
     }
+    // Do not wait for threads that are still blocked on a Kafka broker.
+    runtime.shutdown_background();
     if worst == Verdict::Bad {
         ExitCode::from(super::FAILURE)
     } else {
@@ -69,12 +87,38 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     }
 }
 
-async fn findings(pipeline: &config::Pipeline, state_dir: &Path) -> Vec<Finding> {
-    let is_first_start = checkpoints::is_first_start(pipeline, state_dir);
-    let in_file = checkpoints::position_in_file(pipeline, state_dir);
-    let saved = in_file.as_ref().ok().and_then(Option::as_ref);
+/// Reads the checkpoint, or else the marks of earlier runs. Returns no beginning if the checkpoint cannot be read.
+async fn beginning(
+    pipeline: &config::Pipeline,
+    identity: &PipelineIdentity,
+    state_dir: &Path,
+) -> (Option<Beginning>, Vec<Finding>) {
+    const SUBJECT: &str = "checkpoint";
+    let unread = |reason| Finding::warning(SUBJECT, format!("not compared with the database: {reason}"));
+    let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::glance(pipeline, state_dir)).await {
+        Ok(Ok(document)) => {
+            let beginning = identity.beginning(document.map(|document| document.position)).await;
+            let unread = beginning.marks.unread.iter();
+            let unread = unread
+                .map(|place| format!("none, and a place that could show an earlier start cannot be read: {place}"));
+            let findings = unread.map(|text| Finding::warning(SUBJECT, text)).collect();
+            return (Some(beginning), findings);
+        }
+        // The store's own finding says whether that is a failure.
+        Ok(Err(error)) if error.is_of_access() => unread(error_chain(&error)),
+        Ok(Err(error)) => Finding::bad(SUBJECT, error_chain(&error)),
+        Err(_) => unread(format!("its store did not answer within {CHECKPOINT_PATIENCE:?}")),
+    };
+    (None, vec![finding])
+}
+
+async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, state_dir: &Path) -> Vec<Finding> {
+    let (beginning, of_checkpoint) = Box::pin(beginning(pipeline, identity, state_dir)).await;
+    let beginning = beginning.as_ref();
+    let is_first_start = beginning.map(|beginning| beginning.from.is_none());
+    let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let mut findings = match &pipeline.source {
-        config::SourceConfig::Postgres(postgres) => sources::postgres::preflight(postgres, is_first_start, saved).await,
+        config::SourceConfig::Postgres(postgres) => sources::postgres::preflight(postgres, identity, beginning).await,
         config::SourceConfig::Mysql(mysql) => {
             let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
             let judge = |flaw: &Flaw, selection| match pipeline
@@ -86,7 +130,7 @@ async fn findings(pipeline: &config::Pipeline, state_dir: &Path) -> Vec<Finding>
                 true => Verdict::Warning,
             };
             let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
-            sources::mysql::preflight(mysql, &pipeline.name, first_start, saved).await
+            sources::mysql::preflight(mysql, identity, first_start, beginning).await
         }
     };
     if is_first_start != Some(false) || saved.is_some_and(|saved| saved.backfill().is_some()) {
@@ -96,7 +140,7 @@ async fn findings(pipeline: &config::Pipeline, state_dir: &Path) -> Vec<Finding>
     findings.extend(sinks::preflight(pipeline).await);
     findings.extend(schema_registry::preflight(pipeline).await);
     findings.extend(checkpoints::preflight(pipeline, state_dir));
-    findings.extend(in_file.err());
+    findings.extend(of_checkpoint);
     findings.extend(sequences::preflight(pipeline, state_dir));
     findings.extend(dead_letters::preflight(pipeline, state_dir));
     if let config::Checkpoint::Shared(place) = &pipeline.checkpoint {

@@ -135,6 +135,25 @@ impl Pipeline {
         constants.map(ToString::to_string).chain(defaults).collect()
     }
 
+    /// A short hash of the topics, URLs and files that the events go to. The servers of Kafka and of the queues are no part
+    /// of it, because their addresses change.
+    pub fn destination_hash(&self) -> String {
+        let outboxes = self.processors.iter().filter_map(Processor::outbox);
+        let topics = outboxes.filter_map(|outbox| Some(outbox.topic.as_ref()?.template()?.to_string()));
+        let sinks = self.sinks().map(|sink| {
+            let place = match sink {
+                SinkConfig::Kafka(_) => "kafka".to_owned(),
+                SinkConfig::Http(http) => http.url.to_string(),
+                SinkConfig::Queue(_) => "queue".to_owned(),
+                SinkConfig::File(file) => file.path.display().to_string(),
+                SinkConfig::Stdout(_) => "stdout".to_owned(),
+            };
+            format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default())
+        });
+        let parts: Vec<String> = topics.chain(sinks).collect();
+        format!("{:08x}", crc32fast::hash(parts.join("\n").as_bytes()))
+    }
+
     /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
     pub fn route_everything(&mut self) {
         let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");

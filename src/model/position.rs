@@ -5,10 +5,12 @@
 
 mod backfill;
 mod columns;
+mod landmark;
 mod mysql;
 mod parts;
 mod postgres;
 mod reach;
+mod read_by;
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,12 +19,14 @@ use serde::{Deserialize, Serialize};
 
 pub use backfill::{BackfillPosition, BackfilledRow, DatabaseKind, RowIdentity, TableCursor};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
+pub use landmark::Landmark;
 pub use mysql::{
     BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
     MysqlPosition, MysqlTransaction, RereadFrom, RowCounts, ServerIdentity, TransactionId,
 };
 pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
+pub use read_by::{FlagUse, ReadBy, RecoveryFlag, SlotIdentity};
 
 /// The position at which a source resumes reading. Everything before it is processed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +120,23 @@ impl Position {
             Self::Postgres(_) | Self::Mysql(_) => None,
             Self::Backfill(backfill) => Some(backfill),
             Self::InRow(inside) => inside.before.backfill(),
+        }
+    }
+
+    /// The pipeline that read up to here; `None` if an earlier version of tailpost or an operator made the position.
+    pub fn read_by(&self) -> Option<&Arc<ReadBy>> {
+        match self.in_log() {
+            LogPosition::Postgres(position) => position.read_by.as_ref(),
+            LogPosition::Mysql(position) => position.read_by.as_ref(),
+        }
+    }
+
+    pub fn read_by_mut(&mut self) -> &mut Option<Arc<ReadBy>> {
+        match self {
+            Self::Postgres(position) => &mut position.read_by,
+            Self::Mysql(position) => &mut position.read_by,
+            Self::Backfill(backfill) => backfill.log.read_by_mut(),
+            Self::InRow(inside) => inside.before.read_by_mut(),
         }
     }
 

@@ -16,6 +16,10 @@ impl SkipCounts {
         *self.by_reason.entry(reason).or_default() += count;
     }
 
+    pub fn of(&self, reason: SkipReason) -> u64 {
+        self.by_reason.get(&reason).copied().unwrap_or(0)
+    }
+
     pub fn merge(&mut self, other: Self) {
         for (reason, count) in other.by_reason {
             self.add(reason, count);
@@ -98,10 +102,6 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    /// Advice for the operator on events that are skipped as [`Self::LeftOut`].
-    pub const LEFT_OUT_REMEDY: &str = "put the prefix or table back into the pipeline file, or confirm the change by \
-                                       starting once with `--accept-gap`";
-
     /// Advice for the operator on events that an error policy skipped.
     pub const POLICY_REMEDY: &str = "fix the cause that the log names in `event skipped`, and set the policy in \
                                      `spec.errors` to `dead_letter`, which keeps such events";

@@ -91,6 +91,8 @@ pub(crate) struct StatusFields {
     pub(crate) source_trouble: Option<String>,
     /// One message for each selected table whose changes do not arrive as the pipeline file specifies.
     pub(crate) not_captured: Vec<String>,
+    /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
+    pub(crate) left_out: Option<String>,
     last_error: Option<(String, SystemTime)>,
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
@@ -203,6 +205,7 @@ impl PipelineStatus {
                 registry_trouble: None,
                 source_trouble: None,
                 not_captured: Vec::new(),
+                left_out: None,
                 last_error: None,
                 retry: None,
                 attempts: 0,

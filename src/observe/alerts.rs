@@ -178,9 +178,7 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     for line in &p.not_captured {
         alert(AlertKind::NotCaptured, line.clone());
     }
-    if let count @ 1.. = p.left_out() {
-        let remedy = SkipReason::LEFT_OUT_REMEDY;
-        let text = format!("{count} events were skipped because the pipeline file no longer selects them: {remedy}");
+    if let Some(text) = p.left_out_events() {
         alert(AlertKind::LeftOut, text);
     }
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");

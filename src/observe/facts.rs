@@ -51,6 +51,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     say("claimed", Some(claimed));
     say("dead", Some(by_reason(&p.events.dead_lettered)));
     say("skipped", Some(by_reason(&p.events.skipped)));
+    say("left out", p.left_out.clone());
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", seconds_text(seconds)),
         _ => "none".to_owned(),

@@ -49,6 +49,10 @@ pub struct PipelineReport {
     /// omit this field.
     #[serde(default)]
     pub not_captured: Vec<String>,
+    /// What the pipeline file leaves out of the checkpoint's selection, with the remedy; `None` if nothing is left out, or
+    /// an operator has confirmed it. Older versions omit this field.
+    #[serde(default)]
+    pub left_out: Option<String>,
     /// Whether an operator has paused the pipeline, regardless of its state.
     pub paused: bool,
     /// Whether the pipeline is paused and all sent records are settled, so that nothing more is delivered.
@@ -277,10 +281,12 @@ impl PipelineReport {
         self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
     }
 
-    /// Number of events that the checkpoint's selection had, and that the pipeline file leaves out.
-    pub(super) fn left_out(&self) -> u64 {
+    /// Says how many events the pipeline file has left out, with the remedy; `None` if there were none, or an operator has
+    /// confirmed the file.
+    pub(super) fn left_out_events(&self) -> Option<String> {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());
-        count.copied().unwrap_or(0)
+        let (count, cause) = count.filter(|count| **count > 0).zip(self.left_out.as_ref())?;
+        Some(format!("{count} events were skipped, because {cause}"))
     }
 
     fn of(status: &PipelineStatus, bounds: &ReadyBounds) -> Self {
@@ -300,6 +306,7 @@ impl PipelineReport {
             not_ready_because,
             not_ready,
             not_captured: s.not_captured,
+            left_out: s.left_out,
             paused: s.paused,
             at_rest: s.paused && s.rests && s.sinks.iter().all(|sink| sink.in_flight_records == 0),
             last_error_at: s.last_error_at.map(unix_seconds),
@@ -393,6 +400,8 @@ pub(super) mod tests {
             base: Lsn(base),
             partial: None,
             last_event_end: Lsn::ZERO,
+            landmark: None,
+            read_by: None,
         })
     }
 

@@ -140,6 +140,7 @@ pub(super) fn event(selection: Selection, change: Change) -> ChangeEvent {
             partial: Some(partial),
             last_event_end: Lsn(0),
             xid: Some(731),
+            stamp: 0,
         }),
         commit_time_us: 1_700_000_000_123_456,
         selection,

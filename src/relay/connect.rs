@@ -82,13 +82,13 @@ impl<P: Parts> SourceConnector<P> {
             let reason = error_chain(&error);
             let wait = match error.recovery() {
                 Recovery::RetryWhenThereIsRoom => Duration::ZERO,
-                Recovery::StandBy => STAND_BY,
+                Recovery::StandBy | Recovery::WaitForReader => STAND_BY,
                 Recovery::Retry | Recovery::Halt => backoff.wait(),
             };
-            if error.recovery() == Recovery::StandBy {
-                stand_by(&self.status, reason);
-            } else {
-                report_restart(&self.status, PipelinePart::Source, &reason, wait);
+            match error.recovery() {
+                Recovery::StandBy => stand_by(&self.status, reason),
+                Recovery::WaitForReader => wait_for_reader(&self.status, reason),
+                _ => report_restart(&self.status, PipelinePart::Source, &reason, wait),
             }
             tokio::select! {
                 biased; // a stop request ends the wait
@@ -106,6 +106,15 @@ pub(super) fn stand_by(status: &PipelineStatus, reason: String) {
         && let State::StandBy { reason } = &state
     {
         tracing::warn!(reason, "standing by");
+    }
+    status.enter(state);
+}
+
+/// Enters the waiting state, and logs it only if the state or its reason is new.
+fn wait_for_reader(status: &PipelineStatus, reason: String) {
+    let state = State::Waiting { reason: reason.clone() };
+    if status.state() != state {
+        tracing::warn!(reason, "waiting for another reader to end");
     }
     status.enter(state);
 }

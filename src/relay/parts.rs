@@ -10,13 +10,15 @@ use crate::model::status::PipelineStatus;
 use crate::processors::Chain;
 use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
-use crate::sources::{LogChannel, ReadAhead, SourceError, SourceOptions};
+use crate::sources::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
+use crate::stores::marks::{MarkSearch, WithCopy};
 use crate::stores::sequences::{Sequences, WithSequences};
 
 use super::pipeline_sink::PipelineSink;
 use super::reach::SinkIndex;
 use super::source_maker::SourceMaker;
+use super::supervise::RunOptions;
 use crate::model::acks::Acks;
 
 /// Creates the checkpoint store, source, processors and sinks for the supervisor.
@@ -64,7 +66,14 @@ pub(super) struct PipelineParts {
 }
 
 impl PipelineParts {
-    pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], state_dir: PathBuf, read_ahead: ReadAhead) -> Self {
+    pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], file: PathBuf, options: RunOptions) -> Self {
+        let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
+        let marks = MarkSearch {
+            pipeline: pipeline.clone(),
+            state_dir: state_dir.clone(),
+            neighbours: options.neighbours,
+        };
+        let identity = PipelineIdentity::running(marks, file, options.flag);
         let sinks = sinks.iter().map(|configured| {
             (
                 SinkParts::new(&configured.pipeline, &state_dir),
@@ -74,7 +83,7 @@ impl PipelineParts {
         Self {
             sinks: sinks.collect(),
             pipeline: pipeline.clone(),
-            source: SourceMaker::new(&pipeline.source, BackfillPurpose::of(pipeline)),
+            source: SourceMaker::new(identity, &pipeline.source, BackfillPurpose::of(pipeline)),
             sequences: pipeline
                 .keeps_sequences()
                 .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),
@@ -85,11 +94,12 @@ impl PipelineParts {
 }
 
 impl Parts for PipelineParts {
-    type Store = WithSequences<Store>;
+    type Store = WithSequences<WithCopy<Store>>;
     type Sink = AnySink;
 
     fn store(&self) -> Result<Self::Store, CheckpointError> {
         let store = Store::open(&self.pipeline, &self.state_dir)?;
+        let store = WithCopy::new(store, &self.pipeline, &self.state_dir);
         // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
         let sequences = self.sequences.clone().filter(|_| !self.pipeline.sink.is_exactly_once());
         Ok(WithSequences { store, sequences })
@@ -119,6 +129,6 @@ impl Parts for PipelineParts {
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        self.source.run(&self.pipeline.name, options, log).await
+        self.source.run(options, log).await
     }
 }

@@ -131,6 +131,8 @@ mod tests {
             base: Lsn(base),
             partial: None,
             last_event_end: Lsn::ZERO,
+            landmark: None,
+            read_by: None,
         })
     }
 

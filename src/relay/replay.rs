@@ -13,7 +13,7 @@ use super::parts::Parts;
 use super::reach::SinkIndex;
 use super::source_maker::SourceMaker;
 use super::supervise::PipelineError;
-use super::tail::{Nowhere, run_without_checkpoint, without_traces};
+use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
 use crate::config::pipeline::{Condition, Demand, KeptTables, Literal, Test};
 use crate::config::{ErrorPolicy, Filter, MysqlStart, Outbox, Pipeline, Processor, SourceConfig, Start};
 use crate::model::acks::Acks;
@@ -75,8 +75,7 @@ pub(crate) async fn replay(
         }
     };
     let parts = ReplayParts {
-        name: format!("{} replay {:08x}", pipeline.name, rand::random::<u32>()),
-        source: SourceMaker::new(&pipeline.source, purpose),
+        source: SourceMaker::new(visitor(&pipeline, "replay"), &pipeline.source, purpose),
         from,
         span: span_of_log,
         sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
@@ -165,7 +164,6 @@ fn filter(conditions: &[(String, String)], outbox: Option<&Outbox>) -> Processor
 }
 
 struct ReplayParts {
-    name: String,
     source: SourceMaker,
     /// The position to start from; `None` for the start of the log that is kept.
     from: Option<Position>,
@@ -194,6 +192,6 @@ impl Parts for ReplayParts {
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches.keep_only(self.span.clone());
-        self.source.run(&self.name, options, log).await
+        self.source.run(options, log).await
     }
 }

@@ -85,6 +85,7 @@ pub(super) async fn run<S: CheckpointStore>(
         }
         next_save = Instant::now() + SAVE_INTERVAL;
     }
+    store.flush().await;
     (store, Ok(()))
 }
 
@@ -128,6 +129,8 @@ mod tests {
             base: Lsn(base),
             partial: None,
             last_event_end: Lsn::ZERO,
+            landmark: None,
+            read_by: None,
         }))
     }
 

@@ -108,6 +108,7 @@ mod tests {
             partial: None,
             last_event_end: Lsn(lsn),
             xid: None,
+            stamp: 0,
         })
     }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use crate::config::{self, SourceConfig};
 use crate::sources::backfill::{Backfill, BackfillPlan, BackfillPurpose};
 use crate::sources::mysql::{AcceptedLog, MysqlSource};
-use crate::sources::postgres::PostgresSource;
-use crate::sources::{CaptureReport, LogChannel, OperatorWord, Source, SourceError, SourceOptions};
+use crate::sources::postgres::{PostgresError, PostgresSource};
+use crate::sources::{CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions};
 
 /// A source's configuration, and the state that it keeps across connections.
 pub(super) struct SourceMaker {
+    identity: Arc<PipelineIdentity>,
     database: SourceDatabase,
     report: CaptureReport,
     backfill: Arc<BackfillPlan>,
@@ -21,8 +22,9 @@ enum SourceDatabase {
 }
 
 impl SourceMaker {
-    pub(super) fn new(source: &SourceConfig, purpose: BackfillPurpose) -> Self {
+    pub(super) fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
         Self {
+            identity: Arc::new(identity),
             database: match source {
                 SourceConfig::Postgres(source) => SourceDatabase::Postgres(Arc::new(source.as_ref().clone())),
                 SourceConfig::Mysql(source) => {
@@ -37,18 +39,32 @@ impl SourceMaker {
         }
     }
 
-    /// Runs the source until its connection ends. `name` names the MySQL lock that keeps other instances out.
-    pub(super) async fn run(
+    /// Runs the source until its connection ends.
+    pub(super) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+        log.batches.unpack_layouts(self.backfill.source.outbox_fields());
+        let result = match self.read(options, None, log).await {
+            // Another log shows only in the stream. With `--accept-gap`, try once more.
+            Err(SourceError::Postgres(refused @ PostgresError::OtherLog { .. }))
+                if options.word == OperatorWord::AcceptGap =>
+            {
+                self.read(options, Some(refused.to_string()), log).await
+            }
+            result => result,
+        };
+        result.map_err(|error| self.identity.explain_ignored_flag(error))
+    }
+
+    /// Runs the backfill if one is due, and then the stream. `refused` says why PostgreSQL's log was not recognised.
+    async fn read(
         &self,
-        name: &str,
         mut options: SourceOptions,
+        refused: Option<String>,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
-        log.batches.unpack_layouts(self.backfill.source.outbox_fields());
         loop {
             let backfill = Backfill::prepare(&self.backfill, options, log);
             let streaming = async {
-                let streamed = self.stream(name, options, log).await;
+                let streamed = self.stream(options, refused.clone(), log).await;
                 log.end_connection();
                 streamed
             };
@@ -64,12 +80,20 @@ impl SourceMaker {
         }
     }
 
-    async fn stream(&self, name: &str, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        let report = self.report.clone();
+    async fn stream(
+        &self,
+        options: SourceOptions,
+        refused: Option<String>,
+        log: &mut LogChannel,
+    ) -> Result<(), SourceError> {
+        let (identity, report) = (Arc::clone(&self.identity), self.report.clone());
         match &self.database {
-            SourceDatabase::Postgres(config) => PostgresSource::new(Arc::clone(config), options, report).run(log).await,
+            SourceDatabase::Postgres(config) => {
+                let source = PostgresSource::new(Arc::clone(config), identity, options, report);
+                source.after_refusal(refused).run(log).await
+            }
             SourceDatabase::Mysql(config, accepted) => {
-                let source = MysqlSource::new(Arc::clone(config), name, options, accepted.clone(), report);
+                let source = MysqlSource::new(Arc::clone(config), identity, options, accepted.clone(), report);
                 source.run(log).await
             }
         }

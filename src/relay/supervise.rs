@@ -18,7 +18,7 @@ use crate::clients::backoff::Backoff;
 use crate::config::{OnFenced, Pipeline};
 use crate::model::error_text::error_chain;
 use crate::model::status::{PipelineStatus, State};
-use crate::sources::{OperatorWord, ReadAhead};
+use crate::sources::{GivenFlag, OperatorWord, ReadAhead};
 use crate::stores::audit::Journal;
 use crate::stores::checkpoints::CheckpointStore;
 use crate::stores::dead_letters::notifier::Notifier;
@@ -41,16 +41,22 @@ pub struct RunOptions {
     pub state_dir: PathBuf,
     /// Stop at the position where the database's log ended when the pipeline started.
     pub once: bool,
+    /// The recovery flag on the command line.
+    pub flag: Option<GivenFlag>,
+    /// What that flag asks of this start. A pipeline that is started again in the same process gets no word.
     pub word: OperatorWord,
+    /// The names of all pipelines that the process has files for.
+    pub neighbours: Arc<[String]>,
     pub read_ahead: ReadAhead,
 }
 
-/// Runs one pipeline until it is stopped or cannot continue.
+/// Runs one pipeline until it is stopped or cannot continue. Remedies name its `file`.
 ///
 /// # Errors
 /// A failure that needs an operator. It is already logged and recorded in `status`.
 pub async fn run(
     pipeline: Pipeline,
+    file: PathBuf,
     options: RunOptions,
     status: Arc<PipelineStatus>,
     stop: CancellationToken,
@@ -60,7 +66,7 @@ pub async fn run(
     let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
     let mut upkeep = (!options.once).then(|| span.in_scope(|| upkeep::start(&pipeline, &status)));
     let sinks = PipelineSink::all(&pipeline, &status);
-    let parts = PipelineParts::new(&pipeline, &sinks, options.state_dir, options.read_ahead);
+    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone());
     let journal_ended = journal.ended();
     let supervisor = Supervisor {
         parts: Arc::new(parts),

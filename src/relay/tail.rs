@@ -13,7 +13,7 @@ use crate::config::{self, Checkpoint, MysqlStart, Pipeline, Start};
 use crate::model::position::Position;
 use crate::model::status::PipelineStatus;
 use crate::sinks::{AnySink, SinkError, SinkParts};
-use crate::sources::{LogChannel, OperatorWord, SourceError, SourceOptions};
+use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceError, SourceOptions};
 use crate::stores::audit::Journal;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
@@ -39,15 +39,19 @@ pub(crate) async fn tail(
     let pipeline = without_traces(pipeline, "tail");
     let status = crate::relay::status_of(&pipeline);
     let parts = TailParts {
-        // Use a unique name for the MySQL lock, because the real pipeline may be running and holding its own lock.
-        name: format!("{} tail {:08x}", pipeline.name, rand::random::<u32>()),
-        source: SourceMaker::new(&pipeline.source, BackfillPurpose::None),
+        source: SourceMaker::new(visitor(&pipeline, "tail"), &pipeline.source, BackfillPurpose::None),
         sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),
     };
     run_without_checkpoint(parts, pipeline, &status, false, stop)
         .instrument(span)
         .await
+}
+
+/// An identity with a unique name, because the real pipeline may be running and holding its own lock.
+pub(super) fn visitor(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
+    let name = format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>());
+    PipelineIdentity::visiting(name, &pipeline.source)
 }
 
 /// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
@@ -100,7 +104,6 @@ pub(super) fn without_traces(mut pipeline: Pipeline, command: &str) -> Pipeline 
 }
 
 struct TailParts {
-    name: String,
     source: SourceMaker,
     sink: SinkParts,
     status: Arc<PipelineStatus>,
@@ -119,7 +122,7 @@ impl Parts for TailParts {
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        self.source.run(&self.name, options, log).await
+        self.source.run(options, log).await
     }
 }
 

@@ -277,6 +277,7 @@ fn event(number: u64, valid: bool) -> ChangeEvent {
             }),
             last_event_end: Lsn::ZERO,
             xid: Some(1),
+            stamp: 0,
         }),
         commit_time_us: 0,
         selection: Selection::Outbox,
@@ -299,6 +300,8 @@ fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBat
             base: Lsn(1008),
             partial: None,
             last_event_end: Lsn(1008),
+            landmark: None,
+            read_by: None,
         }),
         more_follows: false,
     }

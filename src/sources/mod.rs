@@ -11,6 +11,7 @@ mod echo;
 mod hosting;
 mod layouts;
 pub mod mysql;
+mod ownership;
 pub mod postgres;
 
 mod read_ahead;
@@ -26,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::position::Position;
+use crate::model::position::{Position, RecoveryFlag};
 use crate::model::status::SourceView;
 
 pub use crate::clients::tls::TlsSetupError;
@@ -36,6 +37,8 @@ pub(crate) use batches::PublishedSpan;
 pub use capture::CaptureReport;
 pub use hosting::Hosting;
 pub use mysql::MysqlError;
+pub(crate) use ownership::Beginning;
+pub use ownership::{GivenFlag, OwnershipError, PipelineIdentity};
 pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
 pub use stored::TableError;
@@ -96,12 +99,12 @@ impl LogChannel {
     }
 
     /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
-    /// batches now go to a backfill, which ends the stream itself.
-    fn opened(&mut self, start: &Position) -> bool {
+    /// batches now go to a backfill, which ends the stream itself. `word` is the operator's flag, if it has taken effect.
+    fn opened(&mut self, start: &Position, word: OperatorWord) -> bool {
         self.batches.start_at(start);
         self.diversion
             .take()
-            .is_some_and(|diversion| diversion.apply(self, start))
+            .is_some_and(|diversion| diversion.apply(self, start, word))
     }
 
     /// Whether the start position is already known, so that the source need not take its lock first.
@@ -210,9 +213,10 @@ fn own_position<P: TryFrom<Position, Error = Position>>(
         None => Ok(None),
         Some(Ok(position)) => Ok(Some(position)),
         Some(Err(_)) if word == OperatorWord::FromSlot => Ok(None),
-        Some(Err(other)) => Err(SourceError::OtherDatabase {
-            saved: other.to_string(),
-        }),
+        Some(Err(other)) => {
+            let place = format!("the checkpoint ({other})");
+            Err(Box::new(OwnershipError::OtherKind { place }).into())
+        }
     }
 }
 
@@ -233,11 +237,16 @@ pub enum SourceError {
     /// The pipeline ended before the source got its start position.
     #[error("the pipeline ended before the source got its start position")]
     Ended,
+    #[error(transparent)]
+    Ownership(#[from] Box<OwnershipError>),
     #[error(
-        "the checkpoint ({saved}) is from another kind of database than the source. Remedy: give this pipeline \
-         another name, or start once with --from-slot to set the checkpoint aside"
+        "{reason}. This start has {flag}, but an earlier start has used that flag: give {flag}={number} to use it once more"
     )]
-    OtherDatabase { saved: String },
+    FlagUsed {
+        reason: String,
+        flag: RecoveryFlag,
+        number: u32,
+    },
 }
 
 impl SourceError {
@@ -246,7 +255,7 @@ impl SourceError {
             Self::Postgres(error) => error.recovery(),
             Self::Mysql(error) => error.recovery(),
             Self::Table(error) => error.recovery(),
-            Self::OtherDatabase { .. } => Recovery::Halt,
+            Self::Ownership(_) | Self::FlagUsed { .. } => Recovery::Halt,
             Self::TakenOver(_) | Self::LockLost | Self::Ended => Recovery::Retry,
         }
     }
@@ -257,7 +266,7 @@ impl SourceError {
             Self::Postgres(error) => error.may_be_overtaken(),
             Self::Mysql(error) => error.may_be_overtaken(),
             Self::TakenOver(_) | Self::LockLost => true,
-            Self::Table(_) | Self::OtherDatabase { .. } | Self::Ended => false,
+            Self::Table(_) | Self::Ownership(_) | Self::FlagUsed { .. } | Self::Ended => false,
         }
     }
 }
@@ -271,6 +280,8 @@ pub enum Recovery {
     RetryWhenThereIsRoom,
     /// Another instance is reading the source: retry at a fixed interval, ready to take over.
     StandBy,
+    /// A reader that is not known to be this pipeline has the source: retry at a fixed interval.
+    WaitForReader,
     /// The error is permanent: stop until an operator acts.
     Halt,
 }

@@ -1,8 +1,11 @@
 //! Selects the changes that belong to a pipeline, using the patterns in the pipeline file.
 
+use std::collections::BTreeSet;
+
 use crate::config::{self, NamePattern, OnUpdate, PrefixPattern, StateTable};
 use crate::model::event::{Operation, Selection};
 use crate::model::row::NameCase;
+use crate::model::scope::Scope;
 use crate::model::skip::SkipReason;
 
 #[derive(Debug, Clone)]
@@ -14,6 +17,8 @@ pub(super) struct Selector {
     /// The pipeline's own tables, which no pattern selects.
     state_tables: Vec<StateTable>,
     name_case: NameCase,
+    /// The earlier patterns that the pipeline file lacks; `None` if there are none.
+    left_out: Option<Box<Self>>,
 }
 
 impl Selector {
@@ -41,6 +46,7 @@ impl Selector {
             on_update: OnUpdate::Skip,
             state_tables: Vec::new(),
             name_case: NameCase::Sensitive,
+            left_out: None,
         }
     }
 
@@ -56,6 +62,40 @@ impl Selector {
 
     pub(super) fn with_name_case(self, name_case: NameCase) -> Self {
         Self { name_case, ..self }
+    }
+
+    /// Counts the skipped events of these earlier patterns as left out. Call it after [`Self::with_name_case`].
+    pub(super) fn leaving_out(self, earlier: &Scope) -> Self {
+        let names = |patterns: &BTreeSet<String>| patterns.iter().flat_map(|text| NamePattern::parse(text)).collect();
+        let prefixes = earlier.prefixes.iter().flat_map(|text| PrefixPattern::parse(text));
+        let selector = Self::of(prefixes.collect(), names(&earlier.outboxes), names(&earlier.tables));
+        let selector = selector.with_name_case(self.name_case).without(&self.state_tables);
+        let left_out = (!earlier.is_empty()).then(|| Box::new(selector));
+        Self { left_out, ..self }
+    }
+
+    /// The reason to skip a message whose prefix is not selected.
+    pub(super) fn unselected_prefix(&self, prefix: &str) -> SkipReason {
+        match &self.left_out {
+            Some(earlier) if earlier.prefix(prefix) => SkipReason::LeftOut,
+            _ => SkipReason::ForeignPrefix,
+        }
+    }
+
+    /// The reason to skip a change of a table that is not selected. `name` gives the schema and the table.
+    pub(super) fn unselected_row<'n>(
+        &self,
+        name: impl FnOnce() -> (&'n str, &'n str),
+        operation: Operation,
+    ) -> SkipReason {
+        let earlier = self.left_out.as_ref().and_then(|earlier| {
+            let (schema, table) = name();
+            earlier.table(schema, table)
+        });
+        match (earlier, operation) {
+            (Some(Selection::Table), _) | (Some(Selection::Outbox), Operation::Insert) => SkipReason::LeftOut,
+            _ => SkipReason::UnlistedTable,
+        }
     }
 
     pub(super) fn name_case(&self) -> NameCase {

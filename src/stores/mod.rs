@@ -5,5 +5,6 @@ pub mod checkpoints;
 pub mod dead_letters;
 pub mod disk;
 pub mod line_end;
+pub(crate) mod marks;
 pub mod sequences;
 pub(crate) mod shared;

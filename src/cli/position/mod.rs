@@ -9,6 +9,7 @@ mod set;
 mod show;
 mod stored;
 
+use std::fmt::Display;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -29,7 +30,7 @@ use super::output;
 
 pub(super) use error::PositionError;
 use set::SetArguments;
-use stored::{CheckpointLocation, Saved, StoredPosition};
+use stored::{Change, CheckpointLocation, Saved, StoredPosition};
 
 /// The size limit for an imported checkpoint. A typical one has a few hundred bytes, or some kilobytes with a large
 /// GTID set.
@@ -164,10 +165,7 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
 
 async fn export(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
     let Some(position) = stored.peek().await? else {
-        return Err(PositionError::NothingSaved {
-            pipeline: stored.pipeline.name.clone(),
-            place: stored.place(),
-        });
+        return Err(stored.nothing_saved());
     };
     let text = stored.document(&position).to_text().map_err(PositionError::Json)?;
     output::print(&text).map_err(PositionError::Output)
@@ -198,7 +196,7 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
         free(&Saved::load(file).await?, stored.file_place())?;
     }
     let chosen = |saved: &Saved| free(saved, stored.place()).map(|()| position.clone());
-    let (saved, position) = stored.replace(chosen, false).await?;
+    let (saved, position) = stored.replace(chosen, Change::Import).await?;
     print_change(stored, &saved, &position)?;
     if let Some(path) = leftover
         .map(FileStore::set_aside)
@@ -253,8 +251,8 @@ pub(super) async fn peek(pipeline: &Pipeline, state_dir: &Path) -> Result<Option
     Ok(StoredPosition::in_store(pipeline, state_dir, None)?.peek().await?)
 }
 
-/// Prints the previous and the new saved position.
-fn print_change(stored: &StoredPosition<'_>, before: &Saved, now: &Position) -> Result<(), PositionError> {
+/// Prints the previous and the new position or selection.
+fn print_change(stored: &StoredPosition<'_>, before: &impl Display, now: &impl Display) -> Result<(), PositionError> {
     let (name, place) = (&stored.pipeline.name, stored.place());
     let said = format!("pipeline `{name}` in {place}\nbefore: {before}\nnow: {now}\n");
     output::print(said).map_err(PositionError::Output)

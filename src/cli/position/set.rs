@@ -1,5 +1,7 @@
 //! `tailpost position set`: saves a position that an operator names as the pipeline's checkpoint.
 
+use std::sync::Arc;
+
 use clap::Args;
 
 use crate::config::{GtidStart, MysqlStart, SourceConfig};
@@ -8,7 +10,7 @@ use crate::sources;
 use crate::sources::SourceError;
 
 use super::error::PositionError;
-use super::stored::{Saved, StoredPosition};
+use super::stored::{Change, Saved, StoredPosition};
 use super::{PositionOwner, print_change, show};
 
 #[derive(Debug, Args)]
@@ -38,18 +40,46 @@ struct NamedPosition {
     /// The byte position in the binlog file. A binlog event must begin there.
     #[arg(long, value_name = "N", requires = "file")]
     pos: Option<u64>,
+    /// Keep the position, and give up the prefixes and tables that the pipeline file no longer selects. With a checkpoint on
+    /// a server, the pipeline may be running.
+    #[arg(long, conflicts_with_all = ["lsn", "gtid", "file"])]
+    selection: bool,
 }
 
 pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -> Result<(), PositionError> {
     if !arguments.accept_gap {
         return Err(PositionError::GapNotAccepted);
     }
+    if arguments.place.selection {
+        return set_selection(stored).await;
+    }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
     let position = resolve(&stored.pipeline.source, &arguments.place).await?;
     let chosen = |saved: &Saved| Ok(keep_last_event(position.clone(), saved));
-    let (saved, position) = stored.replace(chosen, true).await?;
+    let (saved, position) = stored.replace(chosen, Change::Position).await?;
     print_change(stored, &saved, &position)
+}
+
+/// Replaces the checkpoint's selection by that of the pipeline file.
+async fn set_selection(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
+    let scope = stored.pipeline.source.scope();
+    let chosen = |saved: &Saved| {
+        let Saved::Position(saved) = saved else {
+            return Err(stored.nothing_saved());
+        };
+        let mut position = Position::clone(saved);
+        if let Some(read_by) = position.read_by_mut() {
+            Arc::make_mut(read_by).selected = scope.clone();
+        }
+        Ok(position)
+    };
+    let (saved, _) = stored.replace(chosen, Change::Selection).await?;
+    let before = match &saved {
+        Saved::Position(saved) => saved.read_by().map(|read_by| read_by.selected.to_string()),
+        Saved::Nothing | Saved::Unreadable(_) => None,
+    };
+    print_change(stored, &before.as_deref().unwrap_or("not recorded"), &scope)
 }
 
 /// Turns the command-line arguments into a full position. This needs the database server, because only it knows the
@@ -127,6 +157,8 @@ mod tests {
             base: Lsn(base),
             partial: None,
             last_event_end: Lsn(last_event_end),
+            landmark: None,
+            read_by: None,
         }
     }
 

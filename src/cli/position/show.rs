@@ -54,6 +54,10 @@ fn lines(stored: &StoredPosition<'_>, position: Option<&Position>) -> String {
         Some(LogPosition::Postgres(position)) => lines.extend(of_postgres(position)),
         Some(LogPosition::Mysql(position)) => lines.extend(of_mysql(position)),
     }
+    if let Some(read_by) = position.and_then(Position::read_by) {
+        lines.extend(read_by.slot.as_ref().map(|slot| ("read from", slot.to_string())));
+        lines.push(("selected", read_by.selected.to_string()));
+    }
     let lines: Vec<String> = lines
         .into_iter()
         .map(|(what, text)| format!("{what:<13}{text}"))
@@ -131,6 +135,8 @@ mod tests {
                 index: 3,
             }),
             last_event_end: Lsn(0x1_0000_0008),
+            landmark: None,
+            read_by: None,
         };
         assert_eq!(
             text(of_postgres(&position)),
@@ -154,6 +160,7 @@ mod tests {
             reread: None,
             mark: Default::default(),
             tables: None,
+            read_by: None,
         };
         let gtids = "0-1-100,1-2-5".parse().unwrap();
         assert_eq!(

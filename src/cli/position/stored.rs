@@ -29,6 +29,17 @@ pub(super) enum CheckpointLocation<'p> {
     Shared(&'p Arc<SharedPlace>),
 }
 
+/// What an operator's command changes in a checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    /// The position comes from another store.
+    Import,
+    /// The position is set by hand, so events may be missing.
+    Position,
+    /// The position stays, so the checkpoint also keeps its cleaned tables.
+    Selection,
+}
+
 impl<'p> StoredPosition<'p> {
     pub(super) fn new(pipeline: &'p Pipeline, target: &'p PositionOwner) -> Result<Self, PositionError> {
         Self::in_store(pipeline, &target.state_dir, target.store)
@@ -82,6 +93,13 @@ impl<'p> StoredPosition<'p> {
         format!("file `{}`", self.file().display())
     }
 
+    pub(super) fn nothing_saved(&self) -> PositionError {
+        PositionError::NothingSaved {
+            pipeline: self.pipeline.name.clone(),
+            place: self.place(),
+        }
+    }
+
     pub(super) fn document(&self, position: &Position) -> Document {
         self.heading().document(position)
     }
@@ -95,17 +113,17 @@ impl<'p> StoredPosition<'p> {
         let (name, source) = (&self.pipeline.name, self.pipeline.source.id());
         match &self.place {
             CheckpointLocation::File => Ok(FileStore::peek(self.state_dir, name, source)?),
-            CheckpointLocation::Topic(cluster, topic) => self.kafka(cluster, topic).peek().await,
+            CheckpointLocation::Topic(cluster, topic) => self.kafka(cluster, topic, self.heading()).peek().await,
             CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, self.heading()).peek().await?),
         }
     }
 
     /// Opens the checkpoint store for saving. Once the store is loaded, all other writers are shut out.
-    pub(super) fn open(&self) -> Result<Store, CheckpointError> {
+    fn open(&self, heading: Heading) -> Result<Store, CheckpointError> {
         Ok(match &self.place {
-            CheckpointLocation::File => Store::File(self.open_file()?),
-            CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka(cluster, topic)),
-            CheckpointLocation::Shared(place) => Store::Shared(SharedStore::new(place, self.heading())),
+            CheckpointLocation::File => Store::File(FileStore::open(self.state_dir, heading)?),
+            CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka(cluster, topic, heading)),
+            CheckpointLocation::Shared(place) => Store::Shared(SharedStore::new(place, heading)),
         })
     }
 
@@ -113,33 +131,32 @@ impl<'p> StoredPosition<'p> {
     /// such file.
     pub(super) fn leftover(&self) -> Result<Option<FileStore>, CheckpointError> {
         match self.file().exists() {
-            true => Ok(Some(self.open_file()?)),
+            true => Ok(Some(FileStore::open(self.state_dir, self.heading())?)),
             false => Ok(None),
         }
     }
 
-    fn open_file(&self) -> Result<FileStore, CheckpointError> {
-        Ok(FileStore::open(self.state_dir, self.heading())?)
-    }
-
-    /// Loads the checkpoint, and saves the position that `choose` derives from it. `by_hand` marks that position as set
-    /// by an operator. Returns the old content and the new position.
+    /// Loads the checkpoint, and saves the position that `choose` derives from it. Returns the old content
+    /// and the new position.
     ///
     /// The load shuts out a running instance, which takes the store back as soon as it notices. So the save is retried:
     /// once it succeeds between two attempts of that instance, the instance reads the new position.
     pub(super) async fn replace(
         &self,
         choose: impl Fn(&Saved) -> Result<Position, PositionError>,
-        by_hand: bool,
+        change: Change,
     ) -> Result<(Saved, Position), PositionError> {
         let mut tries = 1;
         loop {
-            let mut store = self.open()?;
+            let mut store = self.open(match change {
+                Change::Selection => Heading::of(self.pipeline),
+                Change::Import | Change::Position => self.heading(),
+            })?;
             let saved = Saved::load(&mut store).await?;
             let position = choose(&saved)?;
-            let kept = match by_hand {
-                true => store.set(&position).await,
-                false => store.save(&position).await,
+            let kept = match change {
+                Change::Position => store.set(&position).await,
+                Change::Import | Change::Selection => store.save(&position).await,
             };
             match kept {
                 Err(error) if error.is_fenced() && tries < MOST_TRIES => tries += 1,
@@ -151,13 +168,8 @@ impl<'p> StoredPosition<'p> {
         }
     }
 
-    fn kafka(&self, cluster: &Kafka, topic: &CheckpointTopic) -> KafkaStore {
-        KafkaStore::new(
-            Arc::new(cluster.clone()),
-            topic.clone(),
-            self.heading(),
-            WrittenBy::Operator,
-        )
+    fn kafka(&self, cluster: &Kafka, topic: &CheckpointTopic, heading: Heading) -> KafkaStore {
+        KafkaStore::new(Arc::new(cluster.clone()), topic.clone(), heading, WrittenBy::Operator)
     }
 }
 

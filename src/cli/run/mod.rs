@@ -19,13 +19,14 @@ use crate::clients::kafka::group::{GroupMembership, GroupPlace};
 use crate::clients::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
 use crate::config::{Loaded, PipelineFiles};
 use crate::model::error_text::error_chain;
+use crate::model::position::RecoveryFlag;
 use crate::observe::http::{Access, Endpoints};
 use crate::observe::logs::LogFormat;
 use crate::observe::metrics::MetricPrefix;
 use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadyBounds};
 use crate::observe::{http, logs};
 use crate::relay::supervise::RunOptions;
-use crate::sources::{OperatorWord, ReadAhead};
+use crate::sources::{GivenFlag, ReadAhead};
 
 use super::client::parse_token;
 use super::group::{self, GroupArguments};
@@ -82,13 +83,14 @@ pub(super) struct RunArguments {
     #[arg(long, value_name = "URL")]
     otlp: Option<String>,
     /// For this start only: continue although events may be missing, and log the positions of the gap. In a binlog, also
-    /// skip unreadable changes up to the binlog's current end, such as rows that were logged as statements.
-    #[arg(long, conflicts_with_all = ["from_slot", "group"])]
-    accept_gap: bool,
+    /// skip unreadable changes up to the binlog's current end, such as rows that were logged as statements. As with
+    /// --from-slot the flag takes effect again only after a start without it, or with the number that the log names.
+    #[arg(long, value_name = "NUMBER", require_equals = true, conflicts_with_all = ["from_slot", "group"])]
+    accept_gap: Option<Option<u32>>,
     /// For this start only: ignore the checkpoint. Continue at the position of the PostgreSQL slot, or begin in the
-    /// binlog where `start` in the pipeline file says.
-    #[arg(long, conflicts_with = "group")]
-    from_slot: bool,
+    /// binlog where `start` in the pipeline file says. The flag takes effect again as --accept-gap does.
+    #[arg(long, value_name = "NUMBER", require_equals = true, conflicts_with = "group")]
+    from_slot: Option<Option<u32>>,
 }
 
 impl RunArguments {
@@ -113,15 +115,15 @@ impl RunArguments {
     }
 
     fn run_options(&self) -> RunOptions {
+        let given = |flag, number: Option<Option<u32>>| number.map(|number| GivenFlag { flag, number });
+        let flag = given(RecoveryFlag::AcceptGap, self.accept_gap).or(given(RecoveryFlag::FromSlot, self.from_slot));
         RunOptions {
             state_dir: self.state_dir.clone(),
             once: self.once,
             read_ahead: ReadAhead::default(),
-            word: match (self.accept_gap, self.from_slot) {
-                (true, _) => OperatorWord::AcceptGap,
-                (_, true) => OperatorWord::FromSlot,
-                _ => OperatorWord::Nothing,
-            },
+            flag,
+            word: flag.into(),
+            neighbours: [].into(),
         }
     }
 }

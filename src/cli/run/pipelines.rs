@@ -157,7 +157,13 @@ impl RunningPipelines {
 
     fn start(&mut self, pipeline: &mut RunningPipeline) {
         let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
-        let running = supervise::run(pipeline.file.pipeline.clone(), self.options.clone(), status, stop);
+        let running = supervise::run(
+            pipeline.file.pipeline.clone(),
+            pipeline.file.path.clone(),
+            self.options.clone(),
+            status,
+            stop,
+        );
         pipeline.task = Some(self.tasks.spawn(running).id());
     }
 
@@ -229,6 +235,7 @@ impl RunningPipelines {
             let names = files.iter().map(|file| file.pipeline.name.clone());
             group.offered.send_replace(names.collect());
         }
+        self.options.neighbours = files.iter().map(|file| file.pipeline.name.clone()).collect();
         self.files = files;
     }
 

@@ -34,6 +34,8 @@ keys! {
     }
 }
 
+const DEFAULT_TABLE: &str = "tailpost_state";
+
 const BUCKET: &str = "a bucket's name of 1 to 200 characters from a-z, A-Z, 0-9, `_` and `-`";
 
 fn is_bucket(name: &str) -> bool {
@@ -123,8 +125,23 @@ fn table() -> Key<StateTable> {
             })
         },
     );
-    table.default("tailpost_state").meaning(
+    table.default(DEFAULT_TABLE).meaning(
         "The [table](shared-stores.md#a-table), which tailpost creates if it is missing. Any number of pipelines can \
          share it.",
     )
+}
+
+impl Default for StateTable {
+    fn default() -> Self {
+        Self {
+            schema: None,
+            name: DEFAULT_TABLE.to_owned(),
+        }
+    }
+}
+
+impl Default for NatsBucket {
+    fn default() -> Self {
+        BucketKeys::section().build().defaults()
+    }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{CheckpointTables, LogPlace};
+use super::{CheckpointTables, LogPlace, ReadBy};
 use crate::model::gtid::{Gtid, GtidSet, MariadbGtid, MariadbGtids};
 
 /// The position at which reading of a binlog resumes. All transactions in `base` are complete. `partial` counts the
@@ -39,6 +39,8 @@ pub struct MysqlPosition {
     /// The columns of the selected tables at this position; `None` while the binlog itself contains the column names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables: Option<Arc<CheckpointTables>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_by: Option<Arc<ReadBy>>,
 }
 
 /// Details that distinguish this binlog from a reset or rebuilt binlog, which reuses the same GTIDs and file names.
@@ -384,6 +386,7 @@ mod tests {
             reread: None,
             mark: Default::default(),
             tables: None,
+            read_by: None,
         }
     }
 

@@ -2,8 +2,11 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+use super::{Landmark, ReadBy};
 
 /// A PostgreSQL log sequence number: a byte offset in the write-ahead log, written as `16/B374D848`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -74,14 +77,34 @@ pub struct PostgresPosition {
     /// new server's log must reach this LSN. It need not reach `base`, which also advances while the pipeline is idle.
     #[serde(default)]
     pub last_event_end: Lsn,
+    /// `None` if an earlier version of tailpost or an operator made the position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub landmark: Option<Landmark>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_by: Option<Arc<ReadBy>>,
 }
 
 impl PostgresPosition {
+    /// A position between two transactions, before which nothing was read.
+    pub fn at(system_identifier: u64, timeline: u32, base: Lsn) -> Self {
+        Self {
+            system_identifier,
+            timeline,
+            base,
+            partial: None,
+            last_event_end: Lsn::ZERO,
+            landmark: None,
+            read_by: None,
+        }
+    }
+
     pub(super) fn after(&self, event: &PostgresEventPosition) -> Self {
         Self {
             base: event.base,
             partial: event.partial,
             last_event_end: event.last_event_end,
+            landmark: Some(event.landmark()),
+            read_by: self.read_by.clone(),
             ..*self
         }
     }
@@ -124,6 +147,24 @@ pub struct PostgresEventPosition {
     pub last_event_end: Lsn,
     /// The transaction's id; `None` for a non-transactional message.
     pub xid: Option<u32>,
+    /// The transaction's commit time in microseconds, or the checksum of a non-transactional message: see [`Landmark`].
+    pub stamp: i64,
+}
+
+impl PostgresEventPosition {
+    fn landmark(&self) -> Landmark {
+        match self.partial.zip(self.xid) {
+            Some((Partial { commit, .. }, xid)) => Landmark::Transaction {
+                commit,
+                xid,
+                time_us: self.stamp,
+            },
+            None => Landmark::Message {
+                end: self.base,
+                checksum: u32::try_from(self.stamp).unwrap_or(0),
+            },
+        }
+    }
 }
 
 impl fmt::Display for PostgresEventPosition {
@@ -166,12 +207,15 @@ mod tests {
             base: Lsn(base),
             partial,
             last_event_end: Lsn::ZERO,
+            landmark: None,
+            read_by: None,
         };
         let event = |base, partial| PostgresEventPosition {
             base: Lsn(base),
             partial,
             last_event_end: Lsn::ZERO,
             xid: None,
+            stamp: 0,
         };
         let row = event(0x40, Some(partial(0x60, 1)));
         for (base, inside, expected) in [

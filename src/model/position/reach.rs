@@ -189,6 +189,7 @@ mod tests {
             }),
             last_event_end: base,
             xid: None,
+            stamp: 0,
         })
     }
 
@@ -199,6 +200,8 @@ mod tests {
             base: Lsn(0),
             partial: None,
             last_event_end: Lsn(0),
+            landmark: None,
+            read_by: None,
         })
     }
 
@@ -247,6 +250,7 @@ mod tests {
                 reread: None,
                 mark: Default::default(),
                 tables: None,
+                read_by: None,
             },
         };
         // Two rows of table `a`, then one of `b`.

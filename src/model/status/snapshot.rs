@@ -24,6 +24,8 @@ pub struct Snapshot {
     /// The reasons why the pipeline is not ready, each with the part that it concerns.
     pub not_ready: Vec<NotReady>,
     pub not_captured: Vec<String>,
+    /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
+    pub left_out: Option<String>,
     pub paused: bool,
     /// Whether all relays have stopped sending, because they are paused or have ended.
     pub rests: bool,
@@ -229,6 +231,7 @@ impl PipelineStatus {
         Snapshot {
             ready: state::ready(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),
+            left_out: inner.left_out.clone(),
             state,
             since,
             not_ready,

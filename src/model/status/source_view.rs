@@ -79,6 +79,12 @@ impl SourceView {
         self.0.inner().not_captured = lines;
     }
 
+    /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
+    /// changed.
+    pub fn left_out(&self, warning: Option<String>) -> bool {
+        std::mem::replace(&mut self.0.inner().left_out, warning.clone()) != warning
+    }
+
     /// Records the position that was confirmed to the database.
     pub fn confirmed(&self, place: ShownPlace) {
         self.0.inner().confirmed = Some((place, Instant::now()));

@@ -153,16 +153,18 @@ fn a_pipeline_that_ended_is_an_alert_at_once_and_one_that_waits_after_a_while() 
 
 #[test]
 fn one_event_that_the_file_leaves_out_is_an_alert_and_a_foreign_prefix_is_not() {
-    let skipping = |reason: SkipReason| {
+    let skipping = |reason: SkipReason, left_out: Option<&str>| {
         let mut pipeline = streaming();
         pipeline.events.skipped.insert(reason.label().to_owned(), 1);
+        pipeline.left_out = left_out.map(str::to_owned);
         found(pipeline, 1000)
     };
-    assert_eq!(skipping(SkipReason::ForeignPrefix), []);
-    let [(AlertKind::LeftOut, text)] = &skipping(SkipReason::LeftOut)[..] else {
+    assert_eq!(skipping(SkipReason::ForeignPrefix, Some("of this")), []);
+    assert_eq!(skipping(SkipReason::LeftOut, None), [], "the change is confirmed");
+    let [(AlertKind::LeftOut, text)] = &skipping(SkipReason::LeftOut, Some("of this"))[..] else {
         panic!("expected only the alert `left_out`")
     };
-    assert!(text.ends_with(SkipReason::LEFT_OUT_REMEDY), "{text}");
+    assert_eq!(text, "1 events were skipped, because of this");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::{Add, CountTo, DeadLetterReason, Metric, MetricReading, RetainedLog, SinkSnapshot, Snapshot, State};
 use crate::model::sequence_fault::SequenceFault;
+use crate::model::skip::SkipReason;
 use crate::model::status::OutboxSize;
 
 /// The definitions of all metrics.
@@ -284,6 +285,17 @@ pub const METRICS: &[Metric] = &[
         labels: &[],
         help: "1 while changes of a selected table do not reach tailpost in the way that the pipeline file requires",
         reading: MetricReading::Gauge(|s| Some(truth(!s.not_captured.is_empty()))),
+    },
+    Metric {
+        name: "left_out_events",
+        unit: "events",
+        labels: &[],
+        help: "Events that were skipped because the pipeline file selects less than the checkpoint did; 0 once an operator \
+               has confirmed that change",
+        reading: MetricReading::Gauge(|s| {
+            let count = s.left_out.as_ref().map(|_| s.totals.skipped.of(SkipReason::LeftOut));
+            Some(count.unwrap_or(0) as f64)
+        }),
     },
     Metric {
         name: "sink_up",

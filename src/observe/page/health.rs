@@ -82,9 +82,7 @@ impl Health {
             warnings.extend(cause.map(|cause| ("sink fails", cause)));
         }
         // These causes contain no number, so that the overview can show each cause once for all pipelines.
-        if pipeline.left_out() > 0 {
-            let remedy = SkipReason::LEFT_OUT_REMEDY;
-            let cause = format!("events are skipped because the pipeline file no longer selects them: {remedy}");
+        if let Some(cause) = pipeline.left_out_events() {
             warnings.push(("left out", cause));
         }
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {

@@ -20,7 +20,6 @@ const OPENINGS: &[&str] = &[
     "fix ",
     "give this ",
     "grant ",
-    "put the ",
     "run ALTER ",
     "restore it",
     "stop the ",

@@ -166,13 +166,11 @@ fn dead_letters_and_skips_of_more_than_an_hour_ago_are_no_warning() {
 fn an_event_that_the_file_leaves_out_is_a_warning_with_its_remedy() {
     let mut pipeline = streaming("p", |_| {});
     pipeline.events.skipped.insert("left_out".to_owned(), 1);
+    pipeline.left_out = Some("the file leaves out prefix `a`. Remedy: select it again".to_owned());
     let health = Health::of(&pipeline, &Trend::default());
     assert_eq!((health.level, health.word), (Urgency::Warning, "left out"));
     let page = page(vec![pipeline], &Trend::default(), "");
-    assert!(
-        page.contains("<b>What to do</b> put the prefix or table back"),
-        "{page}"
-    );
+    assert!(page.contains("<b>What to do</b> select it again"), "{page}");
 }
 
 #[test]

@@ -119,6 +119,7 @@ impl PostgresDetails {
             partial,
             last_event_end: Lsn(self.last_event_end),
             xid: self.xid,
+            stamp: 0,
         })
     }
 }
@@ -141,6 +142,7 @@ impl MysqlDetails {
             reread: None,
             mark: LogMark::default(),
             tables: None,
+            read_by: None,
         };
         Some(MysqlEventPosition {
             transaction: Arc::new(MysqlTransaction {

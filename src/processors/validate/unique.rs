@@ -126,6 +126,7 @@ mod tests {
             partial: None,
             last_event_end: Lsn(1),
             xid: None,
+            stamp: 0,
         });
         let look = |message: &&'static str| {
             let message = Bytes::from_static(message.as_bytes());

@@ -343,6 +343,7 @@ impl Log {
                 partial: None,
                 last_event_end: Lsn(lsn),
                 xid: None,
+                stamp: 0,
             }),
             (Flavor::Postgres, _) => EventPosition::Postgres(PostgresEventPosition {
                 base: Lsn(self.base_end(cursor.unit)),
@@ -353,6 +354,7 @@ impl Log {
                 }),
                 last_event_end: Lsn(cursor.last_event_end),
                 xid: Some(1),
+                stamp: 0,
             }),
             (Flavor::Mysql, _) => EventPosition::Mysql(MysqlEventPosition {
                 transaction: Arc::new(MysqlTransaction {
@@ -404,6 +406,8 @@ impl Log {
                     base: end,
                     partial: None,
                     last_event_end: end,
+                    landmark: None,
+                    read_by: None,
                 })
             }
             Flavor::Postgres => Position::Postgres(PostgresPosition {
@@ -419,6 +423,8 @@ impl Log {
                     }
                 }),
                 last_event_end: Lsn(cursor.last_event_end),
+                landmark: None,
+                read_by: None,
             }),
             Flavor::Mysql => {
                 let rows = self.own_rows(first..cursor.done);
@@ -466,6 +472,7 @@ impl Log {
             reread: None,
             mark: Default::default(),
             tables: None,
+            read_by: None,
         }
     }
 }

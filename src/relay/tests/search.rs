@@ -60,6 +60,8 @@ fn place(change: u64) -> Position {
             index: 0,
         }),
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     })
 }
 

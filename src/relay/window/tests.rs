@@ -14,6 +14,8 @@ fn position(base: u64) -> Position {
         base: Lsn(base),
         partial: None,
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     })
 }
 

@@ -18,7 +18,7 @@ pub enum KafkaSinkError {
     Fatal { reason: String },
     #[error(
         "the brokers aborted the Kafka transaction of `{transactional_id}` ({reason}): another instance took over, \
-         or it took longer than transaction.timeout.ms"
+         it took longer than transaction.timeout.ms, or another pipeline has the same name or `transactional_id`"
     )]
     Fenced { transactional_id: String, reason: String },
     #[error(

@@ -14,7 +14,6 @@ use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord};
 pub struct Diversion {
     /// Whether a first start begins a backfill.
     is_wanted: bool,
-    word: OperatorWord,
     to: oneshot::Sender<Diverted>,
 }
 
@@ -41,14 +40,14 @@ pub(super) struct DivertedStream {
 }
 
 impl Diversion {
-    pub(super) fn new(is_wanted: bool, word: OperatorWord) -> (Self, oneshot::Receiver<Diverted>) {
+    pub(super) fn new(is_wanted: bool) -> (Self, oneshot::Receiver<Diverted>) {
         let (to, diverted) = oneshot::channel();
-        (Self { is_wanted, word, to }, diverted)
+        (Self { is_wanted, to }, diverted)
     }
 
     /// Replaces `log` by a channel to the backfill, if one is due. The stream starts at `start`.
-    pub(in crate::sources) fn apply(self, log: &mut LogChannel, start: &Position) -> bool {
-        let resumed = match log.batches.last().filter(|_| self.word != OperatorWord::FromSlot) {
+    pub(in crate::sources) fn apply(self, log: &mut LogChannel, start: &Position, word: OperatorWord) -> bool {
+        let resumed = match log.batches.last().filter(|_| word != OperatorWord::FromSlot) {
             None if self.is_wanted => None,
             saved => match saved.and_then(Position::backfill) {
                 Some(saved) => Some(saved.clone()),
@@ -86,7 +85,7 @@ impl Diversion {
                 },
                 None => BackfillPosition::before(start.clone()),
             },
-            word: self.word,
+            word,
         };
         match self.to.send(diverted) {
             Ok(()) => true,

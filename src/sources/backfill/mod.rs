@@ -45,7 +45,7 @@ pub(crate) struct BackfillEnd {
 impl Backfill {
     /// Makes the source's next connection divert its batches if a backfill is due.
     pub(crate) fn prepare(plan: &Arc<BackfillPlan>, options: SourceOptions, log: &mut LogChannel) -> Self {
-        let (diversion, diverted) = Diversion::new(plan.purpose.is_wanted(), options.word);
+        let (diversion, diverted) = Diversion::new(plan.purpose.is_wanted());
         log.diversion = Some(diversion);
         Self {
             plan: Arc::clone(plan),

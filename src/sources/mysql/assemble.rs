@@ -20,6 +20,7 @@ mod log;
 mod tests;
 mod transaction;
 
+pub(super) use self::change::operation;
 use std::collections::{HashMap, VecDeque};
 use std::mem;
 use std::sync::Arc;

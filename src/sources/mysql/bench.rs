@@ -42,6 +42,7 @@ pub fn read(
         reread: None,
         mark: Default::default(),
         tables: None,
+        read_by: None,
     };
     let options = AssemblerOptions {
         max_message_bytes: config.max_message_bytes,

@@ -114,6 +114,7 @@ mod tests {
             reread: None,
             mark: Default::default(),
             tables: None,
+            read_by: None,
         }
     }
 

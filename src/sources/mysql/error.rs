@@ -121,6 +121,14 @@ pub enum MysqlError {
     )]
     InUse { connection: String },
     #[error(
+        "connection {connection} of the server holds the pipeline's lock, and may be an older tailpost or another \
+         pipeline with this name: waiting until the lock is free. If it is another pipeline, give one of them another \
+         `metadata.name`"
+    )]
+    LockBusy { connection: String },
+    #[error(transparent)]
+    Ownership(#[from] Box<crate::sources::OwnershipError>),
+    #[error(
         "the server refuses GET_LOCK ({message}), which tailpost needs so that only one instance of the pipeline \
          runs: {remedy}"
     )]
@@ -134,8 +142,10 @@ pub enum MysqlError {
     DuplicateServerId { server_id: u32 },
     #[error(
         "the server has purged binlog files that tailpost still needs: {detail}. The saved position is {saved}; the \
-         oldest position on the server is {oldest}. Remedy: start once with --accept-gap to continue from the oldest \
-         position; the events in between are lost. For the future, {}",
+         oldest position on the server is {oldest}. Remedy: with GTIDs, point the DSN at a replica that still has \
+         these transactions. Otherwise start once with --accept-gap to continue from the oldest position; the events \
+         in between are lost, but `tailpost replay` can send the rows that an outbox table still has. For the \
+         future, {}",
         managed::keep_binlog_longer(*hosting)
     )]
     Purged {
@@ -147,13 +157,14 @@ pub enum MysqlError {
     #[error(
         "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
          was restored from a backup, or is a different server. Remedy: point the DSN at the right server, or start \
-         once with --accept-gap to continue with the transactions that this server has"
+         once with --accept-gap to continue with the transactions that this server has; the events in files that it \
+         has purged are lost"
     )]
     Ahead { saved: Box<MysqlPosition>, missing: String },
     #[error(
         "the DSN leads to a different server: found {found}, but the checkpoint refers to binlog files of {saved}, \
          which this server does not have. Remedy: point the DSN at the right server, or start once with --accept-gap \
-         to continue from this server's oldest binlog file"
+         to continue from this server's oldest binlog file; the events in files that it has purged are lost"
     )]
     OtherServer {
         found: ServerIdentity,
@@ -161,7 +172,8 @@ pub enum MysqlError {
     },
     #[error(
         "the checkpoint uses {saved}, but the server {found}. Remedy: undo the change of the server or its settings, \
-         or start once with --accept-gap to continue from the server's oldest binlog file"
+         or start once with --accept-gap to continue from the server's oldest binlog file; the events in files that \
+         it has purged are lost"
     )]
     OtherKind { saved: &'static str, found: &'static str },
     #[error("the start position is a {given}, but the server {found}")]
@@ -189,9 +201,9 @@ pub enum MysqlError {
     },
     #[error(
         "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
-         Remedy: run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the next \
-         file. For the future, turn GTIDs on (gtid_mode), and start once with --from-slot, which sets the checkpoint \
-         aside so that tailpost uses GTIDs"
+         Remedy: set `start` to the beginning of that file and start once with --from-slot, which sends the file's \
+         events again. Or run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the \
+         next file; the events in the rest of this file are lost. For the future, turn GTIDs on (gtid_mode)"
     )]
     BeyondProtocol { place: BinlogPlace },
 
@@ -292,10 +304,10 @@ pub enum MysqlError {
     )]
     TooMuchDdl { limit: usize },
     #[error(
-        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was \
-         reset, or the server was rebuilt, restored or replaced, so the events after that position in the old binlog \
-         are missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all \
-         events of this binlog"
+        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was reset, \
+         or the server was rebuilt, restored or replaced, so the events after that position in the old binlog are \
+         missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all events \
+         that this server's binlog has; the events in files that it has purged are lost"
     )]
     OtherLog {
         saved: Box<MysqlPosition>,
@@ -322,9 +334,9 @@ pub enum MysqlError {
         events: u64,
     },
     #[error(
-        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of \
-         events, which is the most that tailpost buffers. Remedy: use smaller XA transactions. Start once with \
-         --accept-gap to skip the rows of this transaction"
+        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of events, \
+         which is the most that tailpost buffers. Remedy: send this transaction's events by hand, then start once \
+         with --accept-gap to skip its rows. For the future, use smaller XA transactions"
     )]
     XaTooLarge { xid: String, limit: usize },
     #[error(
@@ -369,6 +381,7 @@ impl MysqlError {
             | Self::LockLost { .. } => Recovery::Retry,
             Self::Stalled { .. } => Recovery::RetryWhenThereIsRoom,
             Self::InUse { .. } => Recovery::StandBy,
+            Self::LockBusy { .. } => Recovery::WaitForReader,
             Self::Tls { source, .. } if !is_tls_verdict(source) => Recovery::Retry,
             Self::Server { source, .. } if source.heals() => Recovery::Retry,
             _ => Recovery::Halt,
@@ -378,7 +391,7 @@ impl MysqlError {
     /// Whether another instance may have taken over the pipeline. See
     /// [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
     pub(in crate::sources) fn may_be_overtaken(&self) -> bool {
-        matches!(self, Self::InUse { .. } | Self::LockLost { .. })
+        matches!(self, Self::InUse { .. } | Self::LockBusy { .. } | Self::LockLost { .. })
     }
 }
 

@@ -17,8 +17,9 @@ use crate::model::position::{BinlogPlace, FileMark, LastTransaction, MysqlBase, 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BinlogMismatch {
     pub(super) evidence: String,
-    /// Whether the binlog file is the right one but lost its end in a crash.
-    pub(super) is_truncation: bool,
+    /// The start of the next file, if the binlog file is the right one but has lost its end in a crash or a restore.
+    /// Everything before that start was read, and nothing after it.
+    pub(super) unread_from: Option<BinlogPlace>,
 }
 
 impl BinlogMismatch {
@@ -52,7 +53,7 @@ pub(super) async fn explain(error: MysqlError, endpoint: &MysqlEndpoint, saved: 
 fn mismatch(evidence: String) -> Option<BinlogMismatch> {
     Some(BinlogMismatch {
         evidence,
-        is_truncation: false,
+        unread_from: None,
     })
 }
 
@@ -114,7 +115,12 @@ pub(super) async fn compare(
                 "the position is at {place}, but that binlog file ends at {}",
                 file_end.pos
             ),
-            is_truncation: saved.mark.last_file.is_some() && *file_end != server.end(),
+            unread_from: (server.files.iter())
+                .find(|next| saved.mark.last_file.is_some() && next.file_number() > file_end.file_number())
+                .map(|next| BinlogPlace {
+                    pos: BinlogPlace::FILE_START,
+                    ..next.clone()
+                }),
         })),
         Err(MysqlError::Server { source, .. }) if source.code == CANNOT_STREAM => {
             Ok(match source.message.contains("GTID_MODE") {

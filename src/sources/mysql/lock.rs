@@ -5,12 +5,14 @@
 //! To prevent this, a batch goes to the relay only if the last check of the lock is so recent that the lock cannot have
 //! expired.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::model::error_text::error_chain;
+use crate::sources::ownership::{Badge, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK};
 
 use super::client::MysqlClient;
 use super::error::MysqlError;
@@ -26,10 +28,14 @@ pub(super) const ANSWER: Duration = Duration::from_secs(5);
 /// margin.
 const FRESH: Duration = Duration::from_secs(8);
 
+const TAKING: &str = "take the pipeline's lock";
+
 /// The named lock of one pipeline.
 #[derive(Debug, Clone)]
 pub(super) struct Lock {
+    /// The same in every version of tailpost, so that an old and a new one never run together.
     name: String,
+    badge: Badge,
 }
 
 /// The time of the last successful lock check. It is taken before the query is sent, because the server's idle timeout
@@ -48,21 +54,31 @@ impl SeenAt {
 }
 
 impl Lock {
-    pub(super) fn new(pipeline: &str) -> Self {
+    pub(super) fn new(pipeline: &str, badge: Badge) -> Self {
         // Hash the pipeline's name: a lock name may have at most 64 characters, and the pipeline's name alone can be
         // that long.
         let digest = Sha256::digest(pipeline.as_bytes());
         let digits: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         Self {
             name: format!("tailpost.{digits}"),
+            badge,
         }
+    }
+
+    pub(super) fn of(identity: &PipelineIdentity) -> Self {
+        Self::new(identity.name(), identity.badge())
     }
 
     /// Takes the lock, which is held as long as the connection stays active.
     ///
     /// # Errors
-    /// Returns [`MysqlError::InUse`] if another connection holds the lock.
-    pub(super) async fn take(self, mut client: MysqlClient) -> Result<HeldLock, MysqlError> {
+    /// The error of [`Self::busy`] if another connection holds the lock.
+    pub(super) async fn take(
+        self,
+        mut client: MysqlClient,
+        identity: &PipelineIdentity,
+        has_checkpoint: bool,
+    ) -> Result<HeldLock, MysqlError> {
         let timeout = format!("SET SESSION wait_timeout = {}", PATIENCE.as_secs());
         client
             .query(
@@ -72,17 +88,21 @@ impl Lock {
             .await?;
         let seen = SeenAt::now();
         let name = quote(&self.name);
-        // Wait up to one second for the lock, because our own previous connection may still be closing.
-        let statement = format!("SELECT GET_LOCK({name}, 1), IS_USED_LOCK({name})");
-        let rows = client
-            .query("take the pipeline's lock", &statement)
-            .await
-            .map_err(denial)?;
-        let cell = |column: usize| rows.first().and_then(|row| row.get(column)).and_then(Option::as_deref);
-        if cell(0) != Some("1") {
-            return Err(MysqlError::InUse {
-                connection: cell(1).unwrap_or("?").to_owned(),
-            });
+        // The badge comes first, so that nobody sees the lock without it. Wait up to one second for the lock, because our
+        // own previous connection may still be closing.
+        let badge = self
+            .badge
+            .shown()
+            .map(|number| format!("GET_LOCK({}, 0)", badge_lock(number, "CONNECTION_ID()")));
+        let badge = format!("SELECT {}", badge.collect::<Vec<_>>().join(", "));
+        client.query(TAKING, &badge).await.map_err(denial)?;
+        let statement = format!("SELECT GET_LOCK({name}, 1)");
+        let rows = client.query(TAKING, &statement).await.map_err(denial)?;
+        if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
+            let busy = self.busy(&mut client, identity, has_checkpoint).await?;
+            return Err(busy.unwrap_or(MysqlError::InUse {
+                connection: "?".to_owned(),
+            }));
         }
         let mut timer = interval(PACE);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -98,19 +118,51 @@ impl Lock {
     pub(super) async fn try_out(client: &mut MysqlClient) -> Result<(), MysqlError> {
         const NAME: &str = "CONCAT('tailpost.check.', CONNECTION_ID())";
         let statement = format!("SELECT GET_LOCK({NAME}, 0), RELEASE_LOCK({NAME})");
-        client
-            .query("take the pipeline's lock", &statement)
-            .await
-            .map(drop)
-            .map_err(denial)
+        client.query(TAKING, &statement).await.map(drop).map_err(denial)
     }
 
-    /// Whether any connection holds the lock.
-    pub(super) async fn is_taken(&self, client: &mut MysqlClient) -> Result<bool, MysqlError> {
-        let statement = format!("SELECT IS_USED_LOCK({}) IS NOT NULL", quote(&self.name));
+    /// The error for a lock that another connection holds; `None` if the lock is free. Only behind the same pipeline is it
+    /// a reason to stand by. `has_checkpoint` says whether this pipeline has run before.
+    pub(super) async fn busy(
+        &self,
+        client: &mut MysqlClient,
+        identity: &PipelineIdentity,
+        has_checkpoint: bool,
+    ) -> Result<Option<MysqlError>, MysqlError> {
+        let mut found = self.holder(client).await?;
+        if found.as_ref().is_some_and(|(_, holder)| holder.is_other_pipeline()) {
+            sleep(SECOND_LOOK).await;
+            found = self.holder(client).await?;
+        }
+        Ok(found.map(|(connection, holder)| match holder {
+            Holder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
+            Holder::SamePipeline | Holder::Unknown => MysqlError::InUse { connection },
+            Holder::OtherName | Holder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
+                name: identity.name().to_owned(),
+                own: identity.scope().clone(),
+                connection,
+            })),
+        }))
+    }
+
+    /// The id of the connection that holds the lock, and whose it is; `None` if the lock is free.
+    pub(super) async fn holder(&self, client: &mut MysqlClient) -> Result<Option<(String, Holder)>, MysqlError> {
+        let holder = format!("IS_USED_LOCK({})", quote(&self.name));
+        let badge = self
+            .badge
+            .sought()
+            .map(|number| format!(", IS_USED_LOCK({})", badge_lock(number, &holder)));
+        let statement = format!("SELECT {holder}{}", badge.collect::<String>());
         let rows = client.query("check the pipeline's lock", &statement).await?;
-        let taken = rows.first().and_then(|row| row.first()).and_then(Option::as_deref);
-        Ok(taken == Some("1"))
+        let mut cells = rows.into_iter().flatten();
+        let connection = cells.next().flatten();
+        let held: BTreeSet<i64> = self
+            .badge
+            .sought()
+            .zip(cells)
+            .filter_map(|(number, user)| user.map(|_| number))
+            .collect();
+        Ok(connection.map(|connection| (connection, self.badge.holder(&held))))
     }
 
     /// Whether this connection still holds the lock.
@@ -181,6 +233,11 @@ impl HeldLock {
             self.look().await?;
         }
     }
+}
+
+/// The SQL for the name of a badge's lock. A named lock has one holder, so the name includes the connection's id.
+fn badge_lock(number: i64, connection: &str) -> String {
+    format!("CONCAT('tailpost.{number:016x}.', COALESCE({connection}, 0))")
 }
 
 /// Adds a remedy to the error if a cluster denies GET_LOCK. The message text is matched, because Percona uses only the

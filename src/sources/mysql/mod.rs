@@ -14,6 +14,7 @@
 //! | `semi_sync` | transactions that are in the binlog and not committed yet |
 //! | `stored` | the rows that the tables store, for a backfill, a replay or the clean-up |
 //! | `lock` | keeps other instances of the pipeline out |
+//! | `ownership` | whose checkpoint this is, and whether a start is the first |
 //! | `progress` | a log that grows while nothing comes |
 //! | `monitor`, `schema` | the server beside the stream: the lock, the log's end, tables that the log does not describe |
 
@@ -37,6 +38,7 @@ mod log_reader;
 mod managed;
 mod monitor;
 mod outbox_size;
+mod ownership;
 mod pace;
 mod packet;
 mod place;
@@ -64,11 +66,15 @@ use tracing::Instrument;
 
 use crate::config;
 use crate::model::position::{BinlogPlace, Position};
+use crate::model::scope::Scope;
 use crate::sources::select::Selector;
-use crate::sources::{CaptureReport, LogChannel, OperatorWord, Source, SourceError, SourceOptions, own_position};
+use crate::sources::{
+    CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions, own_position,
+};
 
 use assemble::{AssemblerOptions, BinlogAssembler};
 use monitor::MysqlMonitor;
+use ownership::{BinlogAdmission, BinlogClaimant, EarlierRun};
 use semi_sync::WaitPoint;
 use server::Flavor;
 use session::MysqlConnection;
@@ -78,7 +84,8 @@ pub use binlog::{BinlogError, EventKind, RowsHead, RowsKind};
 pub use endpoint::TriedServer;
 pub use error::MysqlError;
 pub use packet::MysqlServerError;
-pub use preflight::{FirstStart, preflight};
+pub use preflight::FirstStart;
+pub(crate) use preflight::preflight;
 pub use rows::{
     CellError, CharsetError, CompressedError, DecimalError, JsonbError, MetadataError, OpaqueError, PlanError,
     ReadError, RowError, TableMapError, TemporalError, TypeError,
@@ -94,8 +101,7 @@ pub(super) use stored::{MysqlTables, quote_escaped};
 #[derive(Debug)]
 pub struct MysqlSource {
     config: Arc<config::Mysql>,
-    /// Names the lock that keeps other instances of the pipeline out.
-    pipeline: String,
+    identity: Arc<PipelineIdentity>,
     options: SourceOptions,
     accepted: AcceptedLog,
     report: CaptureReport,
@@ -109,14 +115,14 @@ pub struct AcceptedLog(Arc<OnceLock<BinlogPlace>>);
 impl MysqlSource {
     pub fn new(
         config: Arc<config::Mysql>,
-        pipeline: &str,
+        identity: Arc<PipelineIdentity>,
         options: SourceOptions,
         accepted: AcceptedLog,
         report: CaptureReport,
     ) -> Self {
         Self {
             config,
-            pipeline: pipeline.to_owned(),
+            identity,
             options,
             accepted,
             report,
@@ -125,7 +131,7 @@ impl MysqlSource {
 
     async fn stream(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<(), SourceError> {
         let stop = log.stop.clone();
-        let session = tokio::select! {
+        let (session, word, left_out) = tokio::select! {
             biased; // a stop may cancel the connection attempt: no event was read yet
             () = stop.cancelled() => return Ok(()),
             session = Box::pin(self.open(refused, log)) => session?,
@@ -143,10 +149,9 @@ impl MysqlSource {
             gtid_switch,
         } = session;
         self.report.update(&log.view, comparison);
-        let is_diverted = log.opened(&Position::Mysql(Box::new(
-            position.clone().without_unconfirmed_offset(),
-        )));
-        if self.options.word == OperatorWord::AcceptGap {
+        let start = Position::Mysql(Box::new(position.clone().without_unconfirmed_offset()));
+        let is_diverted = log.opened(&start, word);
+        if word == OperatorWord::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
         let options = BinlogStreamOptions {
@@ -178,7 +183,11 @@ impl MysqlSource {
             max_prepared_bytes: assemble::MAX_PREPARED_BYTES,
             batch_events: assemble::BATCH_EVENTS,
         };
-        let mut assembler = BinlogAssembler::new(options.selector.clone(), position, assembler_options);
+        let mut assembler = BinlogAssembler::new(
+            options.selector.clone().leaving_out(&left_out),
+            position,
+            assembler_options,
+        );
         let awaits_gtids = assembler.is_by_file() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.plan_gtid_switch(gtid_switch);
         if let Some(seeds) = seeds {
@@ -234,28 +243,64 @@ impl MysqlSource {
 
     /// Takes the pipeline's lock, then opens the stream. The lock comes first, because asking for the start position
     /// can fence off the instance that holds the lock.
-    async fn open(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<MysqlConnection, SourceError> {
-        let mut locked = session::lock(&self.config, &self.pipeline).await?;
+    ///
+    /// Also returns the operator's flag if it has taken effect, and the earlier patterns that the pipeline file lacks.
+    async fn open(
+        &self,
+        refused: Option<&MysqlError>,
+        log: &mut LogChannel,
+    ) -> Result<(MysqlConnection, OperatorWord, Scope), SourceError> {
+        let (identity, word) = (self.identity.as_ref(), self.options.word);
+        let mut locked = Box::pin(session::lock(&self.config, identity, word, log)).await?;
         if !log.is_claimed() {
             log.view.starting();
         }
+        let claimant = BinlogClaimant {
+            identity,
+            endpoint: &locked.endpoint,
+        };
+        let admitting = async {
+            let beginning = identity.begin(log).await?;
+            let admission = claimant
+                .admit(beginning.from.as_ref(), beginning.marks.found, word)
+                .await?;
+            Ok::<_, SourceError>((beginning.from, admission))
+        };
         // The start position arrives only when a broker is reachable, so keep the lock alive while waiting.
-        let from = match locked.held.keep_during(log.begin()).await {
-            Ok(from) => from?,
+        let (mut from, BinlogAdmission { terms, earlier }) = match locked.held.keep_during(Box::pin(admitting)).await {
+            Ok(admitted) => admitted?,
             Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),
         };
-        let from = own_position(from, self.options.word)?;
+        let (word, mut skipped) = (terms.word, None);
+        match earlier {
+            EarlierRun::None => {}
+            EarlierRun::Skipped { gap } => skipped = Some(gap),
+            EarlierRun::Continued { position, place } => {
+                tracing::warn!(
+                    %position,
+                    "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, so \
+                     events can arrive again"
+                );
+                from = Some(position);
+                log.batches.last.clone_from(&from);
+            }
+        }
+        let from = own_position(from, word)?;
         if from.is_none() {
             self.report.note_first_start();
         }
-        Ok(Box::pin(session::open(
-            &self.config,
-            locked,
-            from.as_ref(),
-            self.options,
-            refused,
-        ))
-        .await?)
+        let options = SourceOptions { word, ..self.options };
+        let refused = refused.filter(|_| word == OperatorWord::AcceptGap);
+        let mut connection = Box::pin(session::open(&self.config, locked, from.as_ref(), options, refused)).await?;
+        connection.gap = connection.gap.or(skipped);
+        if from.is_none() && connection.gap.is_none() && !identity.is_visitor() {
+            let notice = ownership::first_start_notice(&connection.endpoint, &self.config.start, &connection.position);
+            let notice = connection.held.keep_during(Box::pin(notice)).await?;
+            tracing::warn!("{notice}");
+        }
+        let left_out;
+        (connection.position.read_by, left_out) = terms.conclude(connection.gap.is_some(), &log.view);
+        Ok((connection, word, left_out))
     }
 }
 

@@ -271,6 +271,7 @@ mod tests {
             reread: None,
             mark: Default::default(),
             tables: None,
+            read_by: None,
         };
         Some(LogBatch {
             events: Vec::new(),

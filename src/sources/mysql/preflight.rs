@@ -1,33 +1,36 @@
 //! The checks that `tailpost check` runs on a MySQL or MariaDB server.
 
 mod retention;
+mod start;
 mod tables;
 
 use crate::config::{self, MysqlHost};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::model::position::{LogPosition, Position};
+use crate::sources::{Beginning, PipelineIdentity};
 
 use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::lock::Lock;
+use super::managed;
+use super::ownership::BinlogClaimant;
 use super::semi_sync::WaitPoint;
 use super::server::{Flavor, LogGtids, MysqlFacts, Variables};
 use super::session::{is_whole, register};
-use super::{identity, managed};
 
 pub use self::tables::FirstStart;
 
-/// Runs all checks without changing anything on the server. `first_start` is `None` if there is a checkpoint.
-pub async fn preflight(
+/// Runs all checks without changing anything on the server. `first_start` is `None` if there is a checkpoint, and
+/// `beginning` is `None` if the checkpoint could not be read.
+pub(crate) async fn preflight(
     config: &config::Mysql,
-    pipeline: &str,
+    identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    saved: Option<&Position>,
+    beginning: Option<&Beginning>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(error) = Box::pin(look(config, pipeline, first_start, saved, &mut findings)).await {
+    if let Err(error) = Box::pin(look(config, identity, first_start, beginning, &mut findings)).await {
         let subject = match (&error, config.dsn.hosts.as_slice()) {
             (MysqlError::TlsSetup(_), _) => "TLS".to_owned(),
             (_, [host]) => host.to_string(),
@@ -40,9 +43,9 @@ pub async fn preflight(
 
 async fn look(
     config: &config::Mysql,
-    pipeline: &str,
+    identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    saved: Option<&Position>,
+    beginning: Option<&Beginning>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
@@ -62,16 +65,20 @@ async fn look(
     if let Err(error) = Lock::try_out(&mut client).await {
         findings.push(Finding::bad("lock", error_chain(&error)));
     }
-    findings.extend(other_replica(&mut client, config, pipeline, facts.flavor).await);
+    findings.extend(other_replica(&mut client, config, identity, facts.flavor).await);
     format(config, &facts, findings);
     findings.extend(fragments(&facts.variables));
     gtids(config, &facts, findings);
     findings.extend(retention::findings(&mut client, &facts.variables).await?);
     durability(&facts, findings);
-    if let Some(LogPosition::Mysql(saved)) = saved.map(Position::in_log)
-        && let Some(mismatch) = identity::compare(&endpoint, &facts, saved).await?
+    let claimant = BinlogClaimant {
+        identity,
+        endpoint: &endpoint,
+    };
+    if let Some(beginning) = beginning
+        && let Err(error) = Box::pin(start::look(claimant, config, &mut client, beginning, findings)).await
     {
-        findings.push(Finding::bad("binlog", mismatch.into_error(saved).to_string()));
+        findings.push(Finding::bad("binlog", error_chain(&error)));
     }
     tables::selected(&mut client, config, &facts, first_start.is_some(), findings).await?;
     if let Some(first_start) = first_start.filter(|_| !facts.variables.logs_column_names()) {
@@ -146,7 +153,7 @@ async fn replication(config: &config::Mysql, endpoint: &MysqlEndpoint, findings:
 async fn other_replica(
     client: &mut MysqlClient,
     config: &config::Mysql,
-    pipeline: &str,
+    identity: &PipelineIdentity,
     flavor: Flavor,
 ) -> Option<Finding> {
     // MySQL before 8.0.22 knows only SHOW SLAVE HOSTS. MariaDB requires REPLICATION MASTER ADMIN for it, which tailpost
@@ -165,7 +172,7 @@ async fn other_replica(
     let wanted = config.server_id.to_string();
     let cell = |row: &[Option<String>], column: usize| row.get(column).cloned().flatten().unwrap_or_default();
     let found = replicas?.into_iter().find(|row| cell(row, 0) == wanted)?;
-    if Lock::new(pipeline).is_taken(client).await.unwrap_or(true) {
+    if !matches!(Lock::of(identity).holder(client).await, Ok(None)) {
         // The pipeline is running, so the replica with this id is the pipeline itself.
         return None;
     }

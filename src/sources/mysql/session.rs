@@ -10,7 +10,7 @@ use crate::model::event::Selection;
 use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition};
 use crate::model::row::NameCase;
 use crate::sources::capture::CaptureComparison;
-use crate::sources::{OperatorWord, SourceOptions};
+use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceOptions};
 
 use super::assemble::GtidSwitch;
 use super::client::{MysqlClient, StartedDump};
@@ -21,6 +21,7 @@ use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::history::Seed;
 use super::lock::{HeldLock, Lock};
+use super::ownership::BinlogClaimant;
 use super::schema::SchemaConnection;
 use super::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
 use super::setup::{plan, plan_in_other_log};
@@ -54,16 +55,32 @@ pub(super) struct MysqlConnection {
 #[derive(Debug)]
 pub(super) struct Locked {
     pub(super) held: HeldLock,
-    endpoint: MysqlEndpoint,
+    pub(super) endpoint: MysqlEndpoint,
 }
 
 /// Connects and takes the lock that keeps other instances of the pipeline out.
 ///
 /// # Errors
-/// Returns [`MysqlError::InUse`] if another instance holds the lock.
-pub(super) async fn lock(config: &config::Mysql, pipeline: &str) -> Result<Locked, MysqlError> {
-    let (endpoint, client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
-    let held = Lock::new(pipeline).take(client).await?;
+/// Returns [`MysqlError::InUse`] if another instance holds the lock. A foreign checkpoint is refused before the lock is
+/// taken, because its own pipeline needs that lock.
+pub(super) async fn lock(
+    config: &config::Mysql,
+    identity: &PipelineIdentity,
+    word: OperatorWord,
+    log: &LogChannel,
+) -> Result<Locked, MysqlError> {
+    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let claimant = BinlogClaimant {
+        identity,
+        endpoint: &endpoint,
+    };
+    let asking = &mut client;
+    identity
+        .glance(log, move |saved| claimant.refuse_foreign(asking, saved, word))
+        .await?;
+    let held = Lock::of(identity)
+        .take(client, identity, identity.has_checkpoint(log))
+        .await?;
     Ok(Locked { held, endpoint })
 }
 
@@ -96,16 +113,17 @@ pub(super) async fn open(
         }),
         _ => None,
     };
-    let start_gtids = match (&start_place, facts.flavor) {
-        (Some(place), Flavor::Mariadb) => gtids_at(control, place).await?,
-        _ => None,
-    };
     let mismatch = match from.filter(|_| !fresh) {
         Some(saved) => held.keep_during(identity::compare(&endpoint, &facts, saved)).await??,
         None => None,
     };
+    let unread_from = mismatch.as_ref().and_then(|mismatch| mismatch.unread_from.as_ref());
+    let start_gtids = match (start_place.as_ref().or(unread_from), facts.flavor) {
+        (Some(place), Flavor::Mariadb) => gtids_at(&mut held.client, place).await?,
+        _ => None,
+    };
     let mut plan = match from.zip(mismatch) {
-        Some((saved, mismatch)) => plan_in_other_log(saved, &facts, mismatch, options.word)?,
+        Some((saved, mismatch)) => plan_in_other_log(saved, &facts, mismatch, start_gtids.as_ref(), options.word)?,
         None => plan(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
     };
     plan.position.mark.galera_node = config.galera_node.as_deref().map(Into::into);

@@ -69,7 +69,8 @@ pub(super) fn plan(
 }
 
 /// Decides where to start if the saved position belongs to a different binlog. The same GTIDs and offsets mean other
-/// transactions there, so after `--accept-gap` the whole binlog is read.
+/// transactions there, so after `--accept-gap` everything is read that is not known to be the same. `unread_gtids` is
+/// MariaDB's GTID position at [`BinlogMismatch::unread_from`].
 ///
 /// # Errors
 /// Fails unless the operator accepted the gap.
@@ -77,16 +78,24 @@ pub(super) fn plan_in_other_log(
     saved: &MysqlPosition,
     server: &MysqlFacts,
     mismatch: BinlogMismatch,
+    unread_gtids: Option<&MariadbGtids>,
     word: OperatorWord,
 ) -> Result<MysqlStartPlan, MysqlError> {
-    // If a crash only cut off the end of the binlog, the GTIDs and offsets of the earlier transactions are still valid.
-    if mismatch.is_truncation && resume(saved, server).is_err() {
-        return plan(Some(saved), server, &MysqlStart::Earliest, None, word, None);
-    }
-    let error = mismatch.into_error(saved);
+    let start = match &mismatch.unread_from {
+        Some(place) => MysqlStart::File {
+            file: place.file.to_string(),
+            position: place.pos,
+        },
+        None => MysqlStart::Earliest,
+    };
+    // If a file has only lost its end, the error that names the lost transactions says more.
+    let error = match (&mismatch.unread_from, resume(saved, server)) {
+        (Some(_), Err(refusal)) => *refusal.error,
+        _ => mismatch.into_error(saved),
+    };
     match word {
         OperatorWord::AcceptGap => Ok(MysqlStartPlan {
-            position: at(server, earliest(server), server.oldest()),
+            position: first_start(server, &start, unread_gtids)?,
             gap: Some(error.to_string()),
         }),
         _ => Err(error),
@@ -399,6 +408,7 @@ fn at(server: &MysqlFacts, base: MysqlBase, place: BinlogPlace) -> MysqlPosition
         reread: None,
         mark: Default::default(),
         tables: None,
+        read_by: None,
     }
 }
 

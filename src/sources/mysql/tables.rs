@@ -13,9 +13,11 @@ use crate::model::row::NameCase;
 use crate::model::skip::SkipReason;
 use crate::sources::select::Selector;
 
+use super::assemble::operation;
+use super::binlog::RowsKind;
 use super::history::Resolved;
 use super::rows::{
-    DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan,
+    DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan, count_rows,
 };
 use super::statement::TableName;
 
@@ -135,6 +137,27 @@ impl Tables {
     /// Returns the reason to skip this operation on an outbox row, or `None` if it must be emitted.
     pub(super) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
         self.selector.skip_reason(operation)
+    }
+
+    /// Returns the reason to skip a rows event of a table that is not selected, and the number to count. Only rows that the
+    /// pipeline file leaves out are counted one by one; otherwise the whole rows event counts as one.
+    pub(super) fn unselected_rows(
+        &self,
+        table: &LoggedTable,
+        kind: RowsKind,
+        body: Option<&Bytes>,
+    ) -> (SkipReason, u64) {
+        let name = || TableMap::name_of(&table.body).unwrap_or_default();
+        let reason = self.selector.unselected_row(name, operation(kind));
+        let count = || {
+            // The names do not matter for the size of a row, and the binlog may lack them.
+            let map = TableMap::parse(&table.body, self.flavor).ok()?.with_numbers_as_names();
+            count_rows(&TablePlan::new(&map, Some(&map.guessed(None).table)).ok()?, kind, body?).ok()
+        };
+        (
+            reason,
+            (reason == SkipReason::LeftOut).then(count).flatten().unwrap_or(1),
+        )
     }
 
     /// Stores a table description from the binlog.

@@ -23,7 +23,9 @@ use bytes::Bytes;
 use crate::model::event::{
     Change, ChangeEvent, Flaw, LogMessage, Operation, Origin, Oversized, ReplicationOrigin, Selection,
 };
-use crate::model::position::{EventPosition, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition};
+use crate::model::position::{
+    EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition,
+};
 
 use crate::model::batch::LogBatch;
 use crate::model::skip::{SkipCounts, SkipReason};
@@ -39,6 +41,7 @@ use super::lookup::{Lookup, LookupAnswer};
 use super::oversized::OversizedHead;
 use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_own_prefix;
+use super::recognition::{Recognised, Recognition, message_landmark};
 use crate::sources::capture::RenamedOutbox;
 use crate::sources::select::Selector;
 
@@ -62,6 +65,10 @@ pub(super) struct PgoutputAssembler {
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
     mistakes: MessageMistakes,
     position: PostgresPosition,
+    /// The base at which the stream began.
+    start: Lsn,
+    /// The comparison with the log before the position; `None` once that log is recognised.
+    recognition: Option<Recognition>,
     unit: Option<Unit>,
     events: Vec<ChangeEvent>,
     skipped: SkipCounts,
@@ -89,15 +96,25 @@ struct Unit {
     has_events: bool,
 }
 
+impl Unit {
+    fn landmark(&self) -> Landmark {
+        Landmark::Transaction {
+            commit: self.commit,
+            xid: self.xid,
+            time_us: self.commit_time_us,
+        }
+    }
+}
+
 /// The facts about a database that a session finds before its stream starts.
 #[derive(Debug)]
 pub(super) struct DatabaseFacts {
     pub(super) encoding: Encoding,
     pub(super) publication: String,
     pub(super) tables: KnownTables,
-    /// Whether the stream starts at the slot's position instead of the checkpoint, to read the addition of a new table
-    /// again.
+    /// Whether the stream starts before the checkpoint, to recognise the log or to read the addition of a new table again.
     pub(super) rereads: bool,
+    pub(super) recognition: Option<Recognition>,
 }
 
 impl PgoutputAssembler {
@@ -111,7 +128,9 @@ impl PgoutputAssembler {
             deferred: None,
             prefixes: HashMap::new(),
             mistakes: MessageMistakes::default(),
+            start: position.base,
             position,
+            recognition: None,
             unit: None,
             events: Vec::new(),
             skipped: SkipCounts::default(),
@@ -127,7 +146,24 @@ impl PgoutputAssembler {
         self.transcoder = Transcoder::new(facts.encoding);
         self.tables.known = facts.tables;
         self.adoptions = Adoptions::new(facts.publication, facts.rereads);
+        self.recognition = facts.recognition;
         self
+    }
+
+    /// Whether the log before the start position is known to be the one that was read. Until then there is no batch.
+    pub(super) fn is_recognised(&self) -> bool {
+        self.recognition.is_none()
+    }
+
+    /// Passes the next transaction or message to the comparison, if that is still going on.
+    #[inline]
+    fn recognise(&mut self, found: impl FnOnce() -> Landmark) -> Result<(), PostgresError> {
+        if let Some(recognition) = &mut self.recognition
+            && recognition.found(found())? == Recognised::Yes
+        {
+            self.recognition = None;
+        }
+        Ok(())
     }
 
     pub(super) fn is_in_transaction(&self) -> bool {
@@ -150,6 +186,9 @@ impl PgoutputAssembler {
                 change,
                 index,
             });
+            if position.partial.is_some() {
+                position.landmark = Some(unit.landmark());
+            }
         }
         position
     }
@@ -174,12 +213,12 @@ impl PgoutputAssembler {
 
     /// Whether there are new events or a new position since the last batch.
     pub(super) fn has_batch(&self) -> bool {
-        self.moved
+        self.moved && self.is_recognised()
     }
 
     /// Takes the events and the position gathered since the last batch; `None` if nothing changed.
     pub(super) fn take_batch(&mut self) -> Option<LogBatch> {
-        if !mem::take(&mut self.moved) {
+        if !self.is_recognised() || !mem::take(&mut self.moved) {
             return None;
         }
         // The next batch probably has as many events, and growing a vector copies it.
@@ -201,20 +240,29 @@ impl PgoutputAssembler {
     }
 
     /// Advances the position to the LSN in a keep-alive from the server.
-    pub(super) fn keep_alive(&mut self, end: Lsn) {
+    ///
+    /// # Errors
+    /// The server has passed the position's landmark without sending it.
+    pub(super) fn keep_alive(&mut self, end: Lsn) -> Result<(), PostgresError> {
         // During a transaction, the keep-alive's LSN can belong to that unfinished transaction, so ignore it.
         if self.unit.is_some() {
-            return;
+            return Ok(());
+        }
+        if let Some(recognition) = &self.recognition
+            && recognition.reached(end)? == Recognised::Yes
+        {
+            self.recognition = None;
         }
         self.adoptions.reread_to(end);
-        if end <= self.position.base {
-            return;
+        if end <= self.position.base || !self.is_recognised() {
+            return Ok(());
         }
         self.position.base = end;
         if self.position.partial.is_some_and(|partial| partial.commit < end) {
             self.position.partial = None;
         }
         self.moved = true;
+        Ok(())
     }
 
     /// Processes one pgoutput message. `start` and `sent_us` are the start LSN and the server's time from its XLogData
@@ -294,9 +342,7 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } => {
-                if lsn > self.position.base {
-                    self.position.base = lsn;
-                    self.moved = true;
+                if self.pass_message(lsn, received)? {
                     self.message(lsn, None, sent_us, prefix, content);
                 }
             }
@@ -389,15 +435,13 @@ impl PgoutputAssembler {
                         index => index,
                     }
                 } else {
-                    if start <= self.position.base {
+                    if !self.pass_message(start, &[])? {
                         return Ok(());
                     }
-                    self.position.base = start;
-                    self.moved = true;
                     None
                 };
                 match self.prefix(prefix) {
-                    None => self.skip(SkipReason::ForeignPrefix),
+                    None => self.skip(self.selector.unselected_prefix(prefix)),
                     Some(prefix) => {
                         let origin = Origin::Prefix(prefix.to_string());
                         self.event(start, index, sent_us, Selection::Outbox, oversized(origin));
@@ -416,6 +460,17 @@ impl PgoutputAssembler {
         Ok(())
     }
 
+    /// Moves the position past a message outside a transaction. Returns false if the message was already processed.
+    fn pass_message(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
+        let landmark = message_landmark(end, sent);
+        self.recognise(|| landmark)?;
+        let is_new = end > self.position.base;
+        if is_new {
+            (self.position.base, self.position.landmark, self.moved) = (end, Some(landmark), true);
+        }
+        Ok(is_new)
+    }
+
     fn begin(&mut self, commit: Lsn, commit_time_us: i64, xid: u32) -> Result<(), PostgresError> {
         if self.unit.is_some() {
             return Err(unexpected("BEGIN", "the COMMIT of the open transaction"));
@@ -430,6 +485,8 @@ impl PgoutputAssembler {
             _ => None,
         };
         if !done {
+            let time_us = commit_time_us;
+            self.recognise(|| Landmark::Transaction { commit, xid, time_us })?;
             self.position.partial = None;
         }
         let has_events = partial.is_some();
@@ -454,7 +511,12 @@ impl PgoutputAssembler {
             if unit.has_events {
                 self.position.last_event_end = end;
             }
+            if unit.seen.is_some() {
+                self.position.landmark = Some(unit.landmark());
+            }
             self.moved = true;
+        } else if unit.seen.is_some() {
+            self.recognise(|| unit.landmark())?;
         }
         Ok(())
     }
@@ -484,7 +546,7 @@ impl PgoutputAssembler {
 
     fn message(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, prefix: &str, content: Bytes) {
         match self.prefix(prefix) {
-            None => self.skip(SkipReason::ForeignPrefix),
+            None => self.skip(self.selector.unselected_prefix(prefix)),
             Some(prefix) => {
                 if index.is_none() {
                     self.mistakes.non_transactional(&prefix);
@@ -530,6 +592,7 @@ impl PgoutputAssembler {
                     partial,
                     last_event_end,
                     xid: Some(unit.xid),
+                    stamp: unit.commit_time_us,
                 };
                 (position, unit.commit_time_us)
             }
@@ -541,6 +604,10 @@ impl PgoutputAssembler {
                         partial: None,
                         last_event_end: lsn,
                         xid: None,
+                        stamp: match self.position.landmark {
+                            Some(Landmark::Message { checksum, .. }) => checksum.into(),
+                            _ => 0,
+                        },
                     },
                     sent_us,
                 )

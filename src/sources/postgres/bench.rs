@@ -23,13 +23,7 @@ pub fn read(
     config: &config::Postgres,
     mut hand_over: impl FnMut(LogBatch),
 ) -> Result<(), PostgresError> {
-    let start = PostgresPosition {
-        system_identifier: 1,
-        timeline: 1,
-        base: Lsn::ZERO,
-        partial: None,
-        last_event_end: Lsn::ZERO,
-    };
+    let start = PostgresPosition::at(1, 1, Lsn::ZERO);
     let mut assembler = PgoutputAssembler::new("shop", Selector::of_postgres(config), start);
     while let Some((_, total)) = frame_header(&stream)? {
         let length = usize::try_from(total).unwrap_or(usize::MAX).min(stream.len());
@@ -42,7 +36,7 @@ pub fn read(
                 payload,
                 ..
             } => assembler.apply(start, clock_us, &payload)?,
-            ReplicationMessage::KeepAlive { end, .. } => assembler.keep_alive(end),
+            ReplicationMessage::KeepAlive { end, .. } => assembler.keep_alive(end)?,
         }
         if assembler.event_count() >= BATCH_EVENTS {
             assembler.take_batch().map(&mut hand_over);

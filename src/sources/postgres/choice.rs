@@ -143,6 +143,7 @@ impl<'a> ServerChoice<'a> {
                 tls: Arc::clone(&self.tls),
                 server,
                 encoding: Encoding::named(&control.setting("server_encoding").await?),
+                badge: None,
             },
             control,
             in_recovery,

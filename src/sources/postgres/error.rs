@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::model::position::{Lsn, PostgresPosition};
-use crate::sources::{Hosting, Recovery};
+use crate::sources::{Hosting, OwnershipError, Recovery};
 
 use super::pgoutput::DecodeError;
 use super::relation::UnknownRelation;
@@ -117,15 +117,16 @@ pub enum PostgresError {
     )]
     PublicationMissing { publication: String, remedy: String },
     #[error(
-        "publication `{publication}` does not exist, although this pipeline has run before: events may be missing \
-         since the publication was dropped; {remedy}, then use a new slot or start once with --accept-gap"
+        "publication `{publication}` does not exist, although this pipeline has run before: events may be missing. \
+         Remedy: if `publication` was changed in the file, change it back. If it was dropped, run {remedy} and start \
+         once with --accept-gap; rows that were written in between cannot be read from the log"
     )]
     PublicationLost { publication: String, remedy: String },
     #[error(
         "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
-         a publication must be created before its slot. Drop the slot and start with --from-slot to continue from \
-         now, or advance the slot past that position with pg_replication_slot_advance; in both cases the skipped \
-         events are lost"
+         a publication must be created before its slot. Remedy: if the database has an older publication with these \
+         tables, name it in `publication`. Otherwise drop the slot and start with --from-slot to continue from now; \
+         the skipped events are lost, unless `start: {{backfill: true}}` finds their rows"
     )]
     PublicationTooYoung {
         publication: String,
@@ -183,9 +184,11 @@ pub enum PostgresError {
     SlotMissing { slot: String },
     #[error(
         "replication slot `{slot}` is gone, so the log after the checkpoint at {saved} cannot be read: events may be \
-         missing. Remedy: start once with --accept-gap to create a new slot and continue from now"
+         missing. Remedy: if the DSN or `slot` was changed, change it back. If slot `{slot}_replay` exists, run \
+         SELECT pg_copy_logical_replication_slot('{slot}_replay', '{slot}'). Otherwise start once with --accept-gap \
+         to create a new slot and continue from now; the events since the checkpoint are lost"
     )]
-    SlotLost { slot: String, saved: PostgresPosition },
+    SlotLost { slot: String, saved: Box<PostgresPosition> },
     #[error("replication slot `{slot}` is {found}, expected {expected}: {remedy}")]
     SlotKind {
         slot: String,
@@ -194,29 +197,61 @@ pub enum PostgresError {
         remedy: &'static str,
     },
     #[error(
-        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log \
-         is gone and events may be missing. Remedy: start once with --accept-gap to create a new slot and continue \
-         from now; to prevent this in future, {}",
+        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log is \
+         gone and events may be missing. Remedy: start once with --accept-gap to create a new slot and continue from \
+         now; the events since the checkpoint are lost, but `tailpost replay` can send the rows that an outbox table \
+         still has. To prevent this in future, {}",
         prevention(reason)
     )]
     SlotInvalidated { slot: String, reason: String },
     #[error(
         "replication slot `{slot}` is at {confirmed}, ahead of the checkpoint at {saved}: the slot was recreated or \
-         advanced, and the events between these positions may be missing. Remedy: start once with --accept-gap to \
-         continue from {confirmed}"
+         advanced, and the events between these positions may be missing. Remedy: if the pipeline has run with \
+         another state folder or checkpoint, use that one. Otherwise start once with --accept-gap to continue from \
+         {confirmed}; the events in between are lost, unless this pipeline has sent them"
     )]
     SlotAhead { slot: String, confirmed: Lsn, saved: Lsn },
     #[error("replication slot `{slot}` is active for pid {pid}: waiting until it is free")]
     SlotActive { slot: String, pid: i32 },
     #[error(
-        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint \
-         has {saved}. Remedy: point the DSN at the right server; after pg_upgrade or a restore, start once with \
-         --from-slot"
+        "replication slot `{slot}` is active for pid {pid} (application `{application}`), which is not known to be this \
+         pipeline: tailpost takes the slot when that reader ends. If that reader needs the slot, give this pipeline its \
+         own `slot`"
+    )]
+    SlotBusy {
+        slot: String,
+        pid: i32,
+        application: String,
+    },
+    #[error(transparent)]
+    Ownership(#[from] Box<OwnershipError>),
+    #[error(
+        "replication slot `{slot}` is gone and the pipeline has no checkpoint, but {place} shows that pipeline \
+         `{pipeline}` has run before: events may be missing. Remedy: if the DSN or `slot` was changed, change it back. \
+         Otherwise start once with --accept-gap to create a new slot; the events since that run are lost"
+    )]
+    SlotAndCheckpointLost {
+        slot: String,
+        pipeline: String,
+        place: String,
+    },
+    #[error(
+        "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was restored, \
+         rewound or replaced, so published events may be missing from its database. Remedy: point the DSN at the right \
+         server, or start once with --accept-gap to publish all events that this server's slot holds"
+    )]
+    OtherLog { saved: Lsn, evidence: String },
+    #[error(
+        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint has \
+         {saved}. Remedy: point the DSN at the right server, or give this pipeline another `metadata.name` if it is a \
+         second pipeline. After pg_upgrade or a restore, start once with --from-slot; the events that the old server \
+         still held, and those from before the new slot, are lost"
     )]
     OtherServer { found: u64, saved: u64 },
     #[error(
         "the server is on timeline {found}, but the checkpoint at {saved} is on timeline {timeline}, and {reason}. \
-         Remedy: check at which position the fail-over happened, then start once with --accept-gap"
+         Remedy: point the DSN at the right server. Or check at which position the fail-over happened, then start \
+         once with --accept-gap to publish all events that this server's slot holds"
     )]
     Timeline {
         found: u32,
@@ -226,8 +261,9 @@ pub enum PostgresError {
     },
     #[error(
         "the server is on timeline {found}, older than the checkpoint at {saved} on timeline {timeline}: this server \
-         is a former primary, and another server was promoted. Remedy: point the DSN at the promoted server; start \
-         once with --from-slot only if this server should be the primary again"
+         is a former primary, and another server was promoted. Remedy: point the DSN at the promoted server. Start \
+         once with --from-slot only if this server should be the primary again; the events that the promoted server \
+         still holds are then lost"
     )]
     OlderTimeline { found: u32, timeline: u32, saved: Lsn },
     #[error(
@@ -249,7 +285,9 @@ pub enum PostgresError {
     #[error(
         "replication slot `{slot}` {found} on the server that was promoted to timeline {timeline}: the slot was not \
          synchronised to that server, so the log after {saved} cannot be read and events may be missing. Remedy: \
-         start once with --accept-gap to create a new slot and continue from now; before the next promotion, {how}"
+         start once with --accept-gap to create a new slot and continue from now; the events since the checkpoint are \
+         lost, but `tailpost replay` can send the rows that an outbox table still has. Before the next promotion, \
+         {how}"
     )]
     SlotNotSynchronised {
         slot: String,
@@ -261,8 +299,8 @@ pub enum PostgresError {
     },
     #[error(
         "the checkpoint at {saved} is beyond the end of the server's log at {end}: the server lost log that tailpost \
-         had already read, or it is a different server. Remedy: start once with --accept-gap to continue from the \
-         slot's position"
+         had already read, or it is a different server. Remedy: point the DSN at the right server, or start once with \
+         --accept-gap to publish all events that this server's slot holds"
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
@@ -346,6 +384,7 @@ impl PostgresError {
             | Self::UnknownRelation { .. } => Recovery::Retry,
             Self::Stalled { .. } | Self::SlotEndangered { .. } => Recovery::RetryWhenThereIsRoom,
             Self::SlotActive { .. } => Recovery::StandBy,
+            Self::SlotBusy { .. } => Recovery::WaitForReader,
             Self::Tls { source, .. } if !is_tls_verdict(source) => Recovery::Retry,
             Self::Server { source, .. } => source.recovery(),
             Self::Control { source, .. } => match source.downcast_ref::<tokio_postgres::Error>() {
@@ -354,6 +393,11 @@ impl PostgresError {
             },
             _ => Recovery::Halt,
         }
+    }
+
+    /// Whether the server has refused a stream because another process reads the slot.
+    pub(super) fn is_slot_in_use(&self) -> bool {
+        matches!(self, Self::Server { source, .. } if source.recovery() == Recovery::StandBy)
     }
 
     /// Whether pg_hba.conf refuses the connection.
@@ -366,6 +410,7 @@ impl PostgresError {
     pub(super) fn on_standby(self, address: String) -> Self {
         let primary_may_do = match &self {
             Self::SlotLost { .. }
+            | Self::SlotAndCheckpointLost { .. }
             | Self::SlotMissing { .. }
             | Self::SlotNotSynchronised { .. }
             | Self::BeyondLog { .. }
@@ -394,7 +439,10 @@ impl PostgresError {
     pub(in crate::sources) fn may_be_overtaken(&self) -> bool {
         match self {
             // Only another instance should use, advance or create this slot.
-            Self::SlotActive { .. } | Self::SlotAhead { .. } | Self::SlotCreatedMeanwhile { .. } => true,
+            Self::SlotActive { .. }
+            | Self::SlotBusy { .. }
+            | Self::SlotAhead { .. }
+            | Self::SlotCreatedMeanwhile { .. } => true,
             Self::Server { source, .. } => source.recovery() == Recovery::StandBy,
             _ => false,
         }

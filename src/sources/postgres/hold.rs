@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 
-use crate::model::position::{Lsn, Position};
-use crate::sources::{LogChannel, SourceError};
+use crate::model::position::Lsn;
+use crate::sources::{Beginning, LogChannel, PipelineIdentity, SourceError};
 
 use super::control::{Control, is_endangered};
 use super::error::PostgresError;
@@ -25,16 +25,17 @@ const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
 /// The connection, and with it the lock, is lost. Or the wait is too long: an unread stream blocks the server's
 /// checkpointer when the server must invalidate the slot.
 pub(super) async fn begin(
+    identity: &PipelineIdentity,
     link: &mut StreamLink,
     control: &mut Control,
     slot: &str,
     stall_timeout: Duration,
     log: &mut LogChannel,
-) -> Result<Option<Position>, SourceError> {
+) -> Result<Beginning, SourceError> {
     let since = Instant::now();
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let beginning = log.begin();
+    let beginning = identity.begin(log);
     tokio::pin!(beginning);
     loop {
         tokio::select! {

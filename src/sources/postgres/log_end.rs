@@ -17,10 +17,7 @@ pub(crate) async fn log_end(config: &config::Postgres) -> Result<PostgresPositio
     let (reached, _) = ServerChoice::new(&config)?.next().await?;
     let server = reached.starter.server;
     Ok(PostgresPosition {
-        system_identifier: server.system_identifier,
-        timeline: server.timeline,
-        base: server.log_end,
-        partial: None,
         last_event_end: server.log_end,
+        ..PostgresPosition::at(server.system_identifier, server.timeline, server.log_end)
     })
 }

@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `endpoint`, `login`, `scram`, `backend`, `handover` | any connection: its socket, log-in and messages |
 //! | `client`, `starter` | the replication connection up to START_REPLICATION |
-//! | `choice`, `session`, `control`, `publication`, `setup`, `timeline` | the checks before the stream starts, and the creation of publication and slot |
+//! | `choice`, `session`, `control`, `publication`, `setup`, `slot_creation`, `timeline` | the checks before the stream starts, and the creation of publication and slot |
+//! | `ownership` | whose slot and checkpoint these are, and whether a start is the first |
+//! | `recognition`, `trial` | whether the log before the position is the one that was read; `trial` reads a copy of the slot |
 //! | `pooler` | a pooler between us and the server |
 //! | `wal_level`, `managed` | whether the log can be decoded, and the remedies of managed services |
 //! | `hold` | holds the slot while the checkpoint is read |
@@ -41,23 +43,27 @@ mod managed;
 mod monitor;
 mod outbox_size;
 mod oversized;
+mod ownership;
 mod pgoutput;
 mod pooler;
 mod preflight;
 mod progress;
 mod publication;
 mod reader;
+mod recognition;
 mod relation;
 mod replay_slot;
 mod scram;
 mod session;
 mod setup;
+mod slot_creation;
 mod starter;
 mod stored;
 mod stream;
 mod synchronous;
 mod table_watch;
 mod timeline;
+mod trial;
 mod tuple;
 mod wal_level;
 mod wire;
@@ -70,18 +76,18 @@ use tracing::Instrument;
 
 use crate::config;
 use crate::model::position::Position;
-use crate::sources::{CaptureReport, LogChannel, Source, SourceError, SourceOptions};
+use crate::sources::{CaptureReport, LogChannel, PipelineIdentity, Source, SourceError, SourceOptions};
 
 use crate::sources::select::Selector;
 use assemble::PgoutputAssembler;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
-use session::PostgresConnection;
+use session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 
 pub use bytea::ByteaError;
 pub use error::{PostgresError, PostgresServerError};
 pub use pgoutput::DecodeError;
-pub use preflight::preflight;
+pub(crate) use preflight::preflight;
 pub use relation::UnknownRelation;
 pub use scram::ScramError;
 pub use tuple::TupleError;
@@ -101,17 +107,32 @@ const OLDEST_VERSION: u32 = 140_000;
 #[derive(Debug)]
 pub struct PostgresSource {
     config: Arc<config::Postgres>,
+    identity: Arc<PipelineIdentity>,
     options: SourceOptions,
     report: CaptureReport,
+    /// Why an earlier stream did not recognise the log; `None` if none has refused it.
+    refused: Option<String>,
 }
 
 impl PostgresSource {
-    pub fn new(config: Arc<config::Postgres>, options: SourceOptions, report: CaptureReport) -> Self {
+    pub fn new(
+        config: Arc<config::Postgres>,
+        identity: Arc<PipelineIdentity>,
+        options: SourceOptions,
+        report: CaptureReport,
+    ) -> Self {
         Self {
             config,
+            identity,
             options,
             report,
+            refused: None,
         }
+    }
+
+    /// Lets `--accept-gap` accept the log that an earlier stream has refused for this reason.
+    pub(crate) fn after_refusal(self, refused: Option<String>) -> Self {
+        Self { refused, ..self }
     }
 
     async fn stream(&self, log: &mut LogChannel) -> Result<(), SourceError> {
@@ -120,18 +141,24 @@ impl PostgresSource {
         let session = tokio::select! {
             biased; // a stop ends a connection attempt, which has handed over nothing yet
             () = stop.cancelled() => return Ok(()),
-            session = Box::pin(session::open(&self.config, &selector, self.options, &self.report, log)) => session?,
+            session = Box::pin(session::open(self, &selector, log)) => session?,
         };
         let PostgresConnection {
             control,
             link,
             starter,
             database,
-            position,
-            gap,
             log_end,
-            facts,
+            start,
         } = session;
+        let StreamStart {
+            position,
+            word,
+            gap,
+            left_out,
+            is_against_start,
+            facts,
+        } = start;
         tracing::info!(
             server = starter.endpoint.address(),
             slot = self.config.slot,
@@ -147,8 +174,8 @@ impl PostgresSource {
             );
             log.view.gap_accepted();
         }
-        log.view.streaming();
-        let is_diverted = log.opened(&Position::Postgres(position.clone()));
+        log.view.starting();
+        let is_diverted = log.opened(&Position::Postgres(position.clone()), word);
         let (observed_sender, observed) = watch::channel(PostgresObservation::default());
         let (lookups, requests) = lookup::channel();
         let (state, stream) = watch::channel(StreamState {
@@ -177,8 +204,9 @@ impl PostgresSource {
             report: self.report.clone(),
             starter: (!self.config.temporary).then_some(starter),
         };
-        let assembler = PgoutputAssembler::new(&database, selector, position).with_facts(facts);
+        let assembler = PgoutputAssembler::new(&database, selector.leaving_out(&left_out), position).with_facts(facts);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
+        let stream = stream.against_start_until(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;
         stop_monitor.cancel();
         if let Err(error) = watching.await {

@@ -1,35 +1,33 @@
 //! The checks that `tailpost check` runs on a PostgreSQL server.
 
 mod failover;
+mod start;
 
 use std::sync::Arc;
 
 use rustls::ClientConfig;
 
 use crate::clients::tls;
-use crate::config::{self, Start};
+use crate::config;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::model::position::{LogPosition, Position, PostgresPosition};
-use crate::sources::{OperatorWord, Recovery};
+use crate::sources::{Beginning, PipelineIdentity, Recovery};
 
 use super::choice::identify;
 use super::client::ReplicationClient;
 use super::control::{Control, session_attributes};
 use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
-use super::setup::{StartSettings, check_kind, how_to_keep_slots, plan};
+use super::ownership::SlotClaimant;
 use super::{OLDEST_VERSION, managed, pooler, publication, replay_slot, synchronous, wal_level};
 
-/// Checks the servers, the publication and the slot, without changing them.
-///
-/// `first_start` says whether the pipeline has no checkpoint, and is `None` if that is unknown. `saved` is the
-/// checkpoint, if it could be read.
-pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, saved: Option<&Position>) -> Vec<Finding> {
-    let saved = match saved.map(Position::in_log) {
-        Some(LogPosition::Postgres(saved)) => Some(saved),
-        _ => None,
-    };
+/// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
+/// not be read.
+pub(crate) async fn preflight(
+    config: &config::Postgres,
+    identity: &PipelineIdentity,
+    beginning: Option<&Beginning>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let tls = match tls::client_config(&config.dsn.ssl, tls::LIBPQ) {
         Ok(tls) => tls,
@@ -38,7 +36,16 @@ pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, sav
     let endpoints = PostgresEndpoint::all(&config.dsn);
     let several = endpoints.len() > 1;
     for endpoint in endpoints {
-        match check_server(config, &endpoint, (several, first_start), saved, &tls, &mut findings).await {
+        match Box::pin(check_server(
+            config,
+            &endpoint,
+            several,
+            (identity, beginning),
+            &tls,
+            &mut findings,
+        ))
+        .await
+        {
             Ok(()) => {}
             // With several servers in the DSN, one that is down or is not the primary is only a warning.
             Err(error) if several && error.recovery() == Recovery::Retry => {
@@ -59,8 +66,8 @@ pub async fn preflight(config: &config::Postgres, first_start: Option<bool>, sav
 async fn check_server(
     config: &config::Postgres,
     endpoint: &PostgresEndpoint,
-    (several, first_start): (bool, Option<bool>),
-    saved: Option<&PostgresPosition>,
+    several: bool,
+    (identity, beginning): (&PipelineIdentity, Option<&Beginning>),
     tls: &Arc<ClientConfig>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
@@ -106,10 +113,27 @@ async fn check_server(
     }
     let warning = synchronous::warning(&control, &config.dsn).await?;
     findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
-    let is_first_start = first_start.unwrap_or(control.slot(&config.slot).await?.is_none());
+    let slot = control.slot(&config.slot).await?;
+    let is_first_start = beginning.map_or(slot.is_none(), |beginning| beginning.from.is_none());
     findings.extend(publication::findings(&control, config, is_first_start).await?);
     findings.extend(replay_slot::finding(&control, config).await?);
-    slot(&control, replication, config, saved, findings).await
+    if !in_recovery {
+        failover::primary(&control, config, slot.as_ref(), findings).await?;
+    }
+    let Some(mut client) = replication else {
+        return Ok(());
+    };
+    let claimant = SlotClaimant {
+        identity,
+        config,
+        control: &control,
+        server: &identify(&mut client).await?,
+    };
+    let connect = Box::pin(ReplicationClient::connect(&config.dsn, endpoint, tls));
+    if let Err(error) = start::look(claimant, (client, connect), slot.as_ref(), beginning, findings).await {
+        findings.push(Finding::bad("slot", error_chain(&error)));
+    }
+    Ok(())
 }
 
 async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Finding>) -> Result<(), PostgresError> {
@@ -169,84 +193,6 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
         } else {
             findings.push(Finding::good(setting, format!("{used} of {limit} {what} in use")));
         }
-    }
-    Ok(())
-}
-
-async fn slot(
-    control: &Control,
-    mut replication: Option<ReplicationClient>,
-    config: &config::Postgres,
-    saved: Option<&PostgresPosition>,
-    findings: &mut Vec<Finding>,
-) -> Result<(), PostgresError> {
-    let name = &config.slot;
-    let slot = control.slot(name).await?;
-    if !control.in_recovery().await? {
-        failover::primary(control, config, slot.as_ref(), findings).await?;
-    }
-    let database = control.database().await?;
-    let wanted = StartSettings {
-        slot: name,
-        database: &database,
-        create: config.create,
-        start: config.start,
-        word: OperatorWord::Nothing,
-        how_to_keep_slots: how_to_keep_slots(control.version()),
-    };
-    // A running pipeline moves its slot past the checkpoint that was read a moment ago.
-    let is_active = slot.as_ref().is_some_and(|slot| slot.active_pid.is_some());
-    if let (false, Some(client)) = (is_active, &mut replication)
-        && saved.is_some()
-        && let Err(error) = plan(saved, &identify(client).await?, slot.as_ref(), wanted)
-    {
-        findings.push(Finding::bad("slot", error_chain(&error)));
-        return Ok(());
-    }
-    let Some(slot) = slot else {
-        findings.push(if config.create {
-            Finding::good(
-                "slot",
-                format!(
-                    "`{name}` does not exist; tailpost creates it at the pipeline's first start, but halts if the \
-                     pipeline has run before"
-                ),
-            )
-        } else {
-            Finding::bad("slot", PostgresError::SlotMissing { slot: name.clone() }.to_string())
-        });
-        return Ok(());
-    };
-    if let Err(error) = check_kind(&slot, wanted) {
-        findings.push(Finding::bad("slot", error_chain(&error)));
-        return Ok(());
-    }
-    match (slot.wal_status.as_deref(), &slot.invalidation_reason) {
-        (Some("lost"), _) | (_, Some(_)) => {
-            let reason = slot.invalidation_reason.clone().unwrap_or_else(|| "wal_status is lost".to_owned());
-            findings.push(Finding::bad("slot", PostgresError::SlotInvalidated { slot: name.clone(), reason }.to_string()));
-        }
-        (Some("unreserved"), _) => findings.push(Finding::warning(
-            "slot",
-            format!("`{name}` is about to be lost (wal_status unreserved): start tailpost now, or raise max_slot_wal_keep_size"),
-        )),
-        _ => {
-            let confirmed = slot.confirmed.map(|lsn| lsn.to_string()).unwrap_or_default();
-            let used = slot.active_pid.map(|pid| format!(", active for pid {pid}")).unwrap_or_default();
-            findings.push(Finding::good("slot", format!("`{name}` is at position {confirmed}{used}")));
-        }
-    }
-    // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
-    // were too new.
-    if slot.active_pid.is_none()
-        && let Some(client) = replication
-        && let Some(error) = publication::age::too_young(control, client, config, &slot).await?
-    {
-        // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
-        findings.push(match config.start {
-            Start::Earliest => Finding::bad("publication", error.to_string()),
-            Start::Latest | Start::Lsn(_) => Finding::warning("publication", error.to_string()),
-        });
     }
     Ok(())
 }

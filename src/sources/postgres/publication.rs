@@ -8,6 +8,7 @@ pub(super) mod adoption;
 pub(super) mod age;
 pub(super) mod catalog;
 pub(super) mod journal;
+pub(super) mod readers;
 mod statements;
 mod survey;
 

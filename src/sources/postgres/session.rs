@@ -1,76 +1,73 @@
 //! Opens a replication stream: chooses the server, checks the slot and the publication, and finds the start position.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
-
-use crate::config;
-use crate::model::position::{Lsn, PostgresPosition};
+use crate::config::{self, Start};
+use crate::model::error_text::error_chain;
+use crate::model::position::{Lsn, Position, PostgresPosition};
+use crate::model::scope::Scope;
 use crate::model::status::SourceView;
-use crate::sources::{CaptureReport, LogChannel, OperatorWord, SourceError, SourceOptions, own_position};
+use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, own_position};
 
 use super::assemble::DatabaseFacts;
 use super::choice::{ReachedServer, ServerChoice};
 use super::client::ReplicationClient;
-use super::control::{Control, SlotFacts, quote_identifier};
+use super::control::Control;
 use super::error::PostgresError;
 use super::link::StreamLink;
+use super::ownership::{SlotAdmission, SlotClaimant};
 use super::publication::adoption::Adopter;
-use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
+use super::publication::{Survey, readers};
+use super::recognition::Recognition;
+use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan, start_landmark};
+use super::slot_creation::{copy_slot, create_new_slot};
 use super::starter::Starter;
-use super::{hold, publication, replay_slot};
+use super::{PostgresSource, hold, publication, replay_slot};
 use crate::sources::select::Selector;
 
-/// How long creating a slot may take before a warning is logged.
-const SLOT_PATIENCE: Duration = Duration::from_secs(5);
-
-const OPEN_TRANSACTIONS: &str = "SELECT string_agg(name, ', ') FROM ( \
-     SELECT 'pid ' || pid AS name FROM pg_stat_activity WHERE backend_xid IS NOT NULL \
-     UNION ALL SELECT 'prepared transaction ' || gid FROM pg_prepared_xacts LIMIT 10) AS open";
-
-/// A started replication stream, with its control connection and start position.
+/// A started replication stream, with its control connection.
 #[derive(Debug)]
 pub(super) struct PostgresConnection {
     pub(super) control: Control,
     pub(super) link: StreamLink,
     pub(super) starter: Starter,
     pub(super) database: String,
-    pub(super) position: PostgresPosition,
-    /// A description of the gap in the log that the operator accepted, if any.
-    pub(super) gap: Option<String>,
-    pub(super) facts: DatabaseFacts,
     /// End of the log when the stream was started.
     pub(super) log_end: Lsn,
+    pub(super) start: StreamStart,
 }
 
-/// A replication stream that has just started, with its start position.
-struct StartedStream {
-    link: StreamLink,
-    position: PostgresPosition,
-    gap: Option<String>,
-    facts: DatabaseFacts,
+/// Where a stream starts, and on which terms.
+#[derive(Debug)]
+pub(super) struct StreamStart {
+    pub(super) position: PostgresPosition,
+    /// The operator's flag, if it has taken effect.
+    pub(super) word: OperatorWord,
+    /// A description of the gap in the log that the operator accepted, if any.
+    pub(super) gap: Option<String>,
+    /// The earlier patterns that the pipeline file lacks.
+    pub(super) left_out: Scope,
+    /// Whether the stream starts at the slot's position although `start` is `latest`.
+    pub(super) is_against_start: bool,
+    pub(super) facts: DatabaseFacts,
 }
 
 /// Starts a stream on the first usable server of the DSN.
 pub(super) async fn open(
-    config: &Arc<config::Postgres>,
+    source: &PostgresSource,
     selector: &Selector,
-    options: SourceOptions,
-    report: &CaptureReport,
     log: &mut LogChannel,
 ) -> Result<PostgresConnection, SourceError> {
     let opening = Opening {
-        config,
+        source,
+        config: &source.config,
         selector,
-        options,
-        report,
         view: log.view.clone(),
     };
-    let mut choice = ServerChoice::new(config)?;
+    let mut choice = ServerChoice::new(&source.config)?;
     loop {
         let (reached, client) = choice.next().await?;
-        match opening.open_at(reached, client, log).await {
+        match Box::pin(opening.open_at(reached, client, log)).await {
             Err(SourceError::Postgres(error)) => choice.skip_server(error)?,
             result => return result,
         }
@@ -79,16 +76,19 @@ pub(super) async fn open(
 
 /// The settings shared by the attempts to open a stream on each of the DSN's servers.
 struct Opening<'a> {
+    source: &'a PostgresSource,
     config: &'a Arc<config::Postgres>,
-    report: &'a CaptureReport,
     view: SourceView,
     selector: &'a Selector,
-    options: SourceOptions,
 }
 
 /// The replication connection, before and after START_REPLICATION.
 enum Replication {
-    Asking(ReplicationClient),
+    Asking {
+        client: ReplicationClient,
+        /// Whether the pipeline is known to have a checkpoint.
+        has_checkpoint: bool,
+    },
     /// A stream started at the slot's position, to lock the slot against other readers.
     Holding(StreamLink),
 }
@@ -103,68 +103,107 @@ impl Opening<'_> {
         mut client: ReplicationClient,
         log: &mut LogChannel,
     ) -> Result<PostgresConnection, SourceError> {
+        let identity = &self.source.identity;
         if let Some(original) = &self.config.copy_of {
             reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
         }
-        let lock_first = !log.is_claimed();
+        reached.starter.badge = Some(Arc::new(identity.badge()));
+        let (claimant, word) = (self.claimant(&reached), self.source.options.word);
+        let compare = |saved| async move { claimant.admit(Some(&saved), Vec::new(), word).await.map(drop) };
+        identity.glance(log, compare).await?;
+        let (lock_first, has_checkpoint) = (!log.is_claimed(), identity.has_checkpoint(log));
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
-            let kind = check_kind(slot, self.wanted(&reached));
+            let kind = check_kind(slot, self.wanted(&reached, word));
             kind.is_ok() && slot.invalidation().is_none()
         });
-        let (from, replication) = if lock_first && can_be_held {
-            self.refuse_active(reached.slot.as_ref())?;
-            let mut link = reached.starter.start(client, Lsn::ZERO, None).await?;
-            log.view.starting();
-            let (slot, stall_timeout) = (&self.config.slot, self.options.stall_timeout);
-            let from = match hold::begin(&mut link, &mut reached.control, slot, stall_timeout, log).await {
-                // The slot's lock is lost, so the checkpoint can no longer be trusted.
-                Err(error @ SourceError::Postgres(_)) => return Err(SourceError::TakenOver(Box::new(error))),
-                from => from?,
-            };
-            // Read the slot again: another instance could have advanced it before we locked it.
-            reached.slot = reached.control.slot(slot).await?;
-            let holder = reached.slot.as_ref().and_then(|slot| slot.active_pid);
-            if holder != Some(link.pid()) {
-                // We lost the slot, for example while this process was paused. Another instance may have changed it
-                // since.
-                return Err(SourceError::TakenOver(Box::new(PostgresError::Closed.into())));
-            }
-            (from, Replication::Holding(link))
-        } else {
-            (log.begin().await?, Replication::Asking(client))
-        };
-        let reads_rows = self.config.copy_of.is_some() && from.as_ref().is_some_and(|from| from.backfill().is_some());
-        let mut from: Option<PostgresPosition> = own_position(from, self.options.word)?;
-        // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
-        if let (true, Some(from), Some(slot)) = (reads_rows, &mut from, &reached.slot) {
-            from.base = from.base.max(slot.confirmed.unwrap_or_default());
+        if let Some(pid) = reached
+            .slot
+            .as_ref()
+            .and_then(|slot| slot.active_pid)
+            .filter(|_| can_be_held)
+        {
+            return Err(claimant.busy(pid, has_checkpoint).await.into());
         }
+        let (beginning, replication) = if lock_first && can_be_held {
+            let mut link = self.start(&reached, client, Lsn::ZERO, has_checkpoint).await?;
+            let beginning = self.begin_holding(&mut reached, &mut link, log).await?;
+            (beginning, Replication::Holding(link))
+        } else {
+            (
+                identity.begin(log).await?,
+                Replication::Asking { client, has_checkpoint },
+            )
+        };
         // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
         // old end.
         reached.starter.server.log_end = reached.control.log_end().await?;
-        match self.settle(&reached, replication, from.as_ref()).await {
-            Ok(StartedStream {
-                link,
-                position,
-                gap,
-                facts,
-            }) => Ok(PostgresConnection {
-                log_end: reached.control.log_end().await?,
-                control: reached.control,
-                link,
-                starter: reached.starter,
-                database: reached.database,
-                position,
-                gap,
-                facts,
-            }),
+        let (link, start) = match self.admit_and_settle(&reached, replication, beginning).await {
             // The checkpoint was read without a lock on the slot, so another instance may have taken over.
             Err(error) if lock_first && !can_be_held && log.may_be_overtaken() && error.may_be_overtaken() => {
-                Err(SourceError::TakenOver(Box::new(error.into())))
+                return Err(SourceError::TakenOver(Box::new(error)));
             }
-            Err(error) if reached.in_recovery => Err(error.on_standby(reached.starter.endpoint.address()).into()),
-            Err(error) => Err(error.into()),
+            Err(SourceError::Postgres(error)) if reached.in_recovery => {
+                return Err(error.on_standby(reached.starter.endpoint.address()).into());
+            }
+            settled => settled?,
+        };
+        Ok(PostgresConnection {
+            log_end: reached.control.log_end().await?,
+            control: reached.control,
+            link,
+            starter: reached.starter,
+            database: reached.database,
+            start,
+        })
+    }
+
+    /// Gets the start position while `link` locks the slot, and then reads the slot again.
+    async fn begin_holding(
+        &self,
+        reached: &mut ReachedServer,
+        link: &mut StreamLink,
+        log: &mut LogChannel,
+    ) -> Result<Beginning, SourceError> {
+        log.view.starting();
+        let (identity, slot, patience) = (
+            &self.source.identity,
+            &self.config.slot,
+            self.source.options.stall_timeout,
+        );
+        let beginning = match hold::begin(identity, link, &mut reached.control, slot, patience, log).await {
+            // The slot's lock is lost, so the checkpoint can no longer be trusted.
+            Err(error @ SourceError::Postgres(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+            beginning => beginning?,
+        };
+        // Another instance could have advanced the slot before we locked it.
+        reached.slot = reached.control.slot(slot).await?;
+        if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
+            // We lost the slot, for example while this process was paused. Another instance may have changed it since.
+            return Err(SourceError::TakenOver(Box::new(PostgresError::Closed.into())));
         }
+        Ok(beginning)
+    }
+
+    async fn admit_and_settle(
+        &self,
+        reached: &ReachedServer,
+        replication: Replication,
+        Beginning { from, marks }: Beginning,
+    ) -> Result<(StreamLink, StreamStart), SourceError> {
+        let claimant = self.claimant(reached);
+        let admission = claimant
+            .admit(from.as_ref(), marks.found, self.source.options.word)
+            .await?;
+        let reads_rows = self.config.copy_of.is_some() && from.as_ref().and_then(Position::backfill).is_some();
+        let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
+        if let Some(from) = &mut from {
+            from.landmark = claimant.usable_landmark(from);
+            // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
+            if let (true, Some(slot)) = (reads_rows, &reached.slot) {
+                from.base = from.base.max(slot.confirmed.unwrap_or_default());
+            }
+        }
+        Ok(self.settle(reached, replication, from.as_ref(), admission).await?)
     }
 
     /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
@@ -174,99 +213,162 @@ impl Opening<'_> {
         reached: &ReachedServer,
         replication: Replication,
         from: Option<&PostgresPosition>,
-    ) -> Result<StartedStream, PostgresError> {
-        let (config, word) = (self.config, self.options.word);
+        admission: SlotAdmission,
+    ) -> Result<(StreamLink, StreamStart), PostgresError> {
+        let (config, options, word) = (self.config, self.source.options, admission.terms.word);
         let ReachedServer {
             control, starter, slot, ..
         } = reached;
-        let server = &starter.server;
-        let first_start = from.is_none() || word != OperatorWord::Nothing;
-        let survey = publication::ensure(control, config, self.selector, first_start, self.options.again).await?;
-        let rereads = slot
-            .as_ref()
-            .and_then(|slot| slot.confirmed)
-            .is_some_and(|confirmed| survey.has_adoption_after(confirmed));
-        let (link, position, gap) = match plan(from, server, slot.as_ref(), self.wanted(reached))? {
+        let is_first = from.is_none() && admission.has_run.is_none();
+        let may_create = is_first || word != OperatorWord::Nothing;
+        let survey = publication::ensure(control, config, self.selector, may_create, options.again).await?;
+        let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
+        let rereads = confirmed.is_some_and(|confirmed| survey.has_adoption_after(confirmed));
+        let mut wanted = self.wanted(reached, word);
+        if let (None, Some(slot)) = (from, slot) {
+            let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
+            wanted.start = self.claimant(reached).start_in(slot, &admission, connect).await?;
+        }
+        let (link, mut position, gap, recognition) = match plan(from, &starter.server, slot.as_ref(), wanted)? {
             PostgresStartPlan::Resume { position, gap } => {
-                if self.options.once && survey.needs_adoption() {
+                if options.once && survey.needs_adoption() {
                     self.adopt_now(starter).await?;
                 }
+                let recognition = Recognition::new(&position, confirmed.unwrap_or_default());
                 let link = match replication {
                     Replication::Holding(link) => link,
-                    Replication::Asking(client) => {
-                        self.refuse_active(slot.as_ref())?;
-                        starter
-                            .start(client, if rereads { Lsn::ZERO } else { position.base }, None)
-                            .await?
+                    Replication::Asking { client, has_checkpoint } => {
+                        let start = recognition.as_ref().map_or(position.base, Recognition::stream_start);
+                        let start = if rereads { Lsn::ZERO } else { start };
+                        self.start(reached, client, start, has_checkpoint).await?
                     }
                 };
-                (link, position, gap)
+                (link, position, gap, recognition)
             }
             PostgresStartPlan::CreateSlot { drop_first, from, gap } => {
-                let mut client = match replication {
-                    Replication::Asking(client) => client,
-                    // The slot became unusable while we held it.
-                    Replication::Holding(link) => {
-                        link.close().await;
-                        ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls).await?
-                    }
-                };
-                if drop_first {
-                    control.drop_useless_slot(&config.slot).await?;
-                }
-                let made = create_new_slot(control, &mut client, config).await?;
-                let position = PostgresPosition {
-                    system_identifier: server.system_identifier,
-                    timeline: server.timeline,
-                    base: made.max(from),
-                    partial: None,
-                    last_event_end: Lsn::ZERO,
-                };
-                tracing::info!(slot = config.slot, position = %position, "replication slot created");
-                (starter.start(client, position.base, None).await?, position, gap)
+                let (link, position) = self.start_in_new_slot(reached, replication, drop_first, from).await?;
+                (link, position, gap, None)
             }
         };
-        replay_slot::prepare(control, config).await;
-        if from.is_none() {
-            self.report.note_first_start();
+        let is_skipping = from.is_none() && slot.is_some() && wanted.start == Start::Latest;
+        let gap = gap.or(admission.gap).or_else(|| match word {
+            OperatorWord::FromSlot => {
+                Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
+            }
+            OperatorWord::AcceptGap => {
+                is_skipping.then(|| "`start: latest` skips the events that the slot holds".to_owned())
+            }
+            OperatorWord::Nothing => None,
+        });
+        if let (None, Some(place)) = (&gap, &admission.has_run) {
+            tracing::warn!(
+                "the pipeline has no checkpoint, but {place} shows that it has run before: it continues at its slot's \
+                 position, so the last events can arrive again"
+            );
         }
-        self.report.update(&self.view, survey.comparison());
-        let set_aside = || {
-            (word == OperatorWord::FromSlot).then(|| {
-                "--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned()
-            })
-        };
-        Ok(StartedStream {
-            link,
+        let left_out;
+        (position.read_by, left_out) = admission.terms.conclude(gap.is_some(), &self.view);
+        self.leave_marks(reached, &survey, &position).await;
+        if from.is_none() {
+            self.source.report.note_first_start();
+        }
+        self.source.report.update(&self.view, survey.comparison());
+        let start = StreamStart {
             position,
-            gap: gap.or_else(set_aside),
+            word,
+            gap,
+            left_out,
+            is_against_start: config.start == Start::Latest && wanted.start != Start::Latest,
             facts: DatabaseFacts {
                 encoding: starter.encoding,
                 publication: config.publication.clone(),
                 tables: survey.known_tables(),
-                rereads,
+                rereads: rereads || recognition.is_some(),
+                recognition,
             },
-        })
+        };
+        Ok((link, start))
     }
 
-    fn wanted<'w>(&'w self, reached: &'w ReachedServer) -> StartSettings<'w> {
+    /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
+    async fn start_in_new_slot(
+        &self,
+        reached: &ReachedServer,
+        replication: Replication,
+        drop_first: bool,
+        from: Lsn,
+    ) -> Result<(StreamLink, PostgresPosition), PostgresError> {
+        let (config, control, starter) = (self.config, &reached.control, &reached.starter);
+        let mut client = match replication {
+            Replication::Asking { client, .. } => client,
+            // The slot became unusable while we held it.
+            Replication::Holding(link) => {
+                link.close().await;
+                ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls).await?
+            }
+        };
+        if drop_first {
+            control.drop_useless_slot(&config.slot).await?;
+        }
+        let made = create_new_slot(control, &mut client, config).await?;
+        let base = made.max(from);
+        let position = PostgresPosition {
+            landmark: Some(start_landmark(base, made)),
+            ..PostgresPosition::at(starter.server.system_identifier, starter.server.timeline, base)
+        };
+        tracing::info!(slot = config.slot, position = %position, "replication slot created");
+        Ok((self.start(reached, client, base, false).await?, position))
+    }
+
+    /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
+    async fn start(
+        &self,
+        reached: &ReachedServer,
+        client: ReplicationClient,
+        from: Lsn,
+        has_checkpoint: bool,
+    ) -> Result<StreamLink, PostgresError> {
+        match reached.starter.start(client, from, None).await {
+            Err(error) if error.is_slot_in_use() => {
+                let slot = reached.control.slot(&self.config.slot).await?;
+                Err(match slot.and_then(|slot| slot.active_pid) {
+                    Some(pid) => self.claimant(reached).busy(pid, has_checkpoint).await,
+                    None => error,
+                })
+            }
+            started => started,
+        }
+    }
+
+    /// Names this pipeline as the slot's reader, and creates the slot for replays. A failure does not stop the pipeline.
+    async fn leave_marks(&self, reached: &ReachedServer, survey: &Survey<'_>, position: &PostgresPosition) {
+        let (control, name) = (&reached.control, self.source.identity.name());
+        if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.is_ours())
+            && let Err(error) = readers::note(control, name, position.system_identifier, read_by).await
+        {
+            tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
+        }
+        replay_slot::prepare(control, self.config).await;
+    }
+
+    fn claimant<'w>(&'w self, reached: &'w ReachedServer) -> SlotClaimant<'w> {
+        SlotClaimant {
+            identity: &self.source.identity,
+            config: self.config,
+            control: &reached.control,
+            server: &reached.starter.server,
+        }
+    }
+
+    fn wanted<'w>(&'w self, reached: &'w ReachedServer, word: OperatorWord) -> StartSettings<'w> {
         StartSettings {
             slot: &self.config.slot,
             database: &reached.database,
             create: self.config.create || self.config.temporary,
             start: self.config.start,
-            word: self.options.word,
+            word,
+            refused: self.source.refused.as_deref(),
             how_to_keep_slots: how_to_keep_slots(reached.control.version()),
-        }
-    }
-
-    fn refuse_active(&self, slot: Option<&SlotFacts>) -> Result<(), PostgresError> {
-        match slot.and_then(|slot| slot.active_pid) {
-            None => Ok(()),
-            Some(pid) => Err(PostgresError::SlotActive {
-                slot: self.config.slot.clone(),
-                pid,
-            }),
         }
     }
 
@@ -275,95 +377,14 @@ impl Opening<'_> {
         let adopter = Adopter {
             starter,
             selector: self.selector,
-            report: self.report,
+            report: &self.source.report,
             view: &self.view,
         };
         let report_obstacles = |obstacles: Vec<String>| {
             obstacles
                 .into_iter()
-                .for_each(|text| self.report.lost(&self.view, text))
+                .for_each(|text| self.source.report.lost(&self.view, text))
         };
         Box::pin(adopter.run(report_obstacles)).await
     }
-}
-
-/// Creates the slot. The server first waits for all open transactions, in every database, so a long wait is logged with
-/// its cause.
-async fn create_new_slot(
-    control: &Control,
-    client: &mut ReplicationClient,
-    config: &config::Postgres,
-) -> Result<Lsn, PostgresError> {
-    if config.temporary {
-        return create_temporary_slot(client, config).await;
-    }
-    let is_standby = control.in_recovery().await?;
-    let making = control.create_slot(&config.slot, config.failover);
-    tokio::pin!(making);
-    let mut patience = SLOT_PATIENCE;
-    loop {
-        tokio::select! {
-            biased; // the slot before another word about it
-            made = &mut making => return made,
-            () = sleep(patience) => {
-                patience *= 2;
-                if is_standby {
-                    tracing::warn!(
-                        slot = config.slot,
-                        "the creation of the replication slot on this standby waits until the primary logs its open \
-                         transactions; run SELECT pg_log_standby_snapshot() on the primary"
-                    );
-                    continue;
-                }
-                let open = client.query(OPEN_TRANSACTIONS).await?;
-                let open = open.first().and_then(|row| row.first().cloned().flatten()).unwrap_or_default();
-                tracing::warn!(
-                    slot = config.slot,
-                    open,
-                    "the creation of the replication slot waits for the transactions that are open now; end any \
-                     transaction that hangs"
-                );
-            }
-        }
-    }
-}
-
-/// Creates a temporary slot on the replication connection, because only its creator can read it. The syntax without
-/// parentheses also works on PostgreSQL 14.
-async fn create_temporary_slot(
-    client: &mut ReplicationClient,
-    config: &config::Postgres,
-) -> Result<Lsn, PostgresError> {
-    let slot = quote_identifier(&config.slot);
-    let command = format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT");
-    let rows = client.query(&command).await?;
-    // The row holds the slot's name and then the LSN from which the slot has all changes.
-    let consistent_point = rows.first().and_then(|row| row.get(1)?.as_deref()?.parse().ok());
-    consistent_point.ok_or_else(|| PostgresError::Unexpected {
-        found: "an invalid reply to CREATE_REPLICATION_SLOT".to_owned(),
-        expected: "the slot's name and consistent point",
-    })
-}
-
-/// Creates a temporary copy of a slot on the replication connection. The result describes the copy as a free slot.
-async fn copy_slot(
-    control: &Control,
-    client: &mut ReplicationClient,
-    original: &str,
-    name: &str,
-) -> Result<Option<SlotFacts>, PostgresError> {
-    if control.slot(original).await?.is_none() {
-        let slot = original.to_owned();
-        return Err(PostgresError::NothingKept { slot });
-    }
-    client
-        .query(&format!(
-            "SELECT pg_copy_logical_replication_slot('{original}', '{name}', true)"
-        ))
-        .await?;
-    Ok(control.slot(name).await?.map(|copy| SlotFacts {
-        active_pid: None,
-        temporary: false,
-        ..copy
-    }))
 }

@@ -4,7 +4,7 @@
 //! skips the missing log. So tailpost checks first, and only the operator can accept a gap.
 
 use crate::config::Start;
-use crate::model::position::{Lsn, PostgresPosition};
+use crate::model::position::{Landmark, Lsn, PostgresPosition};
 use crate::sources::OperatorWord;
 
 use super::control::{SLOTS_FOLLOW, SlotFacts};
@@ -46,6 +46,8 @@ pub(super) struct StartSettings<'a> {
     pub(super) create: bool,
     pub(super) start: Start,
     pub(super) word: OperatorWord,
+    /// Why an earlier stream did not recognise the log; `None` if none has refused it.
+    pub(super) refused: Option<&'a str>,
     /// Advice on how to make the slot survive a promotion. It depends on the server's version.
     pub(super) how_to_keep_slots: &'static str,
 }
@@ -93,7 +95,7 @@ pub(super) fn plan(
         if let Some(saved) = saved {
             gap = unless_accepted(PostgresError::SlotLost {
                 slot: wanted.slot.to_owned(),
-                saved: saved.clone(),
+                saved: Box::new(saved.clone()),
             })?;
         }
         return plan_new_slot(saved, server, wanted, false, gap);
@@ -109,25 +111,42 @@ pub(super) fn plan(
     }
     let confirmed = slot.confirmed.unwrap_or(Lsn::ZERO);
     let at = |base| PostgresPosition {
-        system_identifier: server.system_identifier,
-        timeline: server.timeline,
-        base,
-        partial: None,
-        last_event_end: Lsn::ZERO,
+        landmark: Some(start_landmark(base, confirmed)),
+        ..PostgresPosition::at(server.system_identifier, server.timeline, base)
     };
-    let position = match carried {
+    let refused = wanted.refused.filter(|_| wanted.word == OperatorWord::AcceptGap);
+    let position = match (carried, refused) {
         // The checkpoint does not fit the server's timeline, and the operator accepted the gap.
-        None if saved.is_some() => at(confirmed.max(done)),
-        None => at(start_without_checkpoint(server, confirmed, wanted)?),
-        Some(carried) => match check_position(carried.base, server, confirmed, wanted) {
-            Ok(()) => carried,
-            Err(error) => {
+        (None, _) if saved.is_some() => at(confirmed.max(done)),
+        (None, _) => at(start_without_checkpoint(server, confirmed, wanted)?),
+        (Some(_), Some(refused)) => {
+            gap = Some(refused.to_owned());
+            at(confirmed)
+        }
+        (Some(carried), None) => match (check_position(&carried, server, confirmed, wanted), carried.landmark) {
+            (Err(error), _) => {
                 gap = unless_accepted(error)?;
                 at(confirmed)
             }
+            // The slot has gone back behind the position at which this pipeline found it. Nothing shows that the log in
+            // between is the same, so it is read.
+            (Ok(()), Some(Landmark::SlotStart(start))) if confirmed < start => at(confirmed),
+            (Ok(()), Some(_)) => carried,
+            (Ok(()), None) => PostgresPosition {
+                landmark: Some(Landmark::ChosenStart(carried.base)),
+                ..carried
+            },
         },
     };
     Ok(PostgresStartPlan::Resume { position, gap })
+}
+
+/// The landmark of a stream that begins at `base`, in a slot whose position is `confirmed`.
+pub(super) fn start_landmark(base: Lsn, confirmed: Lsn) -> Landmark {
+    match base == confirmed {
+        true => Landmark::SlotStart(base),
+        false => Landmark::ChosenStart(base),
+    }
 }
 
 /// The LSN at which to start reading an existing slot if there is no checkpoint. `confirmed` is the slot's position.
@@ -154,11 +173,12 @@ fn start_without_checkpoint(
 
 /// Checks that the checkpoint `saved` lies between the slot's position `confirmed` and the end of the server's log.
 fn check_position(
-    saved: Lsn,
+    position: &PostgresPosition,
     server: &ClusterFacts,
     confirmed: Lsn,
     wanted: StartSettings<'_>,
 ) -> Result<(), PostgresError> {
+    let saved = position.base;
     // tailpost saves before it confirms, so a slot ahead of the checkpoint was moved by somebody else.
     if confirmed > saved {
         return Err(PostgresError::SlotAhead {
@@ -167,9 +187,10 @@ fn check_position(
             saved,
         });
     }
-    if saved > server.log_end {
+    let partly_relayed = position.partial.map(|partial| partial.commit);
+    if saved > server.log_end || partly_relayed.is_some_and(|commit| commit >= server.log_end) {
         return Err(PostgresError::BeyondLog {
-            saved,
+            saved: partly_relayed.unwrap_or(saved),
             end: server.log_end,
         });
     }
@@ -177,7 +198,7 @@ fn check_position(
 }
 
 /// Checks that the checkpoint was saved for this server.
-fn check_same_server(saved: &PostgresPosition, server: &ClusterFacts) -> Result<(), PostgresError> {
+pub(super) fn check_same_server(saved: &PostgresPosition, server: &ClusterFacts) -> Result<(), PostgresError> {
     if saved.system_identifier != server.system_identifier {
         return Err(PostgresError::OtherServer {
             found: server.system_identifier,

@@ -14,9 +14,11 @@ use super::encoding::Encoding;
 use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
 use super::link::{StreamLink, write_status};
+use super::ownership::show_badge;
 use super::{bytea, setup::ClusterFacts};
 use crate::config;
 use crate::model::position::Lsn;
+use crate::sources::ownership::Badge;
 
 /// The time limit for the server's answer to START_REPLICATION. The server answers before it reads any log.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,6 +30,8 @@ pub(super) struct Starter {
     pub(super) tls: Arc<ClientConfig>,
     pub(super) server: ClusterFacts,
     pub(super) encoding: Encoding,
+    /// The locks by which a stand-by knows the pipeline; `None` until a stream is to be started.
+    pub(super) badge: Option<Arc<Badge>>,
 }
 
 impl Starter {
@@ -59,6 +63,9 @@ impl Starter {
             quote_literal(&quote_identifier(&self.config.publication)),
         );
         let starting = async {
+            if let Some(badge) = &self.badge {
+                show_badge(&mut client, badge).await?;
+            }
             let command = match self.encoding {
                 Encoding::Utf8 => command.into_bytes(),
                 _ => switch_conversion_off(&mut client, &command).await?,

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 use crate::model::batch::LogBatch;
-use crate::model::position::Lsn;
+use crate::model::position::{EventPosition, Lsn};
 use crate::model::timer::until;
 use crate::sources::{CaptureReport, LogChannel};
 
@@ -73,6 +73,10 @@ pub(super) struct WalStream {
     progressed: bool,
     /// Whether the pipeline's status may currently report a stalled stream.
     troubled: bool,
+    /// Whether the pipeline's status says that this stream runs.
+    is_announced: bool,
+    /// Events before this LSN are sent although `start` says otherwise; `None` once the log has said so.
+    unwanted_before: Option<Lsn>,
     /// When the last batch was handed over.
     handed: Instant,
     status_timer: Interval,
@@ -117,8 +121,18 @@ impl WalStream {
             progressed: false,
             // An earlier connection may have reported a stall.
             troubled: true,
+            is_announced: false,
+            unwanted_before: None,
             handed: Instant::now(),
             status_timer,
+        }
+    }
+
+    /// Warns if there is an event before `end`, which `start: latest` would have skipped.
+    pub(super) fn against_start_until(self, end: Option<Lsn>) -> Self {
+        Self {
+            unwanted_before: end,
+            ..self
         }
     }
 
@@ -133,6 +147,11 @@ impl WalStream {
         let end = loop {
             // A parse error is returned only after the events before it are sent to the relay.
             let parsed = self.parse(options, log.batches.backlog_bytes());
+            if let Err(error @ PostgresError::OtherLog { .. }) = parsed {
+                // Free the slot now, because a start with `--accept-gap` reads it again at once.
+                self.link.close().await;
+                return Err(error);
+            }
             self.note_progress(log);
             for renamed in self.assembler.take_renamed_outboxes() {
                 options.report.written_after_rename(&log.view, renamed);
@@ -140,7 +159,7 @@ impl WalStream {
             if self.reply_due {
                 self.send_status(false).await?;
             }
-            let reached = options.until.is_some_and(|until| self.assembler.base() >= until);
+            let reached = self.is_announced && options.until.is_some_and(|until| self.assembler.base() >= until);
             let gathers = match (&parsed, reached) {
                 (Ok(false), false) => self.gathers_until(),
                 _ => None,
@@ -148,6 +167,7 @@ impl WalStream {
             if gathers.is_none()
                 && let Some(batch) = self.assembler.take_batch()
             {
+                self.warn_of_unwanted(&batch, options);
                 match self.hand_over(batch, log, &mut observed, options).await? {
                     WalHandOver::Done => self.progress.moved(),
                     WalHandOver::Stopped => break WalStreamEnd::Stopped,
@@ -315,7 +335,9 @@ impl WalStream {
         }
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
         // for us.
-        let ask = silence >= SILENCE || stalled.is_some_and(|stalled| stalled >= STATUS_INTERVAL);
+        let ask = !self.assembler.is_recognised()
+            || silence >= SILENCE
+            || stalled.is_some_and(|stalled| stalled >= STATUS_INTERVAL);
         self.send_status(ask).await
     }
 
@@ -353,7 +375,26 @@ impl WalStream {
         }
     }
 
+    fn warn_of_unwanted(&mut self, batch: &LogBatch, options: &WalStreamOptions) {
+        let Some((end, event)) = self.unwanted_before.zip(batch.events.first()) else {
+            return;
+        };
+        self.unwanted_before = None;
+        if matches!(event.position, EventPosition::Postgres(at) if at.partial.map_or(at.base <= end, |at| at.commit < end))
+        {
+            tracing::warn!(
+                slot = options.slot,
+                "the pipeline has no checkpoint and `start` is `latest`, but its slot holds events, so these are \
+                 published; a start with --accept-gap and without a checkpoint skips them"
+            );
+        }
+    }
+
     fn note_progress(&mut self, log: &LogChannel) {
+        if !self.is_announced && self.assembler.is_recognised() {
+            self.is_announced = true;
+            log.view.streaming();
+        }
         if !mem::take(&mut self.progressed) {
             return;
         }
@@ -371,7 +412,10 @@ impl WalStream {
 
     async fn send_status(&mut self, ask_reply: bool) -> Result<(), PostgresError> {
         self.reply_due = false;
-        self.link.send_status(self.assembler.base(), Lsn::ZERO, ask_reply).await
+        // The server sends a keep-alive at the end of its log only if we report an earlier position.
+        self.link
+            .send_status(self.assembler.received(), Lsn::ZERO, ask_reply)
+            .await
     }
 }
 

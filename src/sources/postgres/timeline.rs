@@ -4,7 +4,7 @@
 //! logs are identical up to there; after it, the same LSNs hold different data. So a position stays valid only if all
 //! relayed events lie before the switch point.
 
-use crate::model::position::{Lsn, PostgresPosition};
+use crate::model::position::{Landmark, Lsn, PostgresPosition};
 
 use super::error::PostgresError;
 use super::setup::ClusterFacts;
@@ -109,6 +109,11 @@ pub(super) fn carry_over(saved: &PostgresPosition, server: &ClusterFacts) -> Res
         // While idle, the position may have passed the switch point without events. Go back, because the new primary's
         // log there is unread.
         base,
+        landmark: match saved.landmark {
+            Some(Landmark::SlotStart(start)) => Some(Landmark::SlotStart(start.min(base))),
+            // The new primary never had a transaction after the switch point.
+            landmark => landmark.filter(|landmark| landmark.order() <= (switch_point, false)),
+        },
         ..saved.clone()
     })
 }
@@ -140,6 +145,8 @@ mod tests {
             base: Lsn(base),
             partial: None,
             last_event_end: Lsn(last_event_end),
+            landmark: None,
+            read_by: None,
         }
     }
 

@@ -76,6 +76,8 @@ mod tests {
             base: Lsn(5),
             partial: None,
             last_event_end: Lsn(5),
+            landmark: None,
+            read_by: None,
         });
         file.write(&position).unwrap();
         assert_eq!(file.read(), Some(position));

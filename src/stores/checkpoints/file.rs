@@ -26,19 +26,20 @@ pub enum FileStoreError {
     #[error("cannot read the checkpoint file `{}`", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("checkpoint `{}` is damaged ({reason}): restore it, or remove it to continue from the slot's position \
-         (PostgreSQL) or from `start` (MySQL, MariaDB)", path.display())]
+         (PostgreSQL) or from the copy beside it (MySQL, MariaDB)", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("checkpoint `{}` has version {found}, expected {VERSION}: it was written by a later tailpost", path.display())]
     Version { path: PathBuf, found: u32 },
-    #[error("checkpoint `{}` belongs to {found}, expected {expected}: give this pipeline its own --state-dir, or remove \
-         the file to continue from the slot's position (PostgreSQL) or from `start` (MySQL, MariaDB)", path.display())]
+    #[error("checkpoint `{}` belongs to {found}, expected {expected}: restore the source's `id`, or give this \
+             pipeline its own --state-dir. To change the `id`, remove the file: the pipeline then continues from the slot's \
+             position (PostgreSQL) or from the copy beside it (MySQL, MariaDB)", path.display())]
     Foreign {
         path: PathBuf,
         found: String,
         expected: String,
     },
     #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`: move the checkpoint to \
-         the server with `tailpost position export` and `import`, or remove the file to start without it", path.display())]
+         the server with `tailpost position export` and `import`, or remove the file if the server already has a later one", path.display())]
     Leftover { path: PathBuf },
     #[error("cannot save checkpoint `{}`, expected a writable folder: make room on its disk, or grant write permission", path.display())]
     Save { path: PathBuf, source: io::Error },
@@ -206,8 +207,8 @@ pub(super) fn read(path: &Path, pipeline: &str, source: &str) -> Result<Option<D
     Ok(Some(document))
 }
 
-fn write(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("json.new");
+pub(in crate::stores) fn write(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
+    let temporary = path.with_added_extension("new");
     let mut file = File::create(&temporary)?;
     file.write_all(text)?;
     file.sync_all()?;
@@ -248,6 +249,8 @@ mod tests {
                 index: 3,
             }),
             last_event_end: Lsn(5),
+            landmark: None,
+            read_by: None,
         })
     }
 

@@ -52,7 +52,7 @@ impl Heading {
 
     /// Refuses a checkpoint that was saved without the clean-up of one of the tables. Only a first start proves that a
     /// table has no unpublished rows before the checkpoint.
-    pub(super) fn admit(&self, saved: Option<&Document>) -> Result<(), CheckpointError> {
+    pub(crate) fn admit(&self, saved: Option<&Document>) -> Result<(), CheckpointError> {
         let Some(saved) = saved.filter(|_| !self.deletes_unpublished) else {
             return Ok(());
         };

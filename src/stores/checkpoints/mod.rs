@@ -43,6 +43,11 @@ pub trait CheckpointStore: Send + 'static {
     /// Saves a position. The checkpoint is durable when this returns.
     fn save(&mut self, position: &Position) -> impl Future<Output = Result<(), CheckpointError>> + Send;
 
+    /// Writes what the store has put off, at the end of a session. The checkpoint itself is never put off.
+    fn flush(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Whether an operator set the last loaded position by hand, accepting that earlier events may be missing. Returns
     /// `true` only once for that position.
     fn gap_accepted(&mut self) -> bool {
@@ -65,31 +70,25 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
     is_needed.then(|| place.look())
 }
 
-/// Whether the pipeline has no checkpoint yet. None: it is kept elsewhere.
-pub(crate) fn is_first_start(pipeline: &Pipeline, state_dir: &Path) -> Option<bool> {
-    let is_here = pipeline.checkpoint == Checkpoint::File;
-    is_here.then(|| !FileStore::path_in(state_dir, &pipeline.name).exists())
-}
-
-/// Reads the position from the checkpoint file. Returns `None` if the checkpoint is on a server, or the file is missing or
-/// unreadable.
+/// Reads the pipeline's checkpoint without shutting out an instance, and without waiting for Kafka's open transactions.
+/// The result may be a save that is not committed, so no stream may start from it.
 ///
 /// # Errors
-/// The finding that says why a start would refuse the file.
-pub(crate) fn position_in_file(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, Finding> {
+/// The store cannot be read, or a start would refuse the checkpoint.
+pub(crate) async fn glance(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Document>, CheckpointError> {
+    let (name, heading) = (&pipeline.name, Heading::of(pipeline));
+    let document = match (&pipeline.checkpoint, pipeline.sink.kafka()) {
+        (Checkpoint::Kafka(topic), Some(cluster)) => kafka::glance(cluster, topic, &heading).await?,
+        (Checkpoint::Shared(place), _) => SharedStore::new(place, heading.clone()).read().await?,
+        (Checkpoint::File | Checkpoint::Kafka(_), _) => {
+            file::read(&FileStore::path_in(state_dir, name), name, pipeline.source.id())?
+        }
+    };
     if pipeline.checkpoint != Checkpoint::File {
-        return Ok(None);
+        FileStore::refuse_leftover(state_dir, name)?;
     }
-    let path = FileStore::path_in(state_dir, &pipeline.name);
-    match file::read(&path, &pipeline.name, pipeline.source.id()) {
-        Ok(document) => match Heading::of(pipeline).admit(document.as_ref()) {
-            Ok(()) => Ok(document.map(|document| document.position)),
-            Err(error) => Err(Finding::bad("checkpoint", error.to_string())),
-        },
-        // A file that cannot be read at all is a fault of the state folder, or of the rights of whoever runs `check`.
-        Err(FileStoreError::Read { .. }) => Ok(None),
-        Err(error) => Err(Finding::bad("checkpoint", error.to_string())),
-    }
+    heading.admit(document.as_ref())?;
+    Ok(document)
 }
 
 /// Remembers that a loaded checkpoint had `gap_accepted` set by an operator, so that the gap is reported exactly once.
@@ -146,6 +145,15 @@ impl CheckpointError {
             Self::Audit(_) => true,
             Self::NewCleanup { .. } => false,
         }
+    }
+
+    /// Whether the store could not be read at all, which says nothing about the checkpoint.
+    pub(crate) fn is_of_access(&self) -> bool {
+        let is_refused_start = matches!(
+            self,
+            Self::NewCleanup { .. } | Self::File(FileStoreError::Leftover { .. })
+        );
+        !is_refused_start && !self.is_of_content()
     }
 
     /// Whether the store is reachable but holds an unusable checkpoint. A new position can then be saved over it.

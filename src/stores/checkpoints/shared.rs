@@ -14,13 +14,15 @@ pub enum SharedStoreError {
     #[error(transparent)]
     Server(#[from] DeliveryError),
     #[error(
-        "the checkpoint in {place} cannot be read ({reason}): save a new checkpoint with `tailpost position import` or \
-         `set`"
+        "the checkpoint in {place} cannot be read ({reason}): save the copy in the state folder (NAME.json.copy) with \
+         `tailpost position import --replace`. `tailpost position set` also replaces it, and skips the events before \
+         the position that you name"
     )]
     Unreadable { place: String, reason: DocumentError },
     #[error(
-        "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`: restore the source's `id`, give \
-         this pipeline another name, or save a new checkpoint with `tailpost position import` or `set`"
+        "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`: restore the source's `id`, or \
+         give this pipeline another name. To change the `id`, run `tailpost position export` with the old one, and \
+         `tailpost position import --as-this --replace` with the new one"
     )]
     Foreign {
         place: String,
@@ -28,9 +30,9 @@ pub enum SharedStoreError {
         expected: String,
     },
     #[error(
-        "{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost; set the position with \
-         `tailpost position set` or `import`, or restart tailpost to begin at the slot's position (PostgreSQL) or at \
-         `start` (MySQL, MariaDB)"
+        "{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost. Remedy: restart \
+         tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the copy in \
+         that folder (MySQL, MariaDB). Or save an exported position with `tailpost position import`"
     )]
     Vanished { place: String, pipeline: String },
     #[error("this instance is fenced: another instance of the pipeline now saves its checkpoint to {place}")]
@@ -76,8 +78,12 @@ impl SharedStore {
     /// # Errors
     /// The server does not answer, or the checkpoint cannot be read.
     pub async fn peek(&mut self) -> Result<Option<Position>, SharedStoreError> {
+        Ok(self.read().await?.map(|document| document.position))
+    }
+
+    pub(super) async fn read(&mut self) -> Result<Option<Document>, SharedStoreError> {
         let text = self.state.read().await?;
-        Ok(self.document(text)?.map(|document| document.position))
+        self.document(text)
     }
 
     /// Saves a position that an operator names: see [`Store::set`](super::Store::set).

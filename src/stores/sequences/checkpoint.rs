@@ -39,6 +39,10 @@ impl<S: CheckpointStore> CheckpointStore for WithSequences<S> {
         Ok(())
     }
 
+    async fn flush(&mut self) {
+        self.store.flush().await;
+    }
+
     fn gap_accepted(&mut self) -> bool {
         self.store.gap_accepted()
     }

@@ -9,6 +9,8 @@ fn position(done: u64) -> Position {
         base: Lsn(done * 10),
         partial: None,
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     })
 }
 
@@ -24,6 +26,7 @@ fn at(transaction: u64) -> EventPosition {
         }),
         last_event_end: base,
         xid: Some(1),
+        stamp: 0,
     })
 }
 

@@ -110,9 +110,9 @@ fn max_message_bytes() -> Key<u64> {
 /// The key `start`, and its DeltaForge equivalent `start_position`.
 fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
     let start = value().default("earliest").named("start").meaning(
-        "Where to start if there is no checkpoint, or with `--from-slot`. `earliest` is the oldest change that the \
-         slot or the binlog still has. `latest` is the current end of the log. A mapping gives an exact position, or \
-         asks for a backfill.",
+        "Where to begin at the [first start](no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
+         `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
+         but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
     );
     let synonym = value()
         .documented_as(Takes::Anything)

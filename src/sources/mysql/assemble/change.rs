@@ -77,7 +77,7 @@ impl BinlogAssembler {
 
     pub(super) fn rows(&mut self, rows: RowsEvent) -> Result<(), MysqlError> {
         let mut group = self.open_group("rows")?;
-        let result = match self.planned_table(&group, &rows.head) {
+        let result = match self.planned_table(&group, &rows.head, Some(&rows.body)) {
             Ok(Some(table)) => self.rows_of(&mut group, &table, rows, 0),
             Ok(None) => {
                 self.waiting = self.unknown_table.is_some().then_some(rows);
@@ -503,7 +503,7 @@ fn table_without_columns(schema: &str, name: &str, name_case: NameCase) -> Arc<T
     })
 }
 
-fn operation(kind: RowsKind) -> Operation {
+pub(in crate::sources::mysql) fn operation(kind: RowsKind) -> Operation {
     match kind {
         RowsKind::Write => Operation::Insert,
         RowsKind::Update | RowsKind::PartialUpdate => Operation::Update,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::super::binlog::{EventHeader, Query, RowsHead, RowsKind};
 use super::super::ddl::{Ddl, Dialect, folded, split_name};
 use super::super::error::MysqlError;
@@ -12,7 +14,6 @@ use super::super::tables::{Missing, PlanFailure, TableAnswer};
 use super::BinlogAssembler;
 use crate::model::event::Selection;
 use crate::model::position::{KeptTable, TableId};
-use crate::model::skip::SkipReason;
 use crate::sources::capture::RenamedOutbox;
 
 const MAX_FORMER_OUTBOXES: usize = 256;
@@ -107,9 +108,14 @@ impl BinlogAssembler {
     }
 
     /// Returns the table of a rows event with its decoding plan. Returns `None` if the rows are not needed, or if the
-    /// table must be looked up first (see [`Self::unknown_table`]).
+    /// table must be looked up first (see [`Self::unknown_table`]). `body` is `None` if the rows are too large to keep.
     #[inline]
-    pub(super) fn planned_table(&mut self, group: &Group, head: &RowsHead) -> Result<Option<PlannedTable>, MysqlError> {
+    pub(super) fn planned_table(
+        &mut self,
+        group: &Group,
+        head: &RowsHead,
+        body: Option<&Bytes>,
+    ) -> Result<Option<PlannedTable>, MysqlError> {
         // Skip the rows of an already processed transaction, unless it is a prepared XA transaction. Also skip the
         // dummy rows event that ends a statement which changed nothing.
         if (group.done && group.xa.is_none()) || head.is_dummy() {
@@ -119,7 +125,8 @@ impl BinlogAssembler {
             return Err(self.unexpected("rows", "a TABLE_MAP event for their table first"));
         };
         let Some(selection) = described.selection else {
-            self.held.skip(SkipReason::UnlistedTable, 1);
+            let (reason, count) = self.tables.unselected_rows(described, head.kind, body);
+            self.held.skip(reason, count);
             if !self.former_outboxes.is_empty() && head.kind == RowsKind::Write {
                 let renamed = self
                     .former_outboxes

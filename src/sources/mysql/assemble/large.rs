@@ -86,7 +86,7 @@ impl BinlogAssembler {
     fn step(&mut self, group: &mut Group, large: &mut LargeRows) -> Result<LargeStep, MysqlError> {
         let head = large.body.head;
         let Some((table, cutter)) = &mut large.cutting else {
-            large.cutting = self.planned_table(group, &head)?.map(|table| {
+            large.cutting = self.planned_table(group, &head, None)?.map(|table| {
                 let cutter = RowCutter::new(
                     table.plan.clone(),
                     head.kind,

@@ -283,6 +283,7 @@ impl Log {
             reread: None,
             mark: Default::default(),
             tables: None,
+            read_by: None,
         }
     }
 

@@ -178,6 +178,14 @@ impl TableMap {
         self.columns.iter().all(|column| column.name.is_some())
     }
 
+    /// Gives each column a name, for a plan that only measures rows.
+    pub(crate) fn with_numbers_as_names(mut self) -> Self {
+        for (index, column) in self.columns.iter_mut().enumerate() {
+            column.name = Some(index.to_string());
+        }
+        self
+    }
+
     pub(crate) fn column_count(&self) -> usize {
         self.columns.len()
     }

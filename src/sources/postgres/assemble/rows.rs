@@ -111,8 +111,9 @@ impl PgoutputAssembler {
             .map_err(|source| PostgresError::UnknownRelation { lsn, source })?;
         let selection = match choice {
             TableChoice::Unselected => {
+                let reason = self.selector.unselected_row(|| (&table.schema, &table.name), operation);
                 self.tables.note_skipped(relation, operation);
-                return Ok(RowOutcome::Skip(SkipReason::UnlistedTable));
+                return Ok(RowOutcome::Skip(reason));
             }
             // Skip the TRUNCATE of a child table. Under the parent's name, it would tell consumers that the whole
             // parent is empty.

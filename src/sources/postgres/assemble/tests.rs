@@ -54,6 +54,8 @@ fn start() -> PostgresPosition {
         base: Lsn(1),
         partial: None,
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     }
 }
 
@@ -183,7 +185,7 @@ fn feed(
                     return;
                 }
             }
-            Unit::KeepAlive { end } => assembler.keep_alive(*end),
+            Unit::KeepAlive { end } => assembler.keep_alive(*end).unwrap(),
         }
     }
 }
@@ -329,7 +331,7 @@ fn a_keep_alive_inside_a_transaction_is_no_boundary() {
         changes: vec![(Lsn(10), Kind::Message)],
     }];
     feed(&mut assembler, &units, 4, |_| {});
-    assembler.keep_alive(Lsn(50));
+    assembler.keep_alive(Lsn(50)).unwrap();
     assert_eq!(assembler.base(), Lsn(1));
     assert_eq!(
         assembler.position().partial.map(|partial| partial.change),

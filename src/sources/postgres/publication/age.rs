@@ -4,13 +4,10 @@
 //! The catalog gives only a hint: a new slot looks as old as the older slots on its server, and ALTER PUBLICATION makes
 //! a publication look new. So the start of the slot's log is decoded on a temporary copy of the slot.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
-
 use super::super::client::ReplicationClient;
-use super::super::control::{Control, SlotFacts, quote_identifier, quote_literal};
+use super::super::control::{Control, SlotFacts};
 use super::super::error::PostgresError;
+use super::super::trial::decode_a_copy;
 use super::catalog::PublicationFacts;
 use crate::config;
 use crate::model::error_text::error_chain;
@@ -18,7 +15,6 @@ use crate::model::error_text::error_chain;
 /// The number of changes that the trial decodes. Rows older than the publication come first, so a short trial is
 /// enough.
 const TRIAL_CHANGES: u32 = 10_000;
-const TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// Returns the error that the stream would hit if the publication is newer than the slot's rows. Also returns `None` if
 /// this cannot be tested, as when no slot is free.
@@ -35,53 +31,25 @@ pub(crate) async fn too_young(
     if !ages.is_some_and(|(publication, slot)| looks_younger(publication, slot)) {
         return Ok(None);
     }
-    let tried = timeout(TRIAL_TIME * 2, decode_a_copy(&mut client, config)).await;
+    let count = |changes: &str| format!("SELECT count(*) FROM {changes}");
+    let tried = decode_a_copy(&mut client, config, &format!("NULL, {TRIAL_CHANGES}"), count).await;
     Ok(match tried {
-        Ok(Err(PostgresError::Server { source, .. })) if source.is_missing_publication() => {
+        Err(PostgresError::Server { source, .. }) if source.is_missing_publication() => {
             Some(PostgresError::PublicationTooYoung {
                 publication: config.publication.clone(),
                 slot: config.slot.clone(),
                 detail: source.message,
             })
         }
-        Ok(Err(error)) => {
+        Err(error) => {
             tracing::debug!(error = %error_chain(&error), "cannot check whether the publication is older than the slot: decoding a copy of the slot failed");
             None
         }
-        Ok(Ok(())) | Err(_) => None,
+        Ok(_) => None,
     })
 }
 
 /// Both ages count transactions back from now. The age of a row that is over 2^31 transactions old wraps around to below zero.
 fn looks_younger(publication_age: i32, slot_age: i32) -> bool {
     (0..slot_age).contains(&publication_age)
-}
-
-/// Decodes the first changes from a temporary copy of the slot. The server drops the copy after an error or a
-/// disconnect.
-async fn decode_a_copy(client: &mut ReplicationClient, config: &config::Postgres) -> Result<(), PostgresError> {
-    const COPY: &str = "('tailpost_check_' || pg_backend_pid())::name";
-    let statements = format!(
-        "SET statement_timeout = {}; \
-         SELECT pg_copy_logical_replication_slot({}, {COPY}, true); \
-         SELECT count(*) FROM pg_logical_slot_peek_binary_changes({COPY}, NULL, {TRIAL_CHANGES}, \
-           'proto_version', '1', 'publication_names', {}, 'messages', 'true'); \
-         SELECT pg_drop_replication_slot({COPY})",
-        TRIAL_TIME.as_millis(),
-        quote_literal(&config.slot),
-        quote_literal(&quote_identifier(&config.publication)),
-    );
-    client.query(&statements).await.map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_age_that_wrapped_around_is_old() {
-        assert!(looks_younger(3, 10));
-        assert!(!looks_younger(10, 3));
-        assert!(!looks_younger(i32::MAX.wrapping_add(5), 10));
-    }
 }

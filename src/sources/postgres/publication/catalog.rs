@@ -21,7 +21,7 @@ pub(super) const UNLOGGED: &str = "an unlogged table";
 
 /// A publication's settings from `pg_publication`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PublicationFacts {
+pub(in crate::sources::postgres) struct PublicationFacts {
     pub(super) all_tables: bool,
     /// The schemas whose tables are all published, including future tables.
     pub(super) schemas: Vec<String>,
@@ -35,12 +35,15 @@ pub(super) struct PublicationFacts {
     pub(super) age: i32,
     /// Whether tailpost may alter the publication: our role owns it, the server is a primary, and it has the form that
     /// tailpost creates.
-    pub(super) is_ours: bool,
+    pub(in crate::sources::postgres) is_ours: bool,
     pub(super) journal: AdoptionJournal,
 }
 
 impl PublicationFacts {
-    pub(super) async fn read(control: &Control, name: &str) -> Result<Option<Self>, PostgresError> {
+    pub(in crate::sources::postgres) async fn read(
+        control: &Control,
+        name: &str,
+    ) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication";
         let schemas = match control.version() >= PARTS_OF_TABLES {
             true => {

@@ -127,7 +127,8 @@ impl<'a> Survey<'a> {
             && self.check_identity(&[table]).is_ok()
     }
 
-    fn is_ours(&self) -> bool {
+    /// Whether tailpost may alter the publication and its comment.
+    pub(in crate::sources::postgres) fn is_ours(&self) -> bool {
         self.config.create && self.publication.as_ref().is_some_and(|found| found.is_ours)
     }
 

@@ -26,6 +26,8 @@ fn saved(base: u64) -> PostgresPosition {
         base: Lsn(base),
         partial: None,
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     }
 }
 
@@ -55,6 +57,7 @@ fn wanted(word: OperatorWord) -> StartSettings<'static> {
         start: Start::Earliest,
         word,
         how_to_keep_slots: "make it with failover",
+        refused: None,
     }
 }
 
@@ -237,6 +240,7 @@ fn a_promotion_with_a_synchronised_slot_goes_on_on_the_new_timeline() {
     );
     let on_new_timeline = PostgresPosition {
         timeline: 2,
+        landmark: Some(Landmark::ChosenStart(Lsn(150))),
         ..saved(150)
     };
     assert_eq!(

@@ -73,6 +73,9 @@ impl WalStream {
         let Some(LogPosition::Postgres(saved)) = saved.as_ref().map(Position::in_log) else {
             return;
         };
+        if !self.assembler.has_passed(saved) {
+            return;
+        }
         let position = self.assembler.confirmable(saved.base);
         if self.confirmations.waiting().is_none() {
             self.confirmations.since = Instant::now();

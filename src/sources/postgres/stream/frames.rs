@@ -96,9 +96,8 @@ impl WalStream {
                 end, reply_requested, ..
             } => {
                 self.progressed |= self.progress.keep_alive(end, self.assembler.base());
-                self.assembler.keep_alive(end);
                 self.reply_due |= reply_requested;
-                Ok(())
+                self.assembler.keep_alive(end)
             }
         }
     }

@@ -54,6 +54,8 @@ fn start(room: usize) -> Peer {
         base: Lsn(1),
         partial: None,
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     };
     let selector = Selector::of(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
     let started = Backend {

@@ -12,7 +12,7 @@ mod writer;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::{Admin, AdminOnDemand};
 use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
 use crate::clients::kafka::remedies::client_reason;
 use crate::config::{self, CheckpointTopic};
@@ -58,13 +58,15 @@ pub enum KafkaStoreError {
     Leaderless { topic: String },
     #[error(
         "checkpoint topic `{topic}` holds no checkpoint of pipeline `{pipeline}` any more: the topic was deleted or \
-         emptied; set the position with `tailpost position set` or `import`, or restart tailpost to begin at the \
-         slot's position (PostgreSQL) or at `start` (MySQL, MariaDB)"
+         emptied. Remedy: restart tailpost with the same --state-dir, which continues at the slot's position \
+         (PostgreSQL) or from the copy in that folder (MySQL, MariaDB). Or save an exported position with `tailpost \
+         position import`"
     )]
     Vanished { topic: String, pipeline: String },
     #[error(
-        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}): save a new checkpoint with `tailpost position \
-         import` or `set`"
+        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}): save the copy in the state folder \
+         (NAME.json.copy) with `tailpost position import --replace`. `tailpost position set` also replaces it, and \
+         skips the events before the position that you name"
     )]
     Damaged { topic: String, key: String, reason: String },
     #[error(
@@ -73,7 +75,7 @@ pub enum KafkaStoreError {
     Version { topic: String, key: String, found: u32 },
     #[error(
         "this instance is fenced: another instance of the pipeline now saves its checkpoint to topic `{topic}` \
-         ({reason})"
+         ({reason}), or another pipeline has the same name or `transactional_id`"
     )]
     Fenced { topic: String, reason: String },
 }
@@ -262,6 +264,36 @@ impl Own {
             }),
         }
     }
+}
+
+/// Reads the last checkpoint that was written, whether or not it is committed.
+pub(super) async fn glance(
+    kafka: &config::Kafka,
+    topic: &CheckpointTopic,
+    heading: &Heading,
+) -> Result<Option<Document>, KafkaStoreError> {
+    let (kafka, topic) = (kafka.clone(), topic.name.clone());
+    let key = record::key(&heading.pipeline, &heading.source);
+    blocking(move || {
+        let value = read::last_written(&kafka, &topic, &key)?;
+        value.map(|value| record::document(&topic, &key, &value)).transpose()
+    })
+    .await
+}
+
+/// Reads a committed checkpoint of each pipeline in the topic. A topic that is missing or hidden from the user has none.
+pub(in crate::stores) async fn all_documents(
+    kafka: Arc<config::Kafka>,
+    topic: String,
+) -> Result<Vec<Document>, KafkaStoreError> {
+    blocking(move || {
+        if !AdminOnDemand::new(&kafka).get()?.has_topic(&topic)? {
+            return Ok(Vec::new());
+        }
+        let values = read::all_values(&kafka, &topic)?;
+        Ok(values.iter().filter_map(|value| Document::read(value).ok()).collect())
+    })
+    .await
 }
 
 fn admin(kafka: &config::Kafka) -> Result<Admin, KafkaStoreError> {

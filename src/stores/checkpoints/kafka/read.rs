@@ -9,6 +9,7 @@
 //!
 //! The topic is read backwards in growing windows of offsets, since the checkpoint is near its end.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
+use rdkafka::types::RDKafkaRespErr;
 
 use crate::clients::kafka::connection::{client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
@@ -40,6 +42,8 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// The number of offsets in the first window that is read, and the factor by which each further window grows.
 const FIRST_WINDOW: i64 = 1000;
 const GROWTH: i64 = 8;
+/// The most keys that [`all_values`] returns.
+const MOST_KEYS: usize = 10_000;
 
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
 pub(super) fn last_value(kafka: &config::Kafka, topic: &str, key: &str) -> Result<Option<Vec<u8>>, KafkaStoreError> {
@@ -47,9 +51,43 @@ pub(super) fn last_value(kafka: &config::Kafka, topic: &str, key: &str) -> Resul
     let (low, end) = watermarks(kafka, &plain, topic)?;
     close(plain);
     let committed = consumer(kafka, topic, "read_committed")?;
-    let value = last_before(kafka, &committed, topic, key, low..end);
+    let stable = wait_stable(kafka, &committed, topic, end);
+    let value = stable.and_then(|()| last_before(kafka, &committed, topic, key, low..end));
     close(committed);
     value
+}
+
+/// The value of the last record with this key, committed or not; `None` also if the topic is missing. This call blocks.
+pub(super) fn last_written(kafka: &config::Kafka, topic: &str, key: &str) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    let plain = consumer(kafka, topic, "read_uncommitted")?;
+    let read = || {
+        let metadata = plain.consumer().fetch_metadata(Some(topic), REQUEST);
+        let metadata = metadata.map_err(|error| failed(kafka, topic, &error))?;
+        let error = metadata.topics().first().and_then(|topic| topic.error());
+        if error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART) {
+            return Ok(None);
+        }
+        let (low, end) = watermarks(kafka, &plain, topic)?;
+        last_before(kafka, &plain, topic, key, low..end)
+    };
+    let value = read();
+    close(plain);
+    value
+}
+
+/// The last committed value of each key, up to the first open transaction. This call blocks.
+pub(super) fn all_values(kafka: &config::Kafka, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
+    let committed = consumer(kafka, topic, "read_committed")?;
+    let mut values = HashMap::new();
+    let read = watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
+        Window { from, upto }.each(kafka, &committed, topic, |key, value| {
+            if values.len() < MOST_KEYS || values.contains_key(&key) {
+                values.insert(key, value);
+            }
+        })
+    });
+    close(committed);
+    read.map(|()| values.into_values().flatten().collect())
 }
 
 /// Closes a consumer in the background, because closing takes a tenth of a second.
@@ -58,20 +96,24 @@ fn close(reader: CheckpointConsumer) {
     drop(std::thread::Builder::new().spawn(|| drop(reader)));
 }
 
-/// The value of the last committed record with this key between these offsets.
+/// The value of the last record with this key that the reader sees between these offsets.
 fn last_before(
     kafka: &config::Kafka,
-    committed: &CheckpointConsumer,
+    reader: &CheckpointConsumer,
     topic: &str,
     key: &str,
     Range { start: low, end }: Range<i64>,
 ) -> Result<Option<Vec<u8>>, KafkaStoreError> {
-    wait_stable(kafka, committed, topic, end)?;
     let (mut upto, mut size) = (end, FIRST_WINDOW);
     while upto > low {
         let from = upto.saturating_sub(size).max(low);
-        let window = Window { from, upto };
-        if let Some(value) = window.last_value(kafka, committed, topic, key)? {
+        let mut last = None;
+        Window { from, upto }.each(kafka, reader, topic, |found, value| {
+            if found.as_deref() == Some(key.as_bytes()) {
+                last = Some(value);
+            }
+        })?;
+        if let Some(value) = last {
             return Ok(value);
         }
         (upto, size) = (from, size.saturating_mul(GROWTH));
@@ -100,6 +142,7 @@ fn consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<Check
         .set("group.id", "tailpost")
         .set("isolation.level", isolation)
         .set("enable.auto.commit", "false")
+        .set("allow.auto.create.topics", "false")
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "earliest")
         // Keep this wait short: the end of the partition is only detected by a fetch that returns nothing.
@@ -154,27 +197,28 @@ struct Window {
 }
 
 impl Window {
-    /// The value of the last record with this key in the window. `None` if there is no such record, `Some(None)` if it
-    /// is a tombstone.
-    fn last_value(
+    /// Passes on the key and the value of each record in the window. A tombstone has no value.
+    fn each(
         &self,
         kafka: &config::Kafka,
-        committed: &CheckpointConsumer,
+        reader: &CheckpointConsumer,
         topic: &str,
-        key: &str,
-    ) -> Result<Option<Option<Vec<u8>>>, KafkaStoreError> {
+        mut take: impl FnMut(Option<Vec<u8>>, Option<Vec<u8>>),
+    ) -> Result<(), KafkaStoreError> {
+        if self.from >= self.upto {
+            return Ok(());
+        }
         let mut assignment = TopicPartitionList::new();
         let assigned = assignment
             .add_partition_offset(topic, PARTITION, Offset::Offset(self.from))
-            .and_then(|()| committed.consumer().assign(&assignment));
+            .and_then(|()| reader.consumer().assign(&assignment));
         assigned.map_err(|error| failed(kafka, topic, &error))?;
         let deadline = Instant::now() + WINDOW;
-        let mut last = None;
         while Instant::now() < deadline {
-            match committed.poll(POLL) {
+            match reader.poll(POLL) {
                 Polled::Nothing => {}
                 // This case also covers a window whose remaining offsets hold only transaction markers.
-                Polled::End { offset } if offset >= self.upto => return Ok(last),
+                Polled::End { offset } if offset >= self.upto => return Ok(()),
                 Polled::End { offset } => {
                     tracing::debug!(
                         topic,
@@ -183,9 +227,8 @@ impl Window {
                         "the checkpoint topic ended before the expected offset"
                     );
                 }
-                Polled::Record(record) if record.offset >= self.upto => return Ok(last),
-                Polled::Record(record) if record.key.as_deref() == Some(key.as_bytes()) => last = Some(record.value),
-                Polled::Record(_) => {}
+                Polled::Record(record) if record.offset >= self.upto => return Ok(()),
+                Polled::Record(record) => take(record.key, record.value),
                 // Ignore this error: the consumer group is not used.
                 Polled::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
                 Polled::Failed(code) if may_pass(code) => {

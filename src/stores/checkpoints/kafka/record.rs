@@ -65,6 +65,8 @@ mod tests {
             base: Lsn(base),
             partial: None,
             last_event_end: Lsn(base),
+            landmark: None,
+            read_by: None,
         })
     }
 

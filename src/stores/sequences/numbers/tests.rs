@@ -13,6 +13,7 @@ fn at(place: u64) -> EventPosition {
         }),
         last_event_end: Lsn::ZERO,
         xid: None,
+        stamp: 0,
     })
 }
 

@@ -1,0 +1,82 @@
+//! Whose position this is. A position says nothing about events that another slot or another selection has.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::scope::Scope;
+
+/// The pipeline that read the log up to a position.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReadBy {
+    /// `None` for MySQL and MariaDB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot: Option<SlotIdentity>,
+    /// The patterns of the pipeline file, and earlier patterns whose removal nobody has confirmed.
+    pub selected: Scope,
+    /// A hash of the topics and paths that the events go to. It tells a renamed pipeline from a second pipeline.
+    pub destination: String,
+    #[serde(skip_serializing_if = "FlagUse::is_unused")]
+    pub flags: FlagUse,
+}
+
+/// A replication slot of PostgreSQL, and what it is read with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotIdentity {
+    pub name: String,
+    pub database: String,
+    /// The database's OID, which survives a rename.
+    pub database_id: u32,
+    pub publication: String,
+}
+
+impl SlotIdentity {
+    pub fn is_same_database(&self, other: &Self) -> bool {
+        self.database == other.database || self.database_id == other.database_id
+    }
+
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.name == other.name && self.is_same_database(other)
+    }
+}
+
+impl fmt::Display for SlotIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "slot `{}` of database `{}`", self.name, self.database)
+    }
+}
+
+/// A flag of `tailpost run` that lets a start skip events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoveryFlag {
+    AcceptGap,
+    FromSlot,
+}
+
+impl fmt::Display for RecoveryFlag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::AcceptGap => "--accept-gap",
+            Self::FromSlot => "--from-slot",
+        })
+    }
+}
+
+/// How a pipeline's starts have used the recovery flags.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FlagUse {
+    /// The number of starts at which a flag took effect.
+    pub count: u32,
+    /// The flag that took effect last; `None` if the pipeline has run without it since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last: Option<RecoveryFlag>,
+}
+
+impl FlagUse {
+    fn is_unused(&self) -> bool {
+        self.count == 0
+    }
+}

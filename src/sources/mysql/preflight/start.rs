@@ -1,0 +1,63 @@
+//! Predicts what a start would decide about the lock, the checkpoint and the binlog.
+
+use super::super::client::MysqlClient;
+use super::super::error::MysqlError;
+use super::super::identity::compare;
+use super::super::lock::Lock;
+use super::super::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
+use super::super::place::position_at;
+use super::super::server::MysqlFacts;
+use super::super::setup::{plan, plan_in_other_log};
+use crate::config::{self, MysqlStart};
+use crate::model::finding::Finding;
+use crate::model::position::LogPosition;
+use crate::sources::{Beginning, OperatorWord, Recovery};
+
+/// Adds the findings about where the pipeline would begin.
+///
+/// # Errors
+/// The error with which a start would halt.
+pub(super) async fn look(
+    claimant: BinlogClaimant<'_>,
+    config: &config::Mysql,
+    client: &mut MysqlClient,
+    beginning: &Beginning,
+    findings: &mut Vec<Finding>,
+) -> Result<(), MysqlError> {
+    let BinlogClaimant { identity, endpoint } = claimant;
+    let (mut from, word) = (beginning.from.as_ref(), OperatorWord::Nothing);
+    let admission = claimant.admit(from, beginning.marks.found.clone(), word).await?;
+    findings.extend(admission.terms.finding());
+    // A server that refuses locks has its own finding.
+    if let Ok(Some(error)) = Lock::of(identity).busy(client, identity, from.is_some()).await {
+        match error.recovery() {
+            Recovery::Halt => return Err(error),
+            Recovery::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
+            _ => {}
+        }
+    }
+    if config.start == MysqlStart::Latest {
+        findings.extend(identity.lasting_finding(from.is_some()));
+    }
+    if let EarlierRun::Continued { position, place } = &admission.earlier {
+        let text = format!("none, but the pipeline has run before: it continues from its last one in {place}");
+        findings.push(Finding::warning("checkpoint", text));
+        from = Some(position);
+    }
+    match from.map(|from| from.in_log()) {
+        Some(LogPosition::Mysql(saved)) => {
+            let facts = MysqlFacts::ask(client).await?;
+            match compare(endpoint, &facts, saved).await? {
+                Some(mismatch) => plan_in_other_log(saved, &facts, mismatch, None, word)?,
+                None => plan(Some(saved), &facts, &config.start, None, word, None)?,
+            };
+        }
+        Some(LogPosition::Postgres(_)) => {}
+        None => {
+            let position = position_at(config, config.start.clone()).await?;
+            let notice = first_start_notice(endpoint, &config.start, &position).await;
+            findings.push(Finding::warning("first start", notice));
+        }
+    }
+    Ok(())
+}

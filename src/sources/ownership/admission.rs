@@ -1,0 +1,182 @@
+//! Compares a pipeline with the one that saved its checkpoint.
+
+use std::sync::{Arc, PoisonError};
+
+use super::flag::FlagHistory;
+use super::{Home, OwnershipError, PipelineIdentity};
+use crate::model::finding::Finding;
+use crate::model::position::{Position, ReadBy, SlotIdentity};
+use crate::model::scope::Scope;
+use crate::model::status::SourceView;
+use crate::sources::OperatorWord;
+use crate::stores::marks::Mark;
+
+/// A record of who has read the log before.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::sources) enum Evidence<'a> {
+    Checkpoint(&'a Position),
+    Mark(&'a Mark),
+}
+
+impl<'a> Evidence<'a> {
+    /// `None` if an earlier version of tailpost or an operator wrote the record.
+    pub(in crate::sources) fn read_by(self) -> Option<&'a ReadBy> {
+        match self {
+            Self::Checkpoint(position) => position.read_by().map(Arc::as_ref),
+            Self::Mark(mark) => mark.read_by.as_deref(),
+        }
+    }
+
+    fn place(self) -> String {
+        match self {
+            Self::Checkpoint(_) => "the checkpoint".to_owned(),
+            Self::Mark(mark) => format!("the pipeline has no checkpoint, and its last one in {}", mark.place),
+        }
+    }
+}
+
+/// The terms on which a connection may read.
+#[derive(Debug)]
+pub(in crate::sources) struct Admission {
+    /// The operator's flag, unless an earlier start has used it.
+    pub(in crate::sources) word: OperatorWord,
+    /// `None` for a reader that saves no position.
+    read_by: Option<ReadBy>,
+    /// The earlier patterns that the pipeline file lacks.
+    left_out: Scope,
+    /// The command that confirms `left_out` while the pipeline runs.
+    to_confirm: String,
+}
+
+impl PipelineIdentity {
+    /// Checks that this pipeline may continue where `earlier` ended. `slot` is the slot that it would read.
+    ///
+    /// # Errors
+    /// The earlier reader had another database or slot, or selected none of this pipeline's events.
+    pub(in crate::sources) fn admit(
+        &self,
+        slot: Option<&SlotIdentity>,
+        earlier: Option<Evidence<'_>>,
+        word: OperatorWord,
+    ) -> Result<Admission, Box<OwnershipError>> {
+        let Some(home) = &self.home else {
+            return Ok(Admission {
+                word,
+                read_by: None,
+                left_out: Scope::default(),
+                to_confirm: String::new(),
+            });
+        };
+        let saved = earlier.and_then(Evidence::read_by);
+        let history = FlagHistory {
+            in_checkpoint: saved.map(|saved| saved.flags).unwrap_or_default(),
+            ..home.flags
+        };
+        home.note_missing_flag(history);
+        let (applies, flags) = history.judge(home.flag);
+        let word = self.unless_used(word, applies, history);
+        let to_confirm = format!("run `{} --selection --accept-gap`", home.command("position set"));
+        let mut left_out = Scope::default();
+        if let Some((earlier, saved)) = earlier.zip(saved).filter(|_| word != OperatorWord::FromSlot) {
+            self.refuse_foreign(slot, earlier, saved, &to_confirm)?;
+            left_out = saved.selected.beyond(&self.scope);
+        }
+        let read_by = ReadBy {
+            slot: slot.cloned(),
+            flags,
+            ..Home::read_by(home)
+        };
+        Ok(Admission {
+            word,
+            read_by: Some(read_by),
+            left_out,
+            to_confirm,
+        })
+    }
+
+    /// Returns the operator's word if its flag `applies`, and otherwise says once that the flag is ignored.
+    fn unless_used(&self, word: OperatorWord, applies: bool, history: FlagHistory) -> OperatorWord {
+        if applies || word == OperatorWord::Nothing {
+            return word;
+        }
+        let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let given = self.home.as_ref().and_then(|home| home.flag);
+        let number = history.count().saturating_add(1);
+        if let (Some(given), None) = (given, next_use.replace(number)) {
+            tracing::warn!(
+                "{flag} is ignored, because it holds for one start and an earlier start has used it: remove it from the \
+                 command line, or give {flag}={number} to use it once more",
+                flag = given.flag
+            );
+        }
+        OperatorWord::Nothing
+    }
+
+    fn refuse_foreign(
+        &self,
+        slot: Option<&SlotIdentity>,
+        earlier: Evidence<'_>,
+        saved: &ReadBy,
+        to_confirm: &str,
+    ) -> Result<(), Box<OwnershipError>> {
+        let place = earlier.place();
+        Err(Box::new(match saved.slot.clone().zip(slot.cloned()) {
+            Some((saved, own)) if !saved.is_same_database(&own) => OwnershipError::OtherDatabase { place, saved, own },
+            Some((saved, own)) if !saved.is_same(&own) => OwnershipError::OtherSlot {
+                place,
+                saved,
+                own: own.name,
+            },
+            None if saved.slot.is_some() || slot.is_some() => OwnershipError::OtherKind { place },
+            _ if saved.selected.overlaps(&self.scope) => return Ok(()),
+            _ => OwnershipError::OtherScope {
+                place,
+                saved: saved.selected.clone(),
+                own: self.scope.clone(),
+                to_confirm: match earlier {
+                    Evidence::Checkpoint(_) => to_confirm.to_owned(),
+                    Evidence::Mark(_) => "start once with --from-slot".to_owned(),
+                },
+            },
+        }))
+    }
+}
+
+impl Admission {
+    /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
+    /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
+    /// then does not also confirm the file.
+    pub(in crate::sources) fn conclude(mut self, has_gap: bool, view: &SourceView) -> (Option<Arc<ReadBy>>, Scope) {
+        if self.word == OperatorWord::AcceptGap && !has_gap && !self.left_out.is_empty() {
+            tracing::warn!(
+                left_out = %std::mem::take(&mut self.left_out),
+                "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"
+            );
+            view.gap_accepted();
+        }
+        let warning = self.warning();
+        if let (true, Some(warning)) = (view.left_out(warning.clone()), warning) {
+            tracing::warn!("{warning}");
+        }
+        let read_by = self.read_by.map(|read_by| ReadBy {
+            selected: read_by.selected.with(&self.left_out),
+            ..read_by
+        });
+        (read_by.map(Arc::new), self.left_out)
+    }
+
+    /// The line of `tailpost check`; `None` if the pipeline file leaves nothing out.
+    pub(in crate::sources) fn finding(&self) -> Option<Finding> {
+        self.warning().map(|text| Finding::warning("selection", text))
+    }
+
+    fn warning(&self) -> Option<String> {
+        (!self.left_out.is_empty()).then(|| {
+            format!(
+                "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
+                 them again. To give them up, start once with --accept-gap, or {}",
+                self.left_out, self.to_confirm
+            )
+        })
+    }
+}

@@ -1,0 +1,180 @@
+//! Tells an instance whether the reader of its source is the same pipeline. This module does no I/O.
+//!
+//! Beside the source's lock, a reader takes further locks whose numbers are hashes of its name and its patterns. MySQL can
+//! only be asked for one lock by its name, so the numbers are chosen in such a way that another pipeline can compute those
+//! which would fit itself.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+
+use crate::model::scope::Scope;
+
+/// The locks of a connection that is closing vanish one by one. So a foreign reader is believed only if it is still there
+/// after this time.
+pub(in crate::sources) const SECOND_LOOK: Duration = Duration::from_millis(500);
+/// Locks take the server's memory. Above this number of patterns, a badge says less about them.
+const MOST_PATTERNS: usize = 16;
+/// Stands for a schema or table that a pattern does not name exactly.
+const WILDCARD: &str = "*";
+/// Stands for any schema or table, for a pipeline whose own pattern has a wildcard there.
+const ANY: &str = "?";
+
+/// The lock numbers by which the instances of one pipeline know each other.
+#[derive(Debug, Clone)]
+pub(in crate::sources) struct Badge {
+    /// Every tailpost that has badges holds this lock.
+    product: i64,
+    name: i64,
+    /// The locks for this pipeline's patterns.
+    patterns: BTreeSet<i64>,
+    /// A reader whose patterns may overlap ours holds at least one of these locks.
+    fitting: BTreeSet<i64>,
+}
+
+/// Who reads the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sources) enum Holder {
+    SamePipeline,
+    OtherName,
+    /// A pipeline with the same name that selects other events.
+    OtherScope,
+    /// Another program, or a tailpost without badges.
+    Unknown,
+}
+
+impl Holder {
+    pub(in crate::sources) fn is_other_pipeline(self) -> bool {
+        matches!(self, Self::OtherName | Self::OtherScope)
+    }
+}
+
+impl Badge {
+    pub(in crate::sources) fn new(name: &str, scope: &Scope) -> Self {
+        let exact = |pattern: &str| match pattern.contains(['*', '%', '?']) {
+            true => WILDCARD.to_owned(),
+            false => pattern.to_lowercase(),
+        };
+        let prefixes = scope.prefixes.iter().map(|prefix| ("prefix", "", prefix.as_str()));
+        let tables = scope.table_patterns().map(|(schema, table)| ("table", schema, table));
+        let patterns = prefixes.chain(tables);
+        let mut patterns: BTreeSet<_> = patterns
+            .map(|(kind, schema, table)| (kind, exact(schema), exact(table)))
+            .collect();
+        if patterns.len() > MOST_PATTERNS {
+            patterns = (patterns
+                .into_iter()
+                .map(|(kind, schema, _)| (kind, schema, exact(WILDCARD))))
+            .collect();
+        }
+        if patterns.len() > MOST_PATTERNS {
+            patterns = (patterns
+                .into_iter()
+                .map(|(kind, _, table)| (kind, exact(WILDCARD), table)))
+            .collect();
+        }
+        let numbers = |forms: fn(&str) -> [&str; 2]| {
+            let mut numbers = BTreeSet::new();
+            for (kind, schema, table) in &patterns {
+                for schema in forms(schema) {
+                    numbers.extend(forms(table).map(|table| number(&[name, kind, schema, table])));
+                }
+            }
+            numbers
+        };
+        Self {
+            product: number(&[]),
+            name: number(&[name]),
+            patterns: numbers(|part| [part, ANY]),
+            fitting: numbers(|part| if part == WILDCARD { [ANY; 2] } else { [part, WILDCARD] }),
+        }
+    }
+
+    /// The locks that this pipeline's reader holds.
+    pub(in crate::sources) fn shown(&self) -> impl Iterator<Item = i64> {
+        [self.product, self.name]
+            .into_iter()
+            .chain(self.patterns.iter().copied())
+    }
+
+    /// The locks that [`Self::holder`] must know of.
+    pub(in crate::sources) fn sought(&self) -> impl Iterator<Item = i64> {
+        [self.product, self.name]
+            .into_iter()
+            .chain(self.fitting.iter().copied())
+    }
+
+    /// Identifies the reader that holds these locks.
+    pub(in crate::sources) fn holder(&self, held: &BTreeSet<i64>) -> Holder {
+        match (held.contains(&self.product), held.contains(&self.name)) {
+            (false, _) => Holder::Unknown,
+            (true, false) => Holder::OtherName,
+            (true, true) if held.is_disjoint(&self.fitting) => Holder::OtherScope,
+            (true, true) => Holder::SamePipeline,
+        }
+    }
+}
+
+/// The numbers are never negative, so that SQL needs no care with them. Other versions of tailpost compute the same.
+fn number(parts: &[&str]) -> i64 {
+    let digest = Sha256::digest(format!("tailpost badge\0{}", parts.join("\0")));
+    let bytes = digest.first_chunk::<8>().copied().unwrap_or_default();
+    i64::from_be_bytes(bytes) & i64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn tables<S: ToString>(patterns: &[S]) -> Scope {
+        Scope {
+            outboxes: patterns.iter().map(ToString::to_string).collect(),
+            ..Scope::default()
+        }
+    }
+
+    fn seen(reader: &Badge, by: &Badge) -> Holder {
+        let shown: BTreeSet<i64> = reader.shown().collect();
+        by.holder(&by.sought().filter(|number| shown.contains(number)).collect())
+    }
+
+    #[test]
+    fn another_name_or_other_tables_are_another_pipeline() {
+        let production = Badge::new("orders", &tables(&["shop.outbox"]));
+        let holder = |name, pattern| seen(&production, &Badge::new(name, &tables(&[pattern])));
+        assert_eq!(holder("orders", "shop.outbox"), Holder::SamePipeline);
+        assert_eq!(holder("orders2", "shop.outbox"), Holder::OtherName);
+        assert_eq!(holder("orders", "staging.outbox"), Holder::OtherScope);
+        assert_eq!(holder("orders", "staging.*"), Holder::OtherScope);
+        assert_eq!(holder("orders", "payments"), Holder::OtherScope);
+        assert_eq!(production.holder(&BTreeSet::new()), Holder::Unknown);
+    }
+
+    #[test]
+    fn the_numbers_stay_the_same_in_every_version() {
+        assert_eq!(number(&["orders"]), 2_833_757_381_148_182_413);
+    }
+
+    #[test]
+    fn a_file_with_many_patterns_takes_few_locks() {
+        let patterns: Vec<String> = (0..500)
+            .map(|number| format!("tenant{number}.outbox{number}"))
+            .collect();
+        assert!(Badge::new("orders", &tables(&patterns)).shown().count() <= 2 + 4 * MOST_PATTERNS);
+    }
+
+    proptest! {
+        #[test]
+        fn files_with_a_common_table_know_each_other(
+            one in prop::collection::vec("([abA*?]{1,2}\\.)?[abA*?]{1,2}", 1..24),
+            other in prop::collection::vec("([abA*?]{1,2}\\.)?[abA*?]{1,2}", 1..24),
+        ) {
+            let (one, other) = (tables(&one), tables(&other));
+            let holder = seen(&Badge::new("orders", &one), &Badge::new("orders", &other));
+            prop_assert!(!one.overlaps(&other) || holder == Holder::SamePipeline);
+        }
+    }
+}

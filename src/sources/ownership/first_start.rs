@@ -1,0 +1,125 @@
+//! Sorts the marks that a pipeline without a checkpoint has found.
+
+use std::cmp::Reverse;
+
+use super::{Evidence, OwnershipError, PipelineIdentity};
+use crate::config::Checkpoint;
+use crate::model::finding::Finding;
+use crate::model::position::{Position, ReadBy, SlotIdentity};
+use crate::stores::marks::{Mark, MarkPlace};
+
+/// The marks that concern a pipeline. In both lists, the furthest position comes first.
+#[derive(Debug, Default)]
+pub(in crate::sources) struct EarlierRuns {
+    /// The marks of this pipeline.
+    pub(in crate::sources) own: Vec<Mark>,
+    /// The marks of pipelines that have read the same slot, or that this one may have been before its file changed.
+    pub(in crate::sources) alike: Vec<Mark>,
+}
+
+impl EarlierRuns {
+    pub(in crate::sources) fn evidence(&self) -> Option<Evidence<'_>> {
+        self.own.iter().find(|mark| mark.read_by.is_some()).map(Evidence::Mark)
+    }
+}
+
+impl PipelineIdentity {
+    /// Keeps the marks that concern this pipeline, which would read `slot`. The caller must still drop the marks that are
+    /// from another log, unless [`Self::is_in_own_folder`].
+    pub(in crate::sources) fn sort(&self, mut marks: Vec<Mark>, slot: Option<&SlotIdentity>) -> EarlierRuns {
+        let mut runs = EarlierRuns::default();
+        let Some(home) = &self.home else { return runs };
+        let (own, source) = (home.read_by(), home.marks.pipeline.source.id());
+        let has_slot = |read_by: &ReadBy, is_same: fn(&SlotIdentity, &SlotIdentity) -> bool| {
+            let slots = read_by.slot.as_ref().zip(slot);
+            slots.map(|(saved, own)| is_same(saved, own))
+        };
+        let fits = |read_by: &ReadBy| {
+            has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.selected.overlaps(&own.selected)
+        };
+        let is_alike = |read_by: &ReadBy| {
+            has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
+                && read_by.selected.overlaps(&own.selected)
+                && read_by.destination == own.destination
+        };
+        marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_place)));
+        for mark in marks {
+            let read_by = mark.read_by.as_deref();
+            // An older checkpoint tells only the id of its source.
+            let has_source = mark.checkpoint.as_ref().is_some_and(|saved| saved.source == source);
+            if self.is_in_own_folder(&mark) || mark.pipeline == self.name && read_by.is_none_or(fits) {
+                runs.own.push(mark);
+            } else if read_by.is_some_and(|read_by| has_slot(read_by, SlotIdentity::is_same) == Some(true))
+                || read_by.map_or(has_source, is_alike) && !home.marks.is_neighbour(&mark.pipeline)
+            {
+                runs.alike.push(mark);
+            }
+        }
+        runs
+    }
+
+    /// Whether the mark has this pipeline's name and lies in its state folder. Such a mark counts like the checkpoint.
+    pub(in crate::sources) fn is_in_own_folder(&self, mark: &Mark) -> bool {
+        mark.pipeline == self.name && matches!(mark.place, MarkPlace::File(_))
+    }
+
+    /// The error for a mark of this pipeline from which it cannot continue by itself.
+    pub(in crate::sources) fn checkpoint_gone(&self, mark: &Mark) -> Box<OwnershipError> {
+        Box::new(OwnershipError::CheckpointGone {
+            place: mark.place.to_string(),
+            to_continue: match mark.checkpoint {
+                Some(_) => format!(
+                    "restore the checkpoint, or {}, which may send the latest events again",
+                    self.how_to_import(mark)
+                ),
+                None => "restore the checkpoint, or set `start` to a position up to which all events were delivered \
+                         and start once with --from-slot"
+                    .to_owned(),
+            },
+        })
+    }
+
+    /// The error for a mark of a pipeline that this one may have been.
+    pub(in crate::sources) fn renamed(&self, mark: &Mark) -> Box<OwnershipError> {
+        let slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
+        Box::new(OwnershipError::Renamed {
+            other: mark.pipeline.clone(),
+            place: mark.place.to_string(),
+            to_continue: match slot {
+                Some(slot) => format!("set `slot` to `{}` and start once with --from-slot", slot.name),
+                None => self.how_to_import(mark),
+            },
+        })
+    }
+
+    fn how_to_import(&self, mark: &Mark) -> String {
+        let import = self.home.as_ref().map(|home| home.command("position import"));
+        let import = import.unwrap_or_default();
+        match &mark.place {
+            MarkPlace::File(path) => format!("run `{import} --as-this < {}`", path.display()),
+            MarkPlace::Server(_) => format!(
+                "run `tailpost position export` with the earlier pipeline file, and give its output to `{import} --as-this`"
+            ),
+        }
+    }
+
+    /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
+    pub(in crate::sources) fn lasting_finding(&self, has_checkpoint: bool) -> Option<Finding> {
+        let marks = &self.home.as_ref()?.marks;
+        let has_no_copy = marks.pipeline.checkpoint != Checkpoint::File && !marks.has_copy();
+        let why = marks.why_folder_is_fleeting().or(match (has_no_copy, has_checkpoint) {
+            (true, true) => Some("has no copy of the checkpoint"),
+            (true, false) if !marks.state_dir.exists() => Some("does not exist yet"),
+            _ => None,
+        })?;
+        Some(Finding::warning(
+            "start",
+            format!(
+                "the pipeline begins at the end of the log, and the state folder `{}` {why}. If the checkpoint is lost \
+                 and that folder does not last, no halt can be kept: the next start skips events. Give --state-dir a \
+                 folder that lasts, or remove `start` after the first start",
+                marks.state_dir.display()
+            ),
+        ))
+    }
+}

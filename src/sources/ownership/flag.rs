@@ -1,0 +1,110 @@
+//! Lets `--accept-gap` and `--from-slot` take effect once, even if they stay in a unit or a chart. This module does no I/O.
+//!
+//! A flag is used up by the start that it applies to. It counts again after a start without it. Where no such start can be
+//! remembered, the operator gives the number of the use, as in `--accept-gap=2`.
+
+use crate::model::position::{FlagUse, RecoveryFlag};
+
+/// A recovery flag on the command line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GivenFlag {
+    pub flag: RecoveryFlag,
+    /// The use that the operator means, counted from 1; `None` for a flag without a number.
+    pub number: Option<u32>,
+}
+
+/// What is known about the earlier starts' flags.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FlagHistory {
+    pub(super) in_checkpoint: FlagUse,
+    /// The last run with this state folder. It differs from the checkpoint if another machine has run since.
+    pub(super) here: FlagUse,
+    /// The number of uses after which a start without a flag has followed with this state folder.
+    pub(super) removed: u32,
+}
+
+impl FlagHistory {
+    pub(super) fn count(self) -> u32 {
+        self.in_checkpoint.count.max(self.here.count)
+    }
+
+    /// Whether some start still seems to have this flag.
+    fn is_left(self, flag: RecoveryFlag) -> bool {
+        let uses = [self.in_checkpoint, self.here];
+        uses.iter()
+            .any(|used| used.last == Some(flag) && used.count > self.removed)
+    }
+
+    /// Whether a start without a flag changes what later starts may do.
+    pub(super) fn has_flag_left(self) -> bool {
+        self.is_left(RecoveryFlag::AcceptGap) || self.is_left(RecoveryFlag::FromSlot)
+    }
+
+    /// Returns whether the flag takes effect, and the record of the flags after this start.
+    pub(super) fn judge(self, given: Option<GivenFlag>) -> (bool, FlagUse) {
+        let (count, next) = (self.count(), self.count().saturating_add(1));
+        let applies = given.is_some_and(|given| match given.number {
+            Some(number) => number == next,
+            None => !self.is_left(given.flag),
+        });
+        let count = if applies { next } else { count };
+        let last = given.map(|given| given.flag).filter(|_| count > 0);
+        (applies, FlagUse { count, last })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn accept_gap(number: Option<u32>) -> Option<GivenFlag> {
+        let flag = RecoveryFlag::AcceptGap;
+        Some(GivenFlag { flag, number })
+    }
+
+    fn after(in_checkpoint: FlagUse) -> FlagHistory {
+        FlagHistory {
+            in_checkpoint,
+            ..FlagHistory::default()
+        }
+    }
+
+    #[test]
+    fn a_flag_that_stays_applies_once() {
+        for given in [accept_gap(None), accept_gap(Some(1))] {
+            let (applies, first) = FlagHistory::default().judge(given);
+            assert!(applies);
+            assert_eq!(after(first).judge(given), (false, first));
+            assert!(after(first).judge(accept_gap(Some(2))).0);
+        }
+    }
+
+    #[test]
+    fn a_flag_applies_again_after_a_start_without_it() {
+        let (_, used) = FlagHistory::default().judge(accept_gap(None));
+        let (_, without) = after(used).judge(None);
+        assert!(after(without).judge(accept_gap(None)).0);
+        let halted = FlagHistory {
+            removed: 1,
+            ..after(used)
+        };
+        let (applies, again) = halted.judge(accept_gap(None));
+        assert!(applies);
+        let later = FlagHistory {
+            in_checkpoint: again,
+            ..halted
+        };
+        assert!(!later.judge(accept_gap(None)).0);
+    }
+
+    #[test]
+    fn a_start_on_another_machine_does_not_free_the_flag_that_stays_here() {
+        let (_, here) = FlagHistory::default().judge(accept_gap(None));
+        let (_, elsewhere) = after(here).judge(None);
+        let history = FlagHistory {
+            here,
+            ..after(elsewhere)
+        };
+        assert!(!history.judge(accept_gap(None)).0);
+    }
+}

@@ -1,0 +1,224 @@
+//! Decides whether a checkpoint, a slot or a lock is this pipeline's, and whether a start is its first one.
+//!
+//! The rules here are the same for every database. Each source adds what only it can ask: its slot, its lock, its log.
+
+mod admission;
+mod badge;
+mod error;
+mod first_start;
+mod flag;
+
+use std::path::PathBuf;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{LogChannel, OperatorWord, SourceError};
+use crate::config::SourceConfig;
+use crate::model::error_text::error_chain;
+use crate::model::position::{Position, ReadBy, RecoveryFlag};
+use crate::model::scope::Scope;
+use crate::stores::marks::{MarkSearch, Marks};
+use flag::FlagHistory;
+
+pub(super) use admission::{Admission, Evidence};
+pub(super) use badge::{Badge, Holder, SECOND_LOOK};
+pub use error::OwnershipError;
+pub(super) use first_start::EarlierRuns;
+pub use flag::GivenFlag;
+
+/// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
+const GLANCE: Duration = Duration::from_secs(3);
+
+/// One pipeline, as its source presents it to checkpoints, locks and the marks of earlier runs.
+#[derive(Debug)]
+pub struct PipelineIdentity {
+    name: String,
+    scope: Scope,
+    /// `None` for `tail` and `replay`, which own nothing.
+    home: Option<Home>,
+    /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
+    glanced: OnceLock<bool>,
+    /// The number with which the command line's flag would take effect; `None` unless the flag was ignored.
+    next_use: Mutex<Option<u32>>,
+}
+
+/// Where a pipeline is kept, and how it was started.
+#[derive(Debug)]
+struct Home {
+    marks: MarkSearch,
+    file: PathBuf,
+    flag: Option<GivenFlag>,
+    /// The history without the checkpoint's part.
+    flags: FlagHistory,
+    /// Whether this is `tailpost check`, which must not change anything.
+    only_checks: bool,
+}
+
+/// The position that a connection starts from, or else the marks of earlier runs.
+#[derive(Debug, Default)]
+pub(crate) struct Beginning {
+    pub(crate) from: Option<Position>,
+    pub(crate) marks: Marks,
+}
+
+impl PipelineIdentity {
+    /// The identity of a pipeline that runs from this file.
+    pub(crate) fn running(marks: MarkSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
+        let flags = FlagHistory {
+            here: marks.flags_used_here(),
+            removed: marks.flags_removed(),
+            ..FlagHistory::default()
+        };
+        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline.source);
+        let home = Home {
+            marks,
+            file,
+            flag,
+            flags,
+            only_checks: false,
+        };
+        home.note_missing_flag(flags);
+        Self {
+            home: Some(home),
+            ..identity
+        }
+    }
+
+    /// The identity with which `tailpost check` predicts a start.
+    pub(crate) fn checking(marks: MarkSearch, file: PathBuf) -> Self {
+        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline.source);
+        let home = Home {
+            marks,
+            file,
+            flag: None,
+            flags: FlagHistory::default(),
+            only_checks: true,
+        };
+        Self {
+            home: Some(home),
+            ..identity
+        }
+    }
+
+    /// The identity of a reader beside the pipeline. `name` must be unique, because it names a lock.
+    pub fn visiting(name: String, source: &SourceConfig) -> Self {
+        Self {
+            name,
+            scope: source.scope(),
+            home: None,
+            glanced: OnceLock::new(),
+            next_use: Mutex::default(),
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    pub(super) fn is_visitor(&self) -> bool {
+        self.home.is_none()
+    }
+
+    pub(super) fn badge(&self) -> Badge {
+        Badge::new(&self.name, &self.scope)
+    }
+
+    /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
+    /// checkpoint, and that may be another pipeline with the same name. `compare` fails if the position is foreign.
+    pub(super) async fn glance<E, F>(&self, log: &LogChannel, compare: impl FnOnce(Position) -> F) -> Result<(), E>
+    where
+        F: Future<Output = Result<(), E>>,
+    {
+        let is_due = !log.is_claimed() && self.glanced.get().is_none();
+        let Some(home) = self.home.as_ref().filter(|_| is_due) else {
+            return Ok(());
+        };
+        let saved = match timeout(GLANCE, Box::pin(home.marks.glance())).await {
+            Ok(Ok(saved)) => saved,
+            // The claim waits for the store, and reports what is wrong with it.
+            Ok(Err(_)) | Err(_) => None,
+        };
+        let is_there = saved.is_some();
+        if let Some(saved) = saved {
+            compare(saved).await?;
+        }
+        self.glanced.get_or_init(|| is_there);
+        Ok(())
+    }
+
+    /// Whether the pipeline is known to have a checkpoint.
+    pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
+        log.batches.last().is_some() || self.glanced.get() == Some(&true)
+    }
+
+    /// Gets the start position as [`LogChannel::begin`] does. Without one, searches for marks of earlier runs.
+    pub(super) async fn begin(&self, log: &mut LogChannel) -> Result<Beginning, SourceError> {
+        let beginning = self.beginning(log.begin().await?).await;
+        for place in &beginning.marks.unread {
+            tracing::warn!(
+                place,
+                "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
+            );
+        }
+        Ok(beginning)
+    }
+
+    pub(crate) async fn beginning(&self, from: Option<Position>) -> Beginning {
+        let marks = match (&from, &self.home) {
+            (None, Some(home)) => Box::pin(home.marks.find()).await,
+            _ => Marks::default(),
+        };
+        Beginning { from, marks }
+    }
+
+    /// Adds to an error that names the command line's flag as a remedy why that flag did not help.
+    pub(crate) fn explain_ignored_flag(&self, error: SourceError) -> SourceError {
+        let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let given = self.home.as_ref().and_then(|home| home.flag);
+        match given.zip(next_use) {
+            Some((GivenFlag { flag, .. }, number)) if error_chain(&error).contains(&flag.to_string()) => {
+                let reason = error_chain(&error);
+                SourceError::FlagUsed { reason, flag, number }
+            }
+            _ => error,
+        }
+    }
+}
+
+impl Home {
+    fn note_missing_flag(&self, history: FlagHistory) {
+        if self.flag.is_none() && !self.only_checks && history.has_flag_left() {
+            self.marks.note_flags_removed(history.count());
+        }
+    }
+
+    /// A command line for this pipeline, such as `tailpost position import orders.yaml --state-dir ./data`.
+    fn command(&self, words: &str) -> String {
+        let (file, state_dir) = (self.file.display(), self.marks.state_dir.display());
+        format!("tailpost {words} {file} --state-dir {state_dir}")
+    }
+
+    fn read_by(&self) -> ReadBy {
+        ReadBy {
+            selected: self.marks.pipeline.source.scope(),
+            destination: self.marks.pipeline.destination_hash(),
+            ..ReadBy::default()
+        }
+    }
+}
+
+impl From<Option<GivenFlag>> for OperatorWord {
+    fn from(given: Option<GivenFlag>) -> Self {
+        match given.map(|given| given.flag) {
+            None => Self::Nothing,
+            Some(RecoveryFlag::AcceptGap) => Self::AcceptGap,
+            Some(RecoveryFlag::FromSlot) => Self::FromSlot,
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Decides whether the slot and the checkpoint are this pipeline's, and where a start without a checkpoint begins.
+
+use std::collections::BTreeSet;
+
+use tokio::time::sleep;
+
+use super::client::ReplicationClient;
+use super::control::{Control, SlotFacts, column, first};
+use super::error::PostgresError;
+use super::login::application_name;
+use super::publication::age::too_young;
+use super::publication::readers;
+use super::setup::{ClusterFacts, check_same_server};
+use crate::config::{self, Start};
+use crate::model::error_text::error_chain;
+use crate::model::position::{Landmark, LogPosition, Position, PostgresPosition, SlotIdentity};
+use crate::sources::OperatorWord;
+use crate::sources::ownership::{
+    Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
+};
+use crate::stores::marks::Mark;
+
+/// A pipeline that wants to read its slot on one server.
+#[derive(Clone, Copy)]
+pub(super) struct SlotClaimant<'a> {
+    pub(super) identity: &'a PipelineIdentity,
+    pub(super) config: &'a config::Postgres,
+    pub(super) control: &'a Control,
+    pub(super) server: &'a ClusterFacts,
+}
+
+/// The terms for a start, with what is known of earlier runs.
+#[derive(Debug)]
+pub(super) struct SlotAdmission {
+    pub(super) terms: Admission,
+    /// The place that shows an earlier run of a pipeline without a checkpoint.
+    pub(super) has_run: Option<String>,
+    /// A description of the gap that the operator accepted, if any.
+    pub(super) gap: Option<String>,
+}
+
+impl SlotClaimant<'_> {
+    /// Compares the pipeline with its checkpoint, or else with the `marks` of earlier runs and those on the server.
+    ///
+    /// # Errors
+    /// The slot or the checkpoint is another pipeline's, or an earlier run's slot is gone.
+    pub(super) async fn admit(
+        self,
+        from: Option<&Position>,
+        marks: Vec<Mark>,
+        word: OperatorWord,
+    ) -> Result<SlotAdmission, PostgresError> {
+        let own = self.slot_identity().await?;
+        let runs = match from {
+            None if !self.identity.is_visitor() => self.earlier_runs(&own, marks).await?,
+            _ => EarlierRuns::default(),
+        };
+        let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
+        let terms = self.identity.admit(Some(&own), evidence, word)?;
+        let mut admission = SlotAdmission {
+            has_run: runs.own.first().map(|mark| mark.place.to_string()),
+            gap: None,
+            terms,
+        };
+        let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
+        if admission.terms.word == OperatorWord::FromSlot {
+            if let Some(earlier) = earlier_slot.filter(|earlier| earlier.name != own.name) {
+                self.warn_of_abandoned(earlier).await?;
+            }
+        } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::in_log) {
+            check_same_server(saved, self.server)?;
+        } else if let Some(error) = self.obstacle(&runs).await? {
+            match (admission.terms.word, &error) {
+                (_, PostgresError::Ownership(other)) if matches!(**other, OwnershipError::SlotOfOther { .. }) => {
+                    return Err(error);
+                }
+                (OperatorWord::AcceptGap, _) => admission.gap = Some(error.to_string()),
+                _ => return Err(error),
+            }
+        }
+        Ok(admission)
+    }
+
+    /// The position's landmark, unless it was read with another publication, which may have other transactions.
+    pub(super) fn usable_landmark(self, position: &PostgresPosition) -> Option<Landmark> {
+        let slot = position.read_by.as_ref()?.slot.as_ref()?;
+        let is_same_stream = slot.publication == self.config.publication && !self.identity.is_visitor();
+        position.landmark.filter(|_| is_same_stream)
+    }
+
+    /// Where a pipeline without a checkpoint begins in an existing slot. The slot may hold its events, so `start` does not
+    /// simply apply. `connect` opens a replication connection.
+    pub(super) async fn start_in(
+        self,
+        slot: &SlotFacts,
+        admission: &SlotAdmission,
+        connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
+    ) -> Result<Start, PostgresError> {
+        let has_run = admission.has_run.is_some();
+        let follows_slot = match self.config.start {
+            _ if self.identity.is_visitor() => false,
+            Start::Lsn(start) => has_run && Some(start) < slot.confirmed,
+            Start::Latest if admission.terms.word == OperatorWord::AcceptGap => false,
+            // A slot that is older than the publication cannot be read, and no pipeline has read it.
+            Start::Latest => {
+                has_run
+                    || too_young(self.control, connect.await?, self.config, slot)
+                        .await?
+                        .is_none()
+            }
+            Start::Earliest => true,
+        };
+        Ok(if follows_slot {
+            Start::Earliest
+        } else {
+            self.config.start
+        })
+    }
+
+    async fn slot_identity(self) -> Result<SlotIdentity, PostgresError> {
+        const ACTION: &str = "read the name of the current database";
+        let sql = "SELECT datname::text, oid FROM pg_database WHERE datname = current_database()";
+        let rows = self.control.rows(ACTION, sql, &[]).await?;
+        Ok(SlotIdentity {
+            name: self.config.slot.clone(),
+            database: first(&rows, ACTION)?,
+            database_id: rows.first().map_or(Ok(0), |row| column(row, 1, ACTION))?,
+            publication: self.config.publication.clone(),
+        })
+    }
+
+    /// The marks that concern this slot. The server's mark knows the slot's last reader, so it outranks all others.
+    async fn earlier_runs(self, own: &SlotIdentity, mut marks: Vec<Mark>) -> Result<EarlierRuns, PostgresError> {
+        let is_in_log = |position: &Position| match position.in_log() {
+            LogPosition::Postgres(position) => position.system_identifier == self.server.system_identifier,
+            LogPosition::Mysql(_) => false,
+        };
+        marks.retain(|mark| self.identity.is_in_own_folder(mark) || mark.position().is_none_or(is_in_log));
+        let mut readers = readers::all(self.control).await?;
+        // An upgrade or a restore keeps the comment and loses the slot, so our own mark counts on any server.
+        readers.retain(|reader| {
+            reader.system_identifier == self.server.system_identifier || reader.pipeline == self.identity.name()
+        });
+        if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
+            return Ok(self.identity.sort(vec![last.mark()], Some(own)));
+        }
+        marks.extend(readers.iter().map(readers::SlotReader::mark));
+        let mut runs = self.identity.sort(marks, Some(own));
+        // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
+        runs.alike.retain(|mark| mark.read_by.is_some());
+        Ok(runs)
+    }
+
+    /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
+    async fn obstacle(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
+        if runs.own.is_empty() && runs.alike.is_empty() {
+            return Ok(None);
+        }
+        // Read the slot after the marks: another instance creates the slot first, and then its marks.
+        let name = &self.config.slot;
+        let slot = self.control.slot(name).await?;
+        let gone = |mark: &Mark| PostgresError::SlotAndCheckpointLost {
+            slot: name.clone(),
+            pipeline: mark.pipeline.clone(),
+            place: mark.place.to_string(),
+        };
+        if let Some(mark) = runs.own.first() {
+            return Ok(slot.is_none().then(|| gone(mark)));
+        }
+        let mut renamed = None;
+        for mark in &runs.alike {
+            let Some((read_by, earlier)) = mark.read_by.as_ref().and_then(|by| Some((by, by.slot.as_ref()?))) else {
+                continue;
+            };
+            if earlier.name != *name {
+                let is_ahead = |other: &SlotFacts| slot.as_ref().is_none_or(|own| own.confirmed > other.confirmed);
+                let other = self.control.slot(&earlier.name).await?;
+                let is_waiting = other.is_some_and(|other| other.active_pid.is_none() && is_ahead(&other));
+                renamed = renamed.or(is_waiting.then(|| self.identity.renamed(mark).into()));
+            } else if slot.is_none() {
+                return Ok(Some(gone(mark)));
+            } else {
+                let error = OwnershipError::SlotOfOther {
+                    slot: name.clone(),
+                    own: self.identity.name().to_owned(),
+                    other: mark.pipeline.clone(),
+                    selected: read_by.selected.clone(),
+                    place: mark.place.to_string(),
+                };
+                return Ok(Some(Box::new(error).into()));
+            }
+        }
+        Ok(renamed)
+    }
+
+    async fn warn_of_abandoned(self, earlier: &SlotIdentity) -> Result<(), PostgresError> {
+        if self.control.slot(&earlier.name).await?.is_some() {
+            tracing::warn!(
+                "this pipeline no longer reads {earlier}, which makes the server keep its log. Unless another pipeline \
+                 reads it, run SELECT pg_drop_replication_slot('{}')",
+                earlier.name
+            );
+        }
+        Ok(())
+    }
+
+    /// The error for a slot that the process `pid` reads. Only behind the same pipeline is it a reason to stand by.
+    /// `has_checkpoint` says whether this pipeline has run before.
+    pub(super) async fn busy(self, pid: i32, has_checkpoint: bool) -> PostgresError {
+        self.identify(pid, has_checkpoint).await.unwrap_or_else(|error| error)
+    }
+
+    async fn identify(self, pid: i32, has_checkpoint: bool) -> Result<PostgresError, PostgresError> {
+        let slot = self.config.slot.clone();
+        let (mut holder, application) = self.holder(pid).await?;
+        if holder.is_other_pipeline() {
+            sleep(SECOND_LOOK).await;
+            (holder, _) = self.holder(pid).await?;
+        }
+        let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));
+        let other = match (holder, application) {
+            (Holder::Unknown, Some(application)) if !is_older_self => {
+                return Ok(PostgresError::SlotBusy { slot, pid, application });
+            }
+            (Holder::SamePipeline | Holder::Unknown, _) => return Ok(PostgresError::SlotActive { slot, pid }),
+            (Holder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
+            (Holder::OtherName, _) => {
+                let readers = readers::all(self.control).await?;
+                let is_it =
+                    |reader: &&readers::SlotReader| reader.slot() == slot && reader.pipeline != self.identity.name();
+                let name = readers
+                    .iter()
+                    .find(is_it)
+                    .map(|reader| format!("pipeline `{}`", reader.pipeline));
+                name.unwrap_or_else(|| "a pipeline with another name".to_owned())
+            }
+        };
+        let own = self.identity.name().to_owned();
+        Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())
+    }
+
+    /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.
+    async fn holder(self, pid: i32) -> Result<(Holder, Option<String>), PostgresError> {
+        const ACTION: &str = "find out who reads the replication slot";
+        let sql = "SELECT coalesce(application_name, ''), ARRAY(SELECT (classid::int8 << 32) | objid::int8 FROM pg_locks \
+                   WHERE locktype = 'advisory' AND objsubid = 1 AND pid = $1) FROM pg_stat_activity WHERE pid = $1";
+        let rows = self.control.rows(ACTION, sql, &[&pid]).await?;
+        let Some(row) = rows.first() else {
+            return Ok((Holder::Unknown, None));
+        };
+        let held = BTreeSet::from_iter(column::<Vec<i64>>(row, 1, ACTION)?);
+        Ok((self.identity.badge().holder(&held), Some(column(row, 0, ACTION)?)))
+    }
+}
+
+/// Takes the badge's locks, which last as long as the connection. They are shared, so nobody waits for them.
+pub(super) async fn show_badge(client: &mut ReplicationClient, badge: &Badge) -> Result<(), PostgresError> {
+    let locks = badge
+        .shown()
+        .map(|number| format!("pg_try_advisory_lock_shared({number}::int8)"));
+    match client
+        .query(&format!("SELECT {}", locks.collect::<Vec<_>>().join(", ")))
+        .await
+    {
+        Err(error @ PostgresError::Server { .. }) => {
+            tracing::debug!(error = %error_chain(&error), "cannot take the locks by which a stand-by knows this pipeline");
+            Ok(())
+        }
+        result => result.map(drop),
+    }
+}

@@ -1,0 +1,147 @@
+//! Predicts what a start would decide about the slot and the checkpoint.
+
+use super::super::client::ReplicationClient;
+use super::super::control::SlotFacts;
+use super::super::error::PostgresError;
+use super::super::ownership::SlotClaimant;
+use super::super::publication::age::too_young;
+use super::super::publication::catalog::PublicationFacts;
+use super::super::recognition::Recognition;
+use super::super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
+use super::super::trial;
+use crate::config::Start;
+use crate::model::error_text::error_chain;
+use crate::model::finding::Finding;
+use crate::model::position::{LogPosition, Position, PostgresPosition};
+use crate::sources::{Beginning, OperatorWord, Recovery};
+
+/// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
+///
+/// # Errors
+/// The error with which a start would halt.
+pub(super) async fn look(
+    claimant: SlotClaimant<'_>,
+    (mut client, connect): (
+        ReplicationClient,
+        impl Future<Output = Result<ReplicationClient, PostgresError>>,
+    ),
+    slot: Option<&SlotFacts>,
+    beginning: Option<&Beginning>,
+    findings: &mut Vec<Finding>,
+) -> Result<(), PostgresError> {
+    let SlotClaimant { config, control, .. } = claimant;
+    let from = beginning.and_then(|beginning| beginning.from.as_ref());
+    let database = control.database().await?;
+    let mut wanted = StartSettings {
+        slot: &config.slot,
+        database: &database,
+        create: config.create,
+        start: config.start,
+        word: OperatorWord::Nothing,
+        refused: None,
+        how_to_keep_slots: how_to_keep_slots(control.version()),
+    };
+    let reader = slot.and_then(|slot| slot.active_pid);
+    if let Some(pid) = reader {
+        let error = claimant.busy(pid, from.is_some()).await;
+        match error.recovery() {
+            Recovery::Halt => return Err(error),
+            Recovery::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
+            _ => {}
+        }
+    }
+    if let Some(beginning) = beginning {
+        let admission = claimant.admit(from, beginning.marks.found.clone(), wanted.word).await?;
+        findings.extend(admission.terms.finding());
+        findings.extend(admission.has_run.iter().map(|place| {
+            let text = format!("none, but {place} shows an earlier run: the pipeline continues at its slot's position");
+            Finding::warning("checkpoint", text)
+        }));
+        if let (None, Some(slot)) = (from, slot) {
+            wanted.start = claimant.start_in(slot, &admission, connect).await?;
+            findings.extend((config.start == Start::Latest && wanted.start != Start::Latest).then(|| {
+                let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
+                            published, unless the start has --accept-gap";
+                Finding::warning("start", text)
+            }));
+        }
+    }
+    let publication = PublicationFacts::read(control, &config.publication).await?;
+    if config.start == Start::Latest && publication.is_some_and(|found| !(config.create && found.is_ours)) {
+        findings.extend(claimant.identity.lasting_finding(from.is_some()));
+    }
+    // A running pipeline moves its slot past the checkpoint that was read a moment ago.
+    if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::in_log)) {
+        findings.extend(compare(claimant, &mut client, saved, slot, wanted).await?);
+    }
+    findings.push(state(slot, wanted)?);
+    // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
+    // were too new.
+    if let (None, Some(slot)) = (reader, slot)
+        && let Some(error) = too_young(control, client, config, slot).await?
+    {
+        // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
+        findings.push(match wanted.start {
+            Start::Earliest => Finding::bad("publication", error.to_string()),
+            Start::Latest | Start::Lsn(_) => Finding::warning("publication", error.to_string()),
+        });
+    }
+    Ok(())
+}
+
+/// Compares the checkpoint with the slot and the log. Returns a warning if the log could not be read.
+async fn compare(
+    claimant: SlotClaimant<'_>,
+    client: &mut ReplicationClient,
+    saved: &PostgresPosition,
+    slot: Option<&SlotFacts>,
+    wanted: StartSettings<'_>,
+) -> Result<Option<Finding>, PostgresError> {
+    let saved = PostgresPosition {
+        landmark: claimant.usable_landmark(saved),
+        ..saved.clone()
+    };
+    let confirmed = slot.and_then(|slot| slot.confirmed).unwrap_or_default();
+    let recognition = match plan(Some(&saved), claimant.server, slot, wanted)? {
+        PostgresStartPlan::Resume { position, .. } => Recognition::new(&position, confirmed),
+        PostgresStartPlan::CreateSlot { .. } => None,
+    };
+    let Some(recognition) = recognition else {
+        return Ok(None);
+    };
+    match trial::recognise(client, claimant.config, recognition).await {
+        Ok(()) => Ok(None),
+        Err(error @ PostgresError::OtherLog { .. }) => Err(error),
+        Err(error) => {
+            let reason = error_chain(&error);
+            let text = format!("only the start can compare the log before the checkpoint: {reason}");
+            Ok(Some(Finding::warning("slot", text)))
+        }
+    }
+}
+
+fn state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Result<Finding, PostgresError> {
+    let name = wanted.slot;
+    let Some(slot) = slot else {
+        let text = format!(
+            "`{name}` does not exist; tailpost creates it at the pipeline's first start, but halts if the pipeline has \
+             run before"
+        );
+        let missing = PostgresError::SlotMissing { slot: name.to_owned() };
+        return wanted.create.then(|| Finding::good("slot", text)).ok_or(missing);
+    };
+    check_kind(slot, wanted)?;
+    if let Some(reason) = slot.invalidation() {
+        let slot = name.to_owned();
+        return Err(PostgresError::SlotInvalidated { slot, reason });
+    }
+    if slot.wal_status.as_deref() == Some("unreserved") {
+        let remedy = "start tailpost now, or raise max_slot_wal_keep_size";
+        let text = format!("`{name}` is about to be lost (wal_status unreserved): {remedy}");
+        return Ok(Finding::warning("slot", text));
+    }
+    let confirmed = slot.confirmed.map(|lsn| lsn.to_string()).unwrap_or_default();
+    let used = slot.active_pid.map(|pid| format!(", active for pid {pid}"));
+    let text = format!("`{name}` is at position {confirmed}{}", used.unwrap_or_default());
+    Ok(Finding::good("slot", text))
+}

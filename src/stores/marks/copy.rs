@@ -1,0 +1,99 @@
+//! Keeps a copy of the checkpoint in the state folder, so that a lost or moved checkpoint is not taken for a first start.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::config::Pipeline;
+use crate::model::position::{LogPosition, Position};
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Heading, file};
+
+/// How old the copy may get while the pipeline runs.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Wraps a checkpoint store. The copy is written before the checkpoint, so that a first position outlasts an outage of the
+/// store. A failure to write the copy does not stop the pipeline.
+#[derive(Debug)]
+pub(crate) struct WithCopy<S> {
+    store: S,
+    folder: PathBuf,
+    path: PathBuf,
+    heading: Heading,
+    /// The position that was last written or tried, and when.
+    written: Option<(Position, Instant)>,
+    /// A later position that is not in the copy yet.
+    unwritten: Option<Position>,
+    has_failed: bool,
+}
+
+impl<S> WithCopy<S> {
+    pub(crate) fn new(store: S, pipeline: &Pipeline, state_dir: &Path) -> Self {
+        Self {
+            store,
+            folder: state_dir.to_owned(),
+            path: super::copy_path(state_dir, &pipeline.name),
+            heading: Heading::of(pipeline),
+            written: None,
+            unwritten: None,
+            has_failed: false,
+        }
+    }
+
+    fn is_due(&self, position: &Position) -> bool {
+        self.written.as_ref().is_none_or(|(written, at)| {
+            at.elapsed() >= INTERVAL
+                || written.read_by() != position.read_by()
+                || written.backfill().is_some() != position.backfill().is_some()
+        })
+    }
+
+    async fn write(&mut self, position: Position) {
+        let (folder, path, document) = (self.folder.clone(), self.path.clone(), self.heading.document(&position));
+        let writing = tokio::task::spawn_blocking(move || {
+            std::fs::create_dir_all(&folder)?;
+            file::write(&folder, &path, &document.to_text()?)
+        });
+        let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
+        // PostgreSQL's slot keeps a position too.
+        let is_needed = matches!(position.in_log(), LogPosition::Mysql(_));
+        if let (Err(error), false, true) = (&result, self.has_failed, is_needed) {
+            tracing::warn!(
+                file = %self.path.display(),
+                %error,
+                "cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start: give \
+                 --state-dir a writable folder that lasts"
+            );
+        }
+        self.has_failed = result.is_err();
+        self.written = Some((position, Instant::now()));
+    }
+}
+
+impl<S: CheckpointStore> CheckpointStore for WithCopy<S> {
+    fn is_shared(&self) -> bool {
+        self.store.is_shared()
+    }
+
+    async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
+        self.store.load().await
+    }
+
+    async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
+        self.unwritten = Some(position.clone());
+        if self.is_due(position) {
+            self.flush().await;
+        }
+        self.store.save(position).await
+    }
+
+    async fn flush(&mut self) {
+        if let Some(position) = self.unwritten.take() {
+            self.write(position).await;
+        }
+    }
+
+    fn gap_accepted(&mut self) -> bool {
+        self.store.gap_accepted()
+    }
+}

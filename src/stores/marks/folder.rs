@@ -1,0 +1,48 @@
+//! Finds marks in the state folder.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use super::{Mark, MarkPlace, MarkSearch, Marks};
+use crate::stores::checkpoints::Document;
+
+/// A checkpoint, its copy, and a checkpoint that `position import` has moved to a server.
+const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy", "json.moved"];
+/// A larger file is something else than a checkpoint.
+const MOST_BYTES: u64 = 16 << 20;
+
+pub(super) fn find(search: &MarkSearch, marks: &mut Marks) {
+    let (pipeline, folder) = (&search.pipeline, &search.state_dir);
+    let entries = match fs::read_dir(folder) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => {
+            let line = format!("the state folder `{}`: {error}", folder.display());
+            return marks.unread.push(line);
+        }
+    };
+    for path in entries.flatten().map(|entry| entry.path()) {
+        let file_name = path.file_name().and_then(|name| name.to_str());
+        let Some((name, ending)) = file_name.and_then(|name| name.split_once('.')) else {
+            continue;
+        };
+        let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_neighbour(name);
+        let place = MarkPlace::File(path.clone());
+        match is_checkpoint.then(|| document(&path)).flatten() {
+            Some(document) => marks.found.push(Mark::of_checkpoint(document, place, pipeline)),
+            // A damaged copy still shows a run. The audit log writes `settled` only after an event.
+            None if name == pipeline.name && (is_checkpoint || ending.ends_with(".settled")) => {
+                marks.found.push(Mark::of_run(pipeline, place));
+            }
+            None => {}
+        }
+    }
+}
+
+/// `None` if the file is missing or holds no checkpoint.
+pub(super) fn document(path: &Path) -> Option<Document> {
+    let facts = fs::metadata(path).ok()?;
+    let text = (facts.is_file() && facts.len() <= MOST_BYTES).then(|| fs::read(path))?;
+    Document::read(&text.ok()?).ok()
+}

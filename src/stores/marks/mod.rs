@@ -1,0 +1,162 @@
+//! Traces of earlier runs. A pipeline without a checkpoint is at its first start only if there are none.
+
+mod copy;
+mod folder;
+mod lasting;
+mod servers;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::config::Pipeline;
+use crate::model::position::{FlagUse, Position, ReadBy};
+use crate::stores::checkpoints::{self, CheckpointError, Document, Heading};
+
+pub(crate) use copy::WithCopy;
+
+/// A trace that a pipeline has left.
+#[derive(Debug, Clone)]
+pub(crate) struct Mark {
+    pub(crate) pipeline: String,
+    pub(crate) place: MarkPlace,
+    pub(crate) read_by: Option<Arc<ReadBy>>,
+    /// `None` if the mark only shows that the pipeline has run.
+    pub(crate) checkpoint: Option<MarkedCheckpoint>,
+}
+
+/// A checkpoint that is not where the pipeline file expects it.
+#[derive(Debug, Clone)]
+pub(crate) struct MarkedCheckpoint {
+    pub(crate) source: String,
+    pub(crate) position: Position,
+    /// Whether the pipeline may continue from here by itself. The position can be old, so events may be sent again.
+    pub(crate) can_resume: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum MarkPlace {
+    /// A file in the state folder.
+    File(PathBuf),
+    /// A place on a server, in words.
+    Server(String),
+}
+
+impl fmt::Display for MarkPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "`{}`", path.display()),
+            Self::Server(place) => f.write_str(place),
+        }
+    }
+}
+
+impl Mark {
+    fn of_checkpoint(document: Document, place: MarkPlace, finder: &Pipeline) -> Self {
+        let can_resume = !finder.sink.is_exactly_once() && Heading::of(finder).admit(Some(&document)).is_ok();
+        Self {
+            pipeline: document.pipeline,
+            place,
+            read_by: document.position.read_by().cloned(),
+            checkpoint: Some(MarkedCheckpoint {
+                source: document.source,
+                position: document.position,
+                can_resume,
+            }),
+        }
+    }
+
+    fn of_run(pipeline: &Pipeline, place: MarkPlace) -> Self {
+        Self {
+            pipeline: pipeline.name.clone(),
+            place,
+            read_by: None,
+            checkpoint: None,
+        }
+    }
+
+    pub(crate) fn position(&self) -> Option<&Position> {
+        self.checkpoint.as_ref().map(|checkpoint| &checkpoint.position)
+    }
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(crate) struct Marks {
+    pub(crate) found: Vec<Mark>,
+    /// A line for each place that could not be read.
+    pub(crate) unread: Vec<String>,
+}
+
+/// The places in which a pipeline can have left traces.
+#[derive(Debug)]
+pub(crate) struct MarkSearch {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) state_dir: PathBuf,
+    /// The names of all pipelines that the command was given. None of the others can be this pipeline before a rename.
+    pub(crate) neighbours: Arc<[String]>,
+}
+
+impl MarkSearch {
+    /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
+    /// nothing.
+    pub(crate) async fn find(&self) -> Marks {
+        let mut marks = servers::find(&self.pipeline, &self.state_dir).await;
+        folder::find(self, &mut marks);
+        marks
+    }
+
+    /// Whether this is the name of another pipeline that the command was given.
+    pub(crate) fn is_neighbour(&self, name: &str) -> bool {
+        name != self.pipeline.name && self.neighbours.iter().any(|neighbour| neighbour == name)
+    }
+
+    /// Reads the checkpoint without shutting out the instance that saves it.
+    pub(crate) async fn glance(&self) -> Result<Option<Position>, CheckpointError> {
+        let document = checkpoints::glance(&self.pipeline, &self.state_dir).await?;
+        Ok(document.map(|document| document.position))
+    }
+
+    /// The recovery flags of the last run with this state folder.
+    pub(crate) fn flags_used_here(&self) -> FlagUse {
+        let document = folder::document(&self.copy_path());
+        let read_by = document.as_ref().and_then(|document| document.position.read_by());
+        read_by.map(|read_by| read_by.flags).unwrap_or_default()
+    }
+
+    /// The number of uses of a recovery flag after which a start without a flag has followed here.
+    pub(crate) fn flags_removed(&self) -> u32 {
+        let text = std::fs::read_to_string(self.removal_path()).unwrap_or_default();
+        text.trim().parse().unwrap_or(0)
+    }
+
+    /// Notes a start without a flag, after `count` uses. The checkpoint cannot note it if that start halts.
+    pub(crate) fn note_flags_removed(&self, count: u32) {
+        let written = std::fs::create_dir_all(&self.state_dir)
+            .and_then(|()| std::fs::write(self.removal_path(), format!("{count}\n")));
+        if let Err(error) = written {
+            tracing::debug!(%error, "cannot note in the state folder that this start has no recovery flag");
+        }
+    }
+
+    /// Why the state folder may not outlast this machine or container; `None` if nothing suggests that.
+    pub(crate) fn why_folder_is_fleeting(&self) -> Option<&'static str> {
+        lasting::why_fleeting(&self.state_dir)
+    }
+
+    pub(crate) fn has_copy(&self) -> bool {
+        self.copy_path().exists()
+    }
+
+    fn copy_path(&self) -> PathBuf {
+        copy_path(&self.state_dir, &self.pipeline.name)
+    }
+
+    fn removal_path(&self) -> PathBuf {
+        self.state_dir.join(format!("{}.flags", self.pipeline.name))
+    }
+}
+
+fn copy_path(state_dir: &Path, pipeline: &str) -> PathBuf {
+    state_dir.join(format!("{pipeline}.json.copy"))
+}

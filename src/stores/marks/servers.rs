@@ -1,0 +1,147 @@
+//! Finds marks in the stores that a pipeline file can reach: checkpoints from before a change of the file, and dead letters.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::{Mark, MarkPlace, Marks};
+use crate::config::pipeline::{NatsBucket, StateTable};
+use crate::config::{
+    self, Checkpoint, CheckpointTopic, DeadLetterPlace, Pipeline, QueueTarget, SharedPlace, SinkConfig, SourceConfig,
+};
+use crate::model::error_text::error_chain;
+use crate::stores::checkpoints::{Document, kafka};
+use crate::stores::dead_letters::DeadLetterCensus;
+use crate::stores::shared::SharedState;
+
+/// How long a start waits for a store that it may never have used.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+enum SearchedStore {
+    Topic(Arc<config::Kafka>, String),
+    Shared(Arc<SharedPlace>),
+    /// The table with the default name in the source's database, which the source's user may have no right to read.
+    SourceTable(Arc<SharedPlace>),
+    DeadLetters,
+}
+
+pub(super) async fn find(pipeline: &Pipeline, state_dir: &Path) -> Marks {
+    let stores = stores(pipeline);
+    let searches = stores.iter().map(|store| {
+        let search = Box::pin(store.marks(pipeline, state_dir));
+        timeout(PATIENCE, search)
+    });
+    let mut marks = Marks::default();
+    for (store, result) in stores.iter().zip(join_all(searches).await) {
+        match (
+            result.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}"))),
+            store,
+        ) {
+            (Ok(found), _) => marks.found.extend(found),
+            (Err(_), SearchedStore::SourceTable(_)) => {}
+            (Err(reason), _) => marks
+                .unread
+                .push(format!("{}: {reason}", store.place(pipeline, state_dir))),
+        }
+    }
+    marks
+}
+
+/// Each store that `spec.checkpoint` could name with the file's servers and the default names.
+fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
+    let mut topics = vec![CheckpointTopic::default().name];
+    let (mut stores, mut shared) = (Vec::new(), Vec::new());
+    if let Checkpoint::Kafka(topic) = &pipeline.checkpoint {
+        topics.push(topic.name.clone());
+        topics.dedup();
+    }
+    for kafka in pipeline.sinks().filter_map(SinkConfig::kafka) {
+        let in_cluster = |topic: &String| SearchedStore::Topic(Arc::new(kafka.clone()), topic.clone());
+        stores.extend(topics.iter().map(in_cluster));
+    }
+    for target in pipeline.sinks().filter_map(SinkConfig::queue_target) {
+        shared.extend(match target {
+            QueueTarget::Redis(redis) => Some(SharedPlace::Redis(redis.clone())),
+            QueueTarget::Nats(nats) => Some(SharedPlace::Nats {
+                nats: nats.clone(),
+                bucket: NatsBucket::default(),
+            }),
+            QueueTarget::Rabbitmq(_) | QueueTarget::Aws(_) => None,
+        });
+    }
+    if let Some(dead_letter) = &pipeline.dead_letter {
+        stores.push(SearchedStore::DeadLetters);
+        if let DeadLetterPlace::Shared(place) = &dead_letter.place {
+            shared.push(place.as_ref().clone());
+        }
+    }
+    let is_other = |place: &SharedPlace| !matches!(&pipeline.checkpoint, Checkpoint::Shared(own) if **own == *place);
+    let others = shared.into_iter().filter(is_other);
+    stores.extend(others.map(|place| SearchedStore::Shared(Arc::new(place))));
+    let in_source = table_of_source(&pipeline.source).filter(is_other);
+    stores.extend(in_source.map(|place| SearchedStore::SourceTable(Arc::new(place))));
+    stores
+}
+
+fn table_of_source(source: &SourceConfig) -> Option<SharedPlace> {
+    let table = StateTable::default();
+    match source {
+        SourceConfig::Postgres(source) => Some(SharedPlace::Postgres {
+            dsn: source.dsn.clone(),
+            table,
+        }),
+        SourceConfig::Mysql(source) => source.dsn.database.is_some().then(|| SharedPlace::Mysql {
+            dsn: source.dsn.clone(),
+            table,
+        }),
+    }
+}
+
+impl SearchedStore {
+    fn place(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkPlace {
+        MarkPlace::Server(match self {
+            Self::Topic(_, topic) => format!("Kafka topic `{topic}`"),
+            Self::Shared(place) | Self::SourceTable(place) => place.to_string(),
+            Self::DeadLetters => match pipeline.dead_letter.as_ref().map(|config| &config.place) {
+                Some(DeadLetterPlace::File(file)) => return MarkPlace::File(file.in_folder(state_dir).path),
+                _ => "the store of dead letters".to_owned(),
+            },
+        })
+    }
+
+    async fn marks(&self, pipeline: &Pipeline, state_dir: &Path) -> Result<Vec<Mark>, String> {
+        let place = self.place(pipeline, state_dir);
+        let documents = match self {
+            Self::Topic(cluster, topic) => {
+                let documents = kafka::all_documents(Arc::clone(cluster), topic.clone()).await;
+                documents.map_err(|error| error_chain(&error))?
+            }
+            Self::Shared(store) | Self::SourceTable(store) => {
+                let text = SharedState::new(store, &pipeline.name).read().await;
+                let document = text
+                    .map_err(|error| error.text)?
+                    .map(|text| Document::read(text.as_bytes()));
+                Vec::from_iter(document.transpose().map_err(|error| error.to_string())?)
+            }
+            Self::DeadLetters => {
+                let has_some = has_dead_letters(pipeline, state_dir).await?;
+                return Ok(Vec::from_iter(has_some.then(|| Mark::of_run(pipeline, place))));
+            }
+        };
+        let mark = |document| Mark::of_checkpoint(document, place.clone(), pipeline);
+        Ok(documents.into_iter().map(mark).collect())
+    }
+}
+
+async fn has_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<bool, String> {
+    let Some(mut census) = DeadLetterCensus::new(pipeline, state_dir) else {
+        return Ok(false);
+    };
+    let counted = tokio::task::spawn_blocking(move || census.count()).await;
+    let counts = counted.map_err(|panic| panic.to_string())?;
+    let counts = counts.map_err(|error| error_chain(&error))?;
+    Ok(counts.open + counts.replayed > 0)
+}
