@@ -86,6 +86,7 @@ mod mysql_servers;
 mod mysql_statement;
 mod mysql_xa;
 mod new_tables;
+mod no_silent_gap;
 mod on_update;
 mod ordering;
 mod otlp;

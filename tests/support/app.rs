@@ -190,6 +190,18 @@ impl App {
         self.emit_all(std::slice::from_ref(event)).expect("write an event");
     }
 
+    /// Writes an event with another prefix, or into another table that is like `outbox`.
+    pub fn emit_to(&mut self, outbox: &str, event: &Event) {
+        match self {
+            Self::Postgres(client) => {
+                Emit::emit(client.as_mut(), outbox, &event.message());
+            }
+            Self::Mysql(_) => self
+                .insert_into(outbox, std::slice::from_ref(event))
+                .expect("write an event"),
+        }
+    }
+
     /// Writes events in one statement.
     ///
     /// # Errors
@@ -210,13 +222,17 @@ impl App {
     /// # Errors
     /// If no event was written, or the outcome is unknown.
     pub fn insert_all(&mut self, events: &[Event]) -> Result<(), AppError> {
+        self.insert_into("outbox", events)
+    }
+
+    fn insert_into(&mut self, table: &str, events: &[Event]) -> Result<(), AppError> {
         let literal = match self {
             Self::Postgres(_) => postgres_literal,
             Self::Mysql(_) => mysql_literal,
         };
         let rows: Vec<String> = events.iter().map(|event| event.values(literal)).collect();
         self.try_run(&format!(
-            "INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, topic, payload) VALUES {}",
+            "INSERT INTO {table} (id, aggregate_type, aggregate_id, event_type, topic, payload) VALUES {}",
             rows.join(", ")
         ))
     }

@@ -1,8 +1,13 @@
 //! Runs commands of the binary that exit by themselves.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
 use super::DEADLINE;
+
+/// The binary under test. `TAILPOST_TEST_BINARY` names another one, to see whether a test fails with an older version.
+pub fn program() -> OsString {
+    std::env::var_os("TAILPOST_TEST_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_tailpost").into())
+}
 
 /// The exit code and output of a command.
 #[derive(Debug)]
@@ -35,7 +40,7 @@ fn run<S: AsRef<OsStr>>(
     environment: &[(String, String)],
     arguments: impl IntoIterator<Item = S>,
 ) -> Ended {
-    let output = assert_cmd::Command::new(env!("CARGO_BIN_EXE_tailpost"))
+    let output = assert_cmd::Command::new(program())
         .envs(environment.iter().cloned())
         .args(arguments)
         .write_stdin(stdin)

@@ -18,7 +18,7 @@ use tailpost::model::position::{MysqlPosition, Position, PostgresPosition};
 use tailpost::stores::dead_letters::{DeadLetterRow, DeadLetterStore};
 use tempfile::TempDir;
 
-use super::cli::{Ended, tailpost, tailpost_in};
+use super::cli::{Ended, program, tailpost, tailpost_in};
 use super::http::{self, Answer};
 use super::{DEADLINE, eventually, found, reaches};
 
@@ -177,7 +177,7 @@ impl Relay {
     pub fn start_with(&mut self, arguments: &[&str]) {
         assert!(self.child.is_none(), "it runs already");
         self.run = self.log.lock().unwrap().len();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_tailpost"))
+        let mut child = Command::new(program())
             .arg("run")
             .arg(self.folder.path().join("pipeline.yaml"))
             .arg("--state-dir")
@@ -273,6 +273,38 @@ impl Relay {
             assert!(self.runs(), "it ended before it was ready");
             self.get("/readyz").is_some_and(|answer| answer.code == 200)
         });
+    }
+
+    /// Waits until the pipeline is ready or has halted. Returns the error line of a halt.
+    pub fn wait_ready_or_halted(&mut self) -> Option<String> {
+        self.wait_ready_or_halted_or("a text that no log has")
+    }
+
+    /// Like `wait_ready_or_halted`, but also ends with a log line that has this text, and returns it.
+    pub fn wait_ready_or_halted_or(&mut self, text: &str) -> Option<String> {
+        found(DEADLINE, "/readyz 200, or a halt", || {
+            if !self.runs() {
+                return Some(Some(self.wait_halted(&[])));
+            }
+            let line = self.log().lines().find(|line| line.contains(text)).map(str::to_owned);
+            (line.is_some() || self.get("/readyz").is_some_and(|answer| answer.code == 200)).then_some(line)
+        })
+    }
+
+    /// Ends the current run, if there is one, and allows a halt that it came to by itself.
+    pub fn end_anyhow(&mut self, by_kill: bool) {
+        let Some((child, _)) = &mut self.child else { return };
+        match (child.try_wait().expect("look at tailpost"), by_kill) {
+            (Some(_), _) => {}
+            (None, true) => self.signal(Signal::KILL),
+            (None, false) => self.sigterm(),
+        }
+        self.wait_end(DEADLINE);
+        let log = self.log();
+        let halts = log
+            .lines()
+            .filter(|line| line.contains("pipeline failed and has stopped"));
+        self.expected_errors.extend(halts.map(str::to_owned));
     }
 
     /// Waits until `/readyz` says 503 with this text among its reasons.

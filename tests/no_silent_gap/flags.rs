@@ -1,0 +1,54 @@
+//! A recovery flag that stays on the command line takes effect once.
+
+use super::remedies::drop_slot;
+use super::{IN_KAFKA, assert_arrived, at_latest, deliver, lose_state, run_once_with, write};
+use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
+
+#[test]
+fn accept_gap_that_was_left_in_a_chart_accepts_no_second_gap() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_KAFKA}"));
+    deliver(&bed, &mut relay, 1..=1);
+    for (used, next) in [("--accept-gap", "--accept-gap=2"), ("--accept-gap=2", "--accept-gap=3")] {
+        drop_slot(&bed);
+        run_once_with(&mut relay, used);
+        lose_state(&relay);
+        run_once_with(&mut relay, used);
+        relay.wait_log("--accept-gap is ignored");
+        drop_slot(&bed);
+        for _ in 0..2 {
+            relay.start_with(&[used]);
+            relay.wait_halted(&["is gone", &format!("give {next} ")]);
+            // The next pod has an empty state folder.
+            let _ = std::fs::remove_dir_all(relay.state_dir());
+        }
+    }
+    // After a start without the flag, the plain flag is an operator's answer to that halt.
+    relay.start();
+    relay.wait_halted(&["is gone"]);
+    run_once_with(&mut relay, "--accept-gap");
+    drop_slot(&bed);
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_halted(&["give --accept-gap=4 "]);
+}
+
+over_each!(a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart: mysql, mariadb);
+fn a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart(db: Db) {
+    let bed = Bed::new(db);
+    let Bed::Mysql(mysql) = &bed else { unreachable!() };
+    let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
+    deliver(&bed, &mut relay, 1..=1);
+    run_once_with(&mut relay, "--from-slot");
+    write(&bed, "outbox", 2..=3);
+    run_once_with(&mut relay, "--from-slot");
+    relay.wait_log("--from-slot is ignored");
+    assert_arrived(&bed, 1..=3);
+
+    run_once_with(&mut relay, "--accept-gap");
+    mysql.run("SET SESSION binlog_format = STATEMENT; INSERT INTO outbox (payload) VALUES ('90')");
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_halted(&["as a statement", "give --accept-gap=3 "]);
+    write(&bed, "outbox", 4..=4);
+    run_once_with(&mut relay, "--accept-gap=3");
+    assert_arrived(&bed, 1..=4);
+}

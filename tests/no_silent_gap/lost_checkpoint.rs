@@ -1,0 +1,208 @@
+//! A start without a checkpoint is a first start only if nothing shows an earlier one.
+
+use std::fs;
+
+use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, lose_state, renamed, run_once_with, write};
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{self, Queue};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each, remedy};
+
+const HAS_RUN: &str = "has run before";
+const FIRST_START: &str = "this is a first start";
+
+#[test]
+fn with_start_latest_a_lost_state_folder_still_reads_the_slot() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
+    deliver(&bed, &mut relay, 1..=1);
+    lose_state(&relay);
+    write(&bed, "outbox", 2..=4);
+    relay.checked(
+        0,
+        &["shows an earlier run", "the events that the slot holds are published"],
+    );
+    relay.run_once();
+    relay.wait_log("`start` is `latest`, but its slot holds events");
+
+    lose_state(&relay);
+    write(&bed, "outbox", 90..=91);
+    run_once_with(&mut relay, "--accept-gap");
+    relay.wait_log("a gap was accepted");
+    deliver(&bed, &mut relay, 5..=5);
+    assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
+}
+
+#[test]
+fn a_halt_for_a_lost_slot_holds_although_the_state_folder_is_lost_too() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    super::remedies::drop_slot(&bed);
+    write(&bed, "outbox", 90..=90);
+    lose_state(&relay);
+    assert_halts(
+        &mut relay,
+        &[
+            "is gone and the pipeline has no checkpoint",
+            "the comment on publication",
+        ],
+    );
+    run_once_with(&mut relay, "--accept-gap");
+    deliver(&bed, &mut relay, 2..=2);
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
+
+#[test]
+fn a_checkpoint_that_redis_has_lost_is_continued_from_the_state_folder() {
+    let (bed, redis) = (Bed::new(Db::Mysql), Redis::start("redis", ""));
+    let stream = redis.create(&bed.name);
+    let mut relay = queues::relay(&bed, &redis, &stream, "", "  checkpoint: {type: redis}\n");
+    let Bed::Mysql(mysql) = &bed else { unreachable!() };
+    let text = fs::read_to_string(relay.pipeline_file()).unwrap();
+    relay.rewrite(&text.replace(&mysql.start, "latest"));
+    relay.start_ready();
+    write(&bed, "outbox", 1..=2);
+    relay.wait_published(2);
+    redis.run::<()>(&["FLUSHALL"]);
+    write(&bed, "outbox", 3..=3);
+    relay.wait_halted(&["holds no checkpoint", "restart tailpost"]);
+    write(&bed, "outbox", 4..=6);
+    relay.run_once();
+    relay.wait_log(HAS_RUN);
+    let entries = format!("{:?}", redis.run::<redis::Value>(&["XRANGE", &stream, "-", "+"]));
+    assert!(
+        (3..=6).all(|number| entries.contains(&format!("\"{number}\""))),
+        "{entries}"
+    );
+}
+
+over_each!(a_changed_store_continues_from_the_copy_and_exactly_once_asks_first: mysql, mariadb);
+fn a_changed_store_continues_from_the_copy_and_exactly_once_asks_first(db: Db) {
+    let bed = Bed::new(db);
+    let pipeline = at_latest(&bed, ANY_OUTBOX);
+    let mut relay = bed.relay(&format!("{pipeline}{IN_KAFKA}"));
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "outbox", 2..=2);
+    relay.rewrite(&bed.fill(&pipeline));
+    relay.checked(0, &[HAS_RUN]);
+    relay.run_once();
+    relay.wait_log(HAS_RUN);
+
+    write(&bed, "outbox", 3..=3);
+    fs::remove_file(relay.checkpoint_file()).unwrap();
+    let once = pipeline.replace("'<brokers>'", "'<brokers>', exactly_once: true");
+    relay.rewrite(&bed.fill(&format!("{once}{}", IN_KAFKA.replace("positions", "others"))));
+    let line = assert_halts(&mut relay, &[HAS_RUN, ".json.copy"]);
+    remedy::run_command(&line, "tailpost position import");
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+over_each!(on_a_new_machine_the_other_stores_show_an_earlier_run: mysql, mariadb);
+fn on_a_new_machine_the_other_stores_show_an_earlier_run(db: Db) {
+    let bed = Bed::new(db);
+    let pipeline = at_latest(&bed, ANY_OUTBOX) + IN_KAFKA;
+    deliver(&bed, &mut bed.relay(&pipeline), 1..=1);
+    write(&bed, "outbox", 2..=2);
+    assert_halts(
+        &mut bed.relay(&renamed(&pipeline)),
+        &[&bed.topic("positions"), "position export"],
+    );
+    let mut other_id = bed.relay(&pipeline.replace("id: src1", "id: src2"));
+    other_id.run_once();
+    other_id.wait_log(HAS_RUN);
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
+
+#[test]
+fn a_checkpoint_in_the_table_of_the_dead_letters_shows_an_earlier_run() {
+    let bed = Bed::new(Db::Mysql);
+    let Bed::Mysql(mysql) = &bed else { unreachable!() };
+    let dsn = &mysql.database.mysql.admin_url;
+    let table = format!("{{type: mysql, config: {{dsn: '{dsn}', table: <name>.state}}}}");
+    let pipeline = format!("{}  dead_letter: {table}\n", at_latest(&bed, ANY_OUTBOX));
+    deliver(
+        &bed,
+        &mut bed.relay(&format!("{pipeline}  checkpoint: {table}\n")),
+        1..=1,
+    );
+    write(&bed, "outbox", 2..=2);
+    bed.relay(&pipeline).run_once();
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
+
+#[test]
+fn dead_letters_show_an_earlier_run_that_left_no_position() {
+    let bed = Bed::new(Db::Mysql);
+    let pipeline = at_latest(&bed, ANY_OUTBOX).replace("'<topic>'", "'<name>.${event_type}'");
+    let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));
+    relay.start_ready();
+    bed.app().emit(&Event::of("1"));
+    relay.wait_settled(1);
+    relay.stop();
+    fs::remove_file(relay.checkpoint_file()).unwrap();
+    fs::remove_file(relay.checkpoint_file().with_extension("json.copy")).unwrap();
+    assert_halts(&mut relay, &[HAS_RUN, "dead.sqlite"]);
+    run_once_with(&mut relay, "--accept-gap");
+    relay.wait_log("a gap was accepted");
+}
+
+over_each!(a_renamed_pipeline_halts_and_its_remedy_neither_loses_nor_repeats: mysql, mariadb);
+fn a_renamed_pipeline_halts_and_its_remedy_neither_loses_nor_repeats(db: Db) {
+    let bed = Bed::new(db);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=2);
+    write(&bed, "outbox", 3..=3);
+    relay.rewrite(&bed.fill(&renamed(ANY_OUTBOX)));
+    let line = assert_halts(&mut relay, &[&format!("pipeline `{}` has sent", bed.name)]);
+    remedy::run_command(&line, "tailpost position import");
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+over_each!(a_first_start_in_a_binlog_says_from_which_date_it_sends_or_skips: mysql, mariadb);
+fn a_first_start_in_a_binlog_says_from_which_date_it_sends_or_skips(db: Db) {
+    let bed = Bed::new(db);
+    write(&bed, "outbox", 1..=1);
+    let earliest = ANY_OUTBOX.replace("<source>", "id: src1, dsn: '<dsn>'");
+    bed.relay(&earliest).checked(0, &[FIRST_START, "which begins at 20"]);
+    let mut relay = bed.relay(&(at_latest(&bed, ANY_OUTBOX) + IN_KAFKA));
+    relay.checked(
+        0,
+        &[
+            FIRST_START,
+            "skips the binlog's events before 20",
+            "no halt can be kept",
+        ],
+    );
+    deliver(&bed, &mut relay, 2..=2);
+    assert!(
+        relay
+            .wait_log(FIRST_START)
+            .contains("skips the binlog's events before 20")
+    );
+
+    // A new pod finds the checkpoint.
+    lose_state(&relay);
+    relay.checked(0, &["no halt can be kept"]);
+    deliver(&bed, &mut relay, 3..=3);
+    assert!(!relay.log().contains("WARN"), "{}", relay.log());
+    assert_arrived(&bed, 2..=3);
+}
+
+#[test]
+fn a_store_that_cannot_be_read_only_warns_at_a_first_start() {
+    let bed = Bed::new(Db::Mysql);
+    let redis = Redis::start("redis", "");
+    let stream = redis.create(&bed.name);
+    redis.run::<()>(&["ACL", "SETUSER", "default", "resetkeys", &format!("~{stream}")]);
+    let mut relay = queues::relay(&bed, &redis, &stream, "", "");
+    write(&bed, "outbox", 1..=1);
+    relay.start_with(&["--once"]);
+    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    assert!(
+        relay
+            .wait_log("could show an earlier start cannot be read")
+            .contains("Redis")
+    );
+}

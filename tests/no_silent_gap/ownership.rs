@@ -1,0 +1,204 @@
+//! Two pipelines never share a checkpoint, a slot or a lock unnoticed.
+
+use sha2::{Digest, Sha256};
+
+use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, renamed, run_once_with};
+use super::{selecting, write};
+use crate::support::cli::tailpost;
+use crate::support::mysql::Script;
+use crate::support::relay::Relay;
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, TestBed, eventually, over_each};
+
+/// A relay on `staging` that has the name and the checkpoint topic of `production`.
+fn under_the_same_name(production: &Bed, staging: &Bed, pipeline: &str) -> Relay {
+    let named = pipeline.replace("{name: <name>}", &format!("{{name: {}}}", production.name));
+    staging.relay(&named.replace("<name>.positions", &production.topic("positions")))
+}
+
+fn postgres(bed: &Bed) -> &TestBed {
+    let Bed::Postgres(bed) = bed else {
+        panic!("another database")
+    };
+    bed
+}
+
+over_each!(staging_under_the_name_of_production_halts_and_leaves_production_alone: postgres + mysql, mariadb);
+fn staging_under_the_name_of_production_halts_and_leaves_production_alone(db: Db) {
+    let (production, staging) = (Bed::new(db), Bed::new(db));
+    let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}").replace("'<brokers>'", "'<brokers>', exactly_once: true");
+    let mut first = production.relay(&pipeline);
+    first.start_ready();
+    write(&production, "outbox", 1..=1);
+    first.wait_published(1);
+    let mut second = under_the_same_name(&production, &staging, &pipeline);
+    let names = match db {
+        Db::Postgres => [&production, &staging].map(|bed| format!("of database `{}`", bed.name)),
+        _ => [&production, &staging].map(|bed| format!("`{}.outbox`", bed.name)),
+    };
+    let texts = [&names[0], &names[1], "another `metadata.name`"];
+    assert_halts(&mut second, &texts);
+    write(&production, "outbox", 2..=2);
+    first.wait_published(2);
+    assert_eq!(first.metric("tailpost_restarts_total", &[]), 0.0, "it was not fenced");
+
+    // Neither a stop of production nor the flag makes the checkpoint free.
+    first.stop();
+    write(&production, "outbox", 3..=4);
+    second.start_with(&["--accept-gap"]);
+    second.wait_halted(&texts);
+    second.rewrite(&staging.fill(&pipeline));
+    deliver(&staging, &mut second, 100..=100);
+    first.run_once();
+    assert_eq!(production.values(4), ["1", "2", "3", "4"]);
+}
+
+over_each!(another_pipeline_with_the_same_name_does_not_stand_by_for_the_lock: mysql, mariadb);
+fn another_pipeline_with_the_same_name_does_not_stand_by_for_the_lock(db: Db) {
+    let (production, staging) = (Bed::new(db), Bed::new(db));
+    let mut first = production.relay(ANY_OUTBOX);
+    first.start_ready();
+    let mut second = under_the_same_name(&production, &staging, ANY_OUTBOX);
+    assert_halts(&mut second, &["is also named", "another `metadata.name`"]);
+    assert_eq!(second.count_log("standing by"), 0);
+}
+
+over_each!(the_lock_of_an_older_version_keeps_the_pipeline_out: mysql, mariadb);
+fn the_lock_of_an_older_version_keeps_the_pipeline_out(db: Db) {
+    let bed = Bed::new(db);
+    let Bed::Mysql(mysql) = &bed else { unreachable!() };
+    let digest = Sha256::digest(&bed.name);
+    let digits: String = digest[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut relay = bed.relay(ANY_OUTBOX);
+    // Only a pipeline that has run before may take the holder for itself.
+    for (number, line) in [(1, "waiting for another reader to end"), (2, "standing by")] {
+        let mut older = mysql.admin();
+        older.run(&format!("DO GET_LOCK('tailpost.{digits}', 60)")).unwrap();
+        relay.start();
+        relay.wait_log(line);
+        write(&bed, "outbox", number..=number);
+        drop(older);
+        relay.wait_published(1);
+        relay.stop();
+    }
+}
+
+#[test]
+fn two_files_in_one_folder_cannot_have_one_slot() {
+    let bed = Bed::new(Db::Postgres);
+    let relay = bed.relay("").with_folder();
+    relay.write_file("a", &bed.fill(ANY_OUTBOX));
+    relay.write_file("b", &bed.fill(&renamed(&selecting(&bed, &["invoices"]))));
+    let ended = tailpost(["validate".as_ref(), relay.pipeline_file().as_os_str()]);
+    assert_eq!(ended.code, 2, "{ended:?}");
+    assert!(
+        ended.stderr.contains("its own `slot`") && ended.stderr.contains("a.yaml"),
+        "{ended:?}"
+    );
+}
+
+#[test]
+fn a_copied_file_with_the_same_slot_halts_whether_or_not_the_owner_runs() {
+    let bed = Bed::new(Db::Postgres);
+    let mut owner = bed.relay(ANY_OUTBOX);
+    owner.start_ready();
+    let copied = renamed(&selecting(&bed, &["invoices"]));
+    let other_publication = copied.replace("<source>", "id: src1, dsn: '<dsn>', slot: <slot>, publication: other");
+    let mut copies = [&copied, &other_publication, &selecting(&bed, &["invoices"])].map(|text| bed.relay(text));
+    for copy in &mut copies {
+        assert_halts(copy, &["is being read by", &bed.name, "its own `slot`"]);
+    }
+    owner.stop();
+    write(&bed, "outbox", 1..=3);
+    for copy in &mut copies {
+        let texts = [&format!("belongs to pipeline `{}`", bed.name), "its own `slot`"];
+        assert_halts(copy, &texts);
+        copy.start_with(&["--accept-gap"]);
+        copy.wait_halted(&texts);
+    }
+    owner.run_once();
+    assert_arrived(&bed, 1..=3);
+}
+
+#[test]
+fn with_an_administrators_publication_the_checkpoint_topic_shows_whose_slot_it_is() {
+    let bed = Bed::new(Db::Postgres);
+    let statement = bed.fill("CREATE PUBLICATION <publication>");
+    postgres(&bed).admin().batch_execute(&statement).unwrap();
+    deliver(&bed, &mut bed.relay(&format!("{ANY_OUTBOX}{IN_KAFKA}")), 1..=1);
+    let mut copy = bed.relay(&renamed(&format!("{}{IN_KAFKA}", selecting(&bed, &["invoices"]))));
+    assert_halts(&mut copy, &["belongs to pipeline", &bed.topic("positions")]);
+}
+
+#[test]
+fn a_renamed_pipeline_takes_its_slot_along_with_from_slot() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "outbox", 2..=3);
+    relay.rewrite(&bed.fill(&renamed(ANY_OUTBOX)));
+    assert_halts(&mut relay, &["belongs to pipeline", "--from-slot"]);
+    run_once_with(&mut relay, "--from-slot");
+    deliver(&bed, &mut relay, 4..=4);
+    assert_eq!(bed.values(4), ["1", "2", "3", "4"]);
+}
+
+#[test]
+fn a_changed_slot_halts_with_both_names_and_its_remedy_loses_nothing() {
+    let bed = Bed::new(Db::Postgres);
+    let old = postgres(&bed).slot.clone();
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "outbox", 2..=3);
+    relay.rewrite(&bed.fill(ANY_OUTBOX).replace(&old, &format!("{old}2")));
+    let texts = [
+        &format!("slot `{old}` of"),
+        &format!("names slot `{old}2`"),
+        "without a loss",
+    ];
+    let line = assert_halts(&mut relay, &texts);
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_halted(&texts);
+
+    let copy = crate::support::remedy::between(&line, "run SELECT ", "),").unwrap();
+    postgres(&bed)
+        .admin()
+        .batch_execute(&format!("SELECT {copy})"))
+        .unwrap();
+    run_once_with(&mut relay, "--from-slot");
+    relay.wait_log(&format!("pg_drop_replication_slot('{old}')"));
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_renamed_database_is_the_same_database() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "outbox", 2..=2);
+    let rename = |from: &str, to: &str| {
+        let mut admin = crate::support::postgres::connect(&crate::support::server::Postgres::shared().admin_url);
+        let statement = format!("ALTER DATABASE {from} RENAME TO {to}");
+        eventually(DEADLINE, "the rename", || admin.batch_execute(&statement).is_ok());
+    };
+    let new = format!("{}_new", bed.name);
+    rename(&bed.name, &new);
+    relay.rewrite(
+        &bed.fill(ANY_OUTBOX)
+            .replace(&format!("/{}", bed.name), &format!("/{new}")),
+    );
+    relay.start_with(&["--once"]);
+    let code = relay.wait_exit(DEADLINE);
+    rename(&new, &bed.name);
+    assert_eq!((code, bed.values(2)), (0, vec!["1".to_owned(), "2".to_owned()]));
+}
+
+over_each!(a_second_pipeline_for_the_same_events_and_another_topic_is_a_first_start: postgres + mysql, mariadb);
+fn a_second_pipeline_for_the_same_events_and_another_topic_is_a_first_start(db: Db) {
+    let bed = bed_with_more_outboxes(db);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    let second = bed.fill(&renamed(ANY_OUTBOX).replace("<topic>", "<name>.second"));
+    relay.rewrite(&second.replace("_slot", "_slot2"));
+    relay.checked(0, &[]);
+    relay.run_once();
+}

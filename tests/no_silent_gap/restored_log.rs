@@ -1,0 +1,114 @@
+//! A log that was put back to a copy is not taken for the one that was read.
+
+use super::{IN_KAFKA, assert_arrived, assert_halts, deliver, lose_state, run_once_with, write};
+use crate::support::disk_copy::DiskCopy;
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
+
+fn no_warning(log: &str) -> bool {
+    !log.lines().any(|line| line.split_whitespace().nth(1) == Some("WARN"))
+}
+
+over_each!(a_restored_server_halts_however_long_the_application_has_written_to_it: postgres + mariadb, mysql);
+fn a_restored_server_halts_however_long_the_application_has_written_to_it(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = Bed::on(db, &server);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    let snapshot = DiskCopy::snapshot(&server);
+    deliver(&bed, &mut relay, 2..=30);
+    snapshot.restore(&server);
+    write(&bed, "outbox", 101..=110);
+    assert_halts(&mut relay, &["--accept-gap"]);
+
+    // The log grows past the checkpoint, and the supervisor starts the pipeline again and again.
+    write(&bed, "outbox", 111..=150);
+    bed.app().write_elsewhere(1);
+    for _ in 0..2 {
+        assert_halts(&mut relay, &["is not the one that the position", "--accept-gap"]);
+    }
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, (1..=30).chain(101..=150));
+}
+
+// The new transactions have GTIDs that the checkpoint has too.
+over_each!(accepting_a_restored_binlog_early_publishes_the_events_since_the_restore: mariadb, mysql);
+fn accepting_a_restored_binlog_early_publishes_the_events_since_the_restore(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = Bed::on(db, &server);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    let snapshot = DiskCopy::snapshot(&server);
+    deliver(&bed, &mut relay, 2..=30);
+    snapshot.restore(&server);
+    write(&bed, "outbox", 101..=110);
+    assert_halts(&mut relay, &["transactions that the server does not have"]);
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, (1..=30).chain(101..=110));
+    assert_eq!(bed.reader(&["events"]).all().len(), 40, "nothing is sent again");
+}
+
+#[test]
+fn a_restore_is_noticed_while_the_pipeline_runs_and_after_an_idle_time() {
+    let server = OwnServer::postgres("");
+    let bed = Bed::on(Db::Postgres, &server);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_KAFKA}"));
+    deliver(&bed, &mut relay, 1..=1);
+    let copy = DiskCopy::cold(&server);
+    // The last event is older than the copy, and the checkpoint moves on without events.
+    relay.start_ready();
+    bed.app().write_elsewhere(1);
+    bed.wait_done_to_the_end(&relay);
+    relay.signal(rustix::process::Signal::STOP);
+    copy.restore(&server);
+    write(&bed, "outbox", 2..=5);
+    bed.app().write_elsewhere(2);
+    relay.signal(rustix::process::Signal::CONT);
+    relay.wait_halted(&["which tailpost has not read"]);
+    assert_halts(&mut relay, &["which tailpost has not read"]);
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, 1..=5);
+}
+
+#[test]
+fn a_slot_that_a_crash_has_set_back_is_no_alarm_and_repeats_nothing() {
+    let server = OwnServer::postgres("");
+    let bed = Bed::on(Db::Postgres, &server);
+    let Bed::Postgres(postgres) = &bed else { unreachable!() };
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=3);
+    for (last, statement) in [
+        (4, "SELECT pg_logical_emit_message(true, 'other', '')"),
+        (
+            5,
+            "SELECT pg_logical_emit_message(false, 'other', 'x'); CREATE TABLE flushes ()",
+        ),
+    ] {
+        postgres.run(statement);
+        relay.run_once();
+        server.kill();
+        server.up();
+        assert!(postgres.confirmed() < relay.saved().map(|saved| saved.base));
+        relay.checked(0, &[]);
+        deliver(&bed, &mut relay, last..=last);
+        assert!(no_warning(&relay.log()), "{}", relay.log());
+    }
+    assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
+}
+
+#[test]
+fn a_pipeline_that_began_at_its_slot_follows_the_slot_back() {
+    let server = OwnServer::postgres("");
+    let bed = Bed::on(Db::Postgres, &server);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    let snapshot = DiskCopy::snapshot(&server);
+    deliver(&bed, &mut relay, 2..=20);
+    lose_state(&relay);
+    relay.run_once();
+    snapshot.restore(&server);
+    write(&bed, "outbox", 101..=105);
+    bed.app().write_elsewhere(1);
+    relay.run_once();
+    assert_arrived(&bed, (1..=20).chain(101..=105));
+}

@@ -1,0 +1,107 @@
+//! A pipeline file that selects more than its checkpoint goes on. One that selects less says so until it is confirmed.
+
+use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, run_once_with, selecting, write};
+use crate::support::cli::tailpost;
+use crate::support::relay::Relay;
+use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches, remedy};
+
+const LESS: &str = "selects less than before";
+
+fn has_alert(relay: &Relay) -> bool {
+    tailpost(["alert", "check", "--http", &relay.http()])
+        .stdout
+        .contains("left_out")
+}
+
+over_each!(a_narrower_file_is_told_counted_and_alerted_until_it_is_confirmed: postgres + mysql, mariadb);
+fn a_narrower_file_is_told_counted_and_alerted_until_it_is_confirmed(db: Db) {
+    let bed = bed_with_more_outboxes(db);
+    let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
+    deliver(&bed, &mut relay, 1..=1);
+    relay.rewrite(&bed.fill(&selecting(&bed, &["outbox", "payments"])));
+    write(&bed, "payments", 2..=2);
+    relay.run_once();
+    assert!(!relay.log().contains("WARN"), "{}", relay.log());
+
+    relay.rewrite(&bed.fill(&selecting(&bed, &["outbox"])));
+    relay.checked(0, &[LESS, "payments`"]);
+    for _ in 0..2 {
+        relay.start_ready();
+        assert!(relay.wait_log(LESS).contains("payments`"));
+        assert!(!has_alert(&relay));
+        write(&bed, "invoices", 90..=90);
+        match &bed {
+            Bed::Postgres(_) => write(&bed, "payments", 91..=93),
+            Bed::Mysql(bed) => bed.run("INSERT INTO payments (payload) VALUES ('91'), ('92'), ('93')"),
+        }
+        reaches(3, "events left out", || relay.skipped("left_out"));
+        assert_eq!(relay.metric("tailpost_left_out_events", &[]), 3.0);
+        assert!(has_alert(&relay));
+        relay.stop();
+    }
+
+    run_once_with(&mut relay, "--accept-gap");
+    relay.start_ready();
+    write(&bed, "payments", 94..=94);
+    write(&bed, "outbox", 3..=3);
+    relay.wait_published(1);
+    assert_eq!((relay.count_log(LESS), relay.skipped("left_out")), (0, 0));
+    assert_arrived(&bed, 1..=3);
+}
+
+#[test]
+fn a_stand_by_with_an_older_file_alerts_and_can_be_confirmed_while_it_runs() {
+    let bed = Bed::new(Db::Postgres);
+    let mut newer = bed.relay(&(selecting(&bed, &["outbox", "payments"]) + IN_KAFKA));
+    let mut older = bed.relay(&(selecting(&bed, &["outbox"]) + IN_KAFKA));
+    newer.start_ready();
+    older.start();
+    older.wait_log("standing by");
+    newer.stop();
+    let line = older.wait_log(LESS);
+    bed.app().emit_to("payments", &Event::of("90"));
+    eventually(DEADLINE, "the alert", || has_alert(&older));
+
+    remedy::run_command(&line, "tailpost position set");
+    // The instance notices at its next save that the command has taken the checkpoint.
+    write(&bed, "outbox", 1..=1);
+    eventually(DEADLINE, "the end of the alert", || !has_alert(&older));
+    assert_arrived(&bed, [1]);
+}
+
+over_each!(a_file_with_nothing_in_common_halts_and_its_remedy_keeps_the_position: postgres + mysql, mariadb);
+fn a_file_with_nothing_in_common_halts_and_its_remedy_keeps_the_position(db: Db) {
+    let bed = bed_with_more_outboxes(db);
+    let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "payments", 2..=3);
+    relay.rewrite(&bed.fill(&selecting(&bed, &["payments"])));
+    let line = assert_halts(&mut relay, &["outbox`, but the pipeline file selects", "payments`"]);
+    remedy::run_command(&line, "tailpost position set");
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+over_each!(a_checkpoint_of_an_earlier_version_goes_on_and_gains_its_owner: postgres + mysql, mariadb);
+fn a_checkpoint_of_an_earlier_version_goes_on_and_gains_its_owner(db: Db) {
+    let bed = bed_with_more_outboxes(db);
+    let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
+    deliver(&bed, &mut relay, 1..=1);
+    let mut checkpoint = relay.checkpoint().unwrap();
+    let (_, position) = checkpoint["position"]
+        .as_object_mut()
+        .unwrap()
+        .iter_mut()
+        .next()
+        .unwrap();
+    let position = position.as_object_mut().unwrap();
+    position.remove("landmark");
+    position.remove("read_by").unwrap();
+    std::fs::write(relay.checkpoint_file(), checkpoint.to_string()).unwrap();
+    write(&bed, "outbox", 2..=2);
+    relay.run_once();
+    assert!(!relay.log().contains("WARN"), "{}", relay.log());
+    let selected = &relay.position().unwrap().read_by().unwrap().selected.to_string();
+    assert!(selected.ends_with("outbox`"), "{selected}");
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
