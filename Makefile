@@ -133,14 +133,15 @@ bench-micro: ## time single steps, and compare instruction counts with the basel
 	cargo bench --bench micro $(LOCKED)
 	LOCKED=$(LOCKED) benches/micro/instructions.sh $(KEEP)
 
-# The chaos tests start their own servers. The same seed gives the same faults. RUN is at_least_once, two_instances or
-# exactly_once; by default all three run, one after another.
+# The chaos tests start their own servers. The same seed gives the same faults. RUN is at_least_once, two_instances,
+# exactly_once or people; by default all four run, one after another. SEEDS=200 gives people a number of seeds instead of MINUTES.
 SEED ?= $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
 MINUTES ?= 5
 RUN ?=
 
 chaos: ## inject random faults on real servers, then count the delivered events: SEED=n MINUTES=m
 	TAILPOST_CHAOS_SEED=$(SEED) TAILPOST_CHAOS_MINUTES=$(MINUTES) \
+	$(if $(filter file,$(origin SEEDS)),,TAILPOST_CHAOS_SEEDS=$(SEEDS)) \
 	$(TEST) --test main -- --nocapture --test-threads 1 --include-ignored chaos::$(RUN)
 
 # The benchmark starts fresh servers in a separate folder, with settings for measuring, even if other servers are running.

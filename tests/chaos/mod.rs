@@ -10,6 +10,7 @@
 //! interleaving.
 
 mod history;
+mod people;
 mod schedule;
 mod verdict;
 mod watch;

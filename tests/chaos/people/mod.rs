@@ -1,0 +1,72 @@
+//! Plays the people around a pipeline. While an application writes events, they restart it, lose or restore its state, edit,
+//! copy and rename its file, change its checkpoint store and its brokers, restore the database, and follow the remedy of
+//! each halt.
+//!
+//! There is one rule: each committed event arrives, or lies in a gap that tailpost named beforehand.
+//!
+//! `make test` plays two seeds. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
+
+mod deeds;
+mod ledger;
+mod remedies;
+mod stage;
+
+use std::cell::OnceCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use crate::support::server::OwnServer;
+use crate::support::{Db, over_each};
+use stage::Stage;
+
+/// The number of times that a seed lets people act and then counts the events.
+const ROUNDS: usize = 4;
+
+/// The servers that all seeds of a run use, one seed after another.
+struct Servers {
+    db: Db,
+    database: OwnServer,
+    brokers: String,
+    /// The cluster that people move to; `None` in a short run, which changes the checkpoint's topic instead.
+    second_cluster: Option<OnceCell<OwnServer>>,
+}
+
+over_each!(each_event_arrives_or_lies_in_a_gap_that_was_named: postgres + mariadb, mysql);
+fn each_event_arrives_or_lies_in_a_gap_that_was_named(db: Db) {
+    let first = super::number("TAILPOST_CHAOS_SEED");
+    let shared = std::env::var("TAILPOST_TEST_KAFKA").ok();
+    let own_broker = shared.is_none().then(|| OwnServer::kafka(""));
+    let servers = Servers {
+        db,
+        database: OwnServer::of(db, ""),
+        brokers: shared.or(own_broker.as_ref().map(OwnServer::brokers)).unwrap(),
+        second_cluster: first.map(|_| OnceCell::new()),
+    };
+    let count = super::number("TAILPOST_CHAOS_SEEDS").map(|count| count as usize);
+    let minutes = super::number("TAILPOST_CHAOS_MINUTES").filter(|_| count.is_none());
+    let begun = Instant::now();
+    let seeds = (first.unwrap_or(1)..).take(count.unwrap_or(if minutes.is_some() { usize::MAX } else { 2 }));
+    let seeds = seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed().as_secs() < minutes * 60));
+    let fails = |seed: &u64| catch_unwind(AssertUnwindSafe(|| play(&servers, *seed))).is_err();
+    let failed: Vec<u64> = seeds.filter(fails).collect();
+    assert_eq!(failed, [0; 0], "these seeds failed on {db:?}");
+}
+
+fn play(servers: &Servers, seed: u64) {
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut stage = Stage::new(servers, seed, &mut random);
+    stage.start_for_the_first_time();
+    for _ in 0..ROUNDS {
+        for _ in 0..random.random_range(1..=3) {
+            stage.write(random.random_range(0..4));
+            deeds::act(&mut stage, &mut random);
+        }
+        stage.write(random.random_range(1..4));
+        remedies::bring_up(&mut stage, &mut random);
+        stage.count_events();
+    }
+    println!("{:?}, seed {seed}: {}", servers.db, stage.ledger.summary());
+}
