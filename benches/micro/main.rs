@@ -137,6 +137,8 @@ fn window(criterion: &mut Criterion) {
         base: Lsn(1),
         partial: None,
         last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
     });
     let mut group = criterion.benchmark_group("window");
     group.throughput(Throughput::Elements(EVENTS));
