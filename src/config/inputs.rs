@@ -40,6 +40,12 @@ impl InputFiles {
     }
 }
 
+/// The start of the text's hash. Other machines see it, and it is too short to tell much about a password in the text.
+pub(super) fn short_digest(text: &str) -> u32 {
+    let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(text).into();
+    u32::from_be_bytes([a, b, c, d])
+}
+
 /// Adds nothing for a path that cannot be read. A pipe is not read, because that would consume it.
 fn hash_content(hash: &mut Sha256, path: &Path, levels: u8) {
     let mut content = Vec::new();

@@ -82,6 +82,8 @@ pub struct Loaded {
     pub notes: Vec<Note>,
     /// The files that the pipeline was read from. Only [`load_all`] and [`PipelineFiles`] fill this in.
     pub inputs: InputFiles,
+    /// A short digest of the file's text, before variables are expanded.
+    pub digest: u32,
     name_place: Option<FilePlace>,
 }
 
@@ -368,6 +370,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
                 pipeline,
                 notes,
                 inputs: InputFiles::default(),
+                digest: inputs::short_digest(text),
                 name_place: places.get(&name_number).copied(),
             })
         }
