@@ -22,24 +22,24 @@ spec:
   processors: [{type: outbox, raw_payload: true}]
   restart: {base_delay: 100ms, max_delay: 1s}
 ";
-const TO_KAFKA: &str =
+pub const TO_KAFKA: &str =
     "  sinks: [{type: kafka, config: {id: k, brokers: '<brokers>', topic: <name>.NAME, exactly_once: false}}]\n";
-const IN_KAFKA: &str = "  checkpoint: {type: kafka, config: {topic: <name>.checkpoints}}\n";
+pub const IN_KAFKA: &str = "  checkpoint: {type: kafka, config: {topic: <name>.checkpoints}}\n";
 
 /// A pipeline that reads the bed's outbox. On PostgreSQL it has its own slot.
-fn pipeline(bed: &Bed, name: &str, rest: &[&str]) -> String {
+pub fn pipeline(bed: &Bed, name: &str, rest: &[&str]) -> String {
     let text = bed.fill(&(PIPELINE.to_owned() + &rest.concat()));
     let text = text.replace("_slot", "_slot_NAME").replace("_pub", "_pub_NAME");
     text.replace("NAME", name)
 }
 
-struct Machine {
-    relay: Relay,
+pub struct Machine {
+    pub relay: Relay,
     arguments: [String; 5],
 }
 
 impl Machine {
-    fn new(bed: &Bed, name: &str, files: &[(String, String)]) -> Self {
+    pub fn new(bed: &Bed, name: &str, files: &[(String, String)]) -> Self {
         let relay = bed.relay("").with_folder();
         let arguments = ["--group", &bed.name, "--group-member", name, "--watch"].map(str::to_owned);
         let machine = Self { relay, arguments };
@@ -49,18 +49,18 @@ impl Machine {
         machine
     }
 
-    fn start(&mut self) {
+    pub fn start(&mut self) {
         self.relay.start_with(&self.arguments.each_ref().map(String::as_str));
     }
 
     /// `Null` while the process does not answer.
-    fn status(&self) -> Value {
+    pub fn status(&self) -> Value {
         let answer = self.relay.get("/status");
         answer.map_or(Value::Null, |answer| serde_json::from_str(&answer.body).unwrap())
     }
 
     /// The short names of this machine's pipelines in this state, or in any state.
-    fn pipelines(&self, state: Option<&str>) -> Vec<String> {
+    pub fn pipelines(&self, state: Option<&str>) -> Vec<String> {
         let status = self.status();
         let all = status["pipelines"].as_array().into_iter().flatten();
         let chosen = all.filter(|pipeline| state.is_none_or(|state| pipeline["source"]["state"] == state));
@@ -76,13 +76,13 @@ impl Machine {
         chosen.map(short).collect()
     }
 
-    fn streaming(&self) -> Vec<String> {
+    pub fn streaming(&self) -> Vec<String> {
         self.pipelines(Some("streaming"))
     }
 }
 
 /// Waits until these machines stream `count` pipelines in all, in even shares, and run no others.
-fn wait_spread(machines: &[&Machine], count: usize) {
+pub fn wait_spread(machines: &[&Machine], count: usize) {
     eventually(
         3 * DEADLINE,
         &format!("{count} pipelines on {} machines", machines.len()),

@@ -52,6 +52,7 @@ mod filters;
 mod gaps;
 mod giving_up;
 mod group;
+mod group_files;
 mod http_sink;
 mod java_libraries;
 mod kafka_check;

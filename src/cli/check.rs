@@ -75,8 +75,8 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     }
     if let Some(place) = &place {
         say(format!("group {}\n", place.name.as_str()));
-        let pipelines = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
-        show(kafka::group::preflight(place, &pipelines));
+        let findings = kafka::group::preflight(place, &group::summaries(&loaded));
+        findings.into_iter().for_each(show);
     }
     // Do not wait for threads that are still blocked on a Kafka broker.
     runtime.shutdown_background();

@@ -9,6 +9,7 @@ use clap::Args;
 use crate::clients::kafka::group::{GroupName, GroupPlace};
 use crate::config::{Checkpoint, DeadLetterPlace, Dispatches, Loaded, Pipeline, SinkConfig};
 use crate::model::finding::Finding;
+use crate::model::group::{FileSummaries, FileSummary};
 
 #[derive(Debug, Args)]
 pub(super) struct GroupArguments {
@@ -59,6 +60,17 @@ impl GroupArguments {
         }
         Err(ExitCode::from(super::BAD_CONFIG))
     }
+}
+
+pub(super) fn summaries(files: &[Loaded]) -> FileSummaries {
+    let summary = |file: &Loaded| FileSummary {
+        digest: file.digest,
+        scope: file.pipeline.source.scope(),
+    };
+    files
+        .iter()
+        .map(|file| (file.pipeline.name.clone(), summary(file)))
+        .collect()
 }
 
 /// Why this pipeline must not move to another machine; `None` if it can move.

@@ -166,6 +166,11 @@ fn write_group(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::R
             "Machines in the group; 0 while Kafka does not answer",
             members,
         ),
+        (
+            "group_differing_pipelines",
+            "Pipelines whose files are not the same on all machines of the group",
+            group.differing_files.len() as u64,
+        ),
     ] {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(value).encode(family.encode_family(&[("group", group.name.as_str())])?)?;

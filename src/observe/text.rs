@@ -30,7 +30,7 @@ pub fn render(report: &Report) -> String {
     pipelines.chain(invalid).chain(group).collect::<Vec<_>>().join("\n")
 }
 
-/// Renders a headline, and a line for each machine with its pipelines.
+/// Renders a headline, a line for each machine with its pipelines, and a line for each pipeline whose files differ.
 pub fn render_group(group: &GroupView) -> String {
     let state = match (&group.not_ready_because, group.rebalancing) {
         (Some(reason), _) => format!("not ready: {reason}"),
@@ -49,6 +49,7 @@ pub fn render_group(group: &GroupView) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {machine:WIDTH$}  {pipelines}");
     }
+    text.extend(group.differing_files.iter().map(|files| format!("  {files}\n")));
     text
 }
 

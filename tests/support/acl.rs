@@ -22,6 +22,12 @@ pub fn allow_read_and_write(brokers: &str, topic: &str, principal: &str) {
     }
 }
 
+/// Lets a principal see a topic, but neither read nor write it.
+pub fn allow_describe(brokers: &str, topic: &str, principal: &str) {
+    const DESCRIBE: u8 = 8;
+    allow_operation(brokers, topic, principal, DESCRIBE);
+}
+
 /// Sends a `CreateAcls` request, version 1.
 fn allow_operation(brokers: &str, topic: &str, principal: &str, operation: u8) {
     const CREATE_ACLS: i16 = 30;

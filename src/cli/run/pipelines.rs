@@ -232,8 +232,7 @@ impl RunningPipelines {
 
     fn set_files(&mut self, files: Vec<Loaded>) {
         if let Some(group) = &self.group {
-            let names = files.iter().map(|file| file.pipeline.name.clone());
-            group.offered.send_replace(names.collect());
+            group.offered.send_replace(group::summaries(&files));
         }
         self.options.neighbours = files.iter().map(|file| file.pipeline.name.clone()).collect();
         self.files = files;
@@ -241,9 +240,7 @@ impl RunningPipelines {
 
     /// Whether this process must run the pipeline with this name.
     fn is_own(&self, name: &str) -> bool {
-        self.group
-            .as_ref()
-            .is_none_or(|group| group.share.borrow().contains(name))
+        self.group.as_ref().is_none_or(|group| group.is_own(name))
     }
 
     fn stop_moved(&self) {

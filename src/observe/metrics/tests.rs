@@ -73,7 +73,8 @@ fn the_sum_holds_in_every_rendering() {
 fn what_is_rendered_is_what_the_table_says() {
     let rendered = rendered();
     // The table has only the metrics of a pipeline.
-    let mut named = BTreeSet::from(["tailpost_group_ready", "tailpost_group_members"].map(str::to_owned));
+    let of_group = ["ready", "members", "differing_pipelines"];
+    let mut named = BTreeSet::from(of_group.map(|name| format!("tailpost_group_{name}")));
     for metric in METRICS {
         let name = metric.full_name(&MetricPrefix::default());
         let suffixes: &[&str] = match metric.kind() {

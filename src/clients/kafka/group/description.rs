@@ -3,20 +3,42 @@
 //! This uses the older call, which asks every broker. librdkafka's `DescribeConsumerGroups` asks only the coordinator,
 //! but aborts the process after it has timed out in an outage (version 2.12.1).
 
+use std::collections::BTreeMap;
+
 use bytes::Buf;
 use rdkafka::groups::GroupMemberInfo;
 
+use super::announcement::MachineId;
 use super::{GroupName, GroupPlace};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::connection::no_answer;
 use crate::clients::kafka::metadata::REQUEST;
-use crate::model::group::GroupMember;
+use crate::model::group::{GroupMember, PipelineNames};
 
 #[derive(Debug, Default)]
 pub(super) struct GroupDescription {
     /// Sorted by name.
-    pub(super) members: Vec<GroupMember>,
+    pub(super) members: Vec<DescribedMember>,
     pub(super) is_rebalancing: bool,
+}
+
+/// During a rebalance, Kafka tells only the member's name and host.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct DescribedMember {
+    /// With the pipelines that Kafka has assigned to the member.
+    pub(super) shown: GroupMember,
+    /// `None` for a version of tailpost that announces nothing.
+    pub(super) id: Option<MachineId>,
+    /// The pipelines whose files the member has.
+    pub(super) files: PipelineNames,
+}
+
+/// The names of the members that have an id and a file of this pipeline.
+pub(super) fn names_with_file<'a>(members: &'a [DescribedMember], pipeline: &str) -> BTreeMap<MachineId, &'a str> {
+    let with_file = members.iter().filter(|member| member.files.contains(pipeline));
+    with_file
+        .filter_map(|member| Some((member.id?, member.shown.name.as_str())))
+        .collect()
 }
 
 /// The description is empty if no machine has joined yet, or if the user may not see the group. This call blocks.
@@ -34,7 +56,7 @@ pub(super) fn describe(admin: &Admin, place: &GroupPlace) -> Result<GroupDescrip
     let Some(group) = list.groups().first() else {
         return Ok(GroupDescription::default());
     };
-    let mut members: Vec<GroupMember> = group
+    let mut members: Vec<DescribedMember> = group
         .members()
         .iter()
         .map(|member| member_of(member, &place.name))
@@ -46,16 +68,23 @@ pub(super) fn describe(admin: &Admin, place: &GroupPlace) -> Result<GroupDescrip
     })
 }
 
-fn member_of(member: &GroupMemberInfo, group: &GroupName) -> GroupMember {
-    let topics = member.assignment().and_then(assigned_topics).unwrap_or_default();
-    GroupMember {
-        name: member.client_id().to_owned(),
-        // Kafka writes an address with a slash in front.
-        host: member.client_host().trim_start_matches('/').to_owned(),
-        pipelines: topics
+fn member_of(member: &GroupMemberInfo, group: &GroupName) -> DescribedMember {
+    let pipelines = |topics: Vec<&str>| {
+        topics
             .into_iter()
             .filter_map(|topic| group.pipeline_of(topic))
-            .collect(),
+            .collect()
+    };
+    let (subscribed, rack) = member.metadata().and_then(subscription).unwrap_or_default();
+    DescribedMember {
+        shown: GroupMember {
+            name: member.client_id().to_owned(),
+            // Kafka writes an address with a slash in front.
+            host: member.client_host().trim_start_matches('/').to_owned(),
+            pipelines: pipelines(member.assignment().and_then(assigned_topics).unwrap_or_default()),
+        },
+        id: rack.and_then(MachineId::of_rack),
+        files: pipelines(subscribed),
     }
 }
 
@@ -63,10 +92,32 @@ fn member_of(member: &GroupMemberInfo, group: &GroupName) -> GroupMember {
 /// the bytes are something else. They are empty during a rebalance.
 fn assigned_topics(mut bytes: &[u8]) -> Option<Vec<&str>> {
     bytes.try_get_i16().ok()?;
+    take_topics_with_partitions(&mut bytes)
+}
+
+/// Reads the topics and the rack in a consumer's subscription. Returns `None` if the bytes are something else.
+fn subscription(mut bytes: &[u8]) -> Option<(Vec<&str>, Option<&str>)> {
+    const FIRST_WITH_RACK: i16 = 3;
+    let version = bytes.try_get_i16().ok()?;
+    let topics = (0..bytes.try_get_u32().ok()?).map(|_| take_text(&mut bytes));
+    let topics = topics.collect::<Option<_>>()?;
+    Some((topics, (version >= FIRST_WITH_RACK).then(|| rack(bytes)).flatten()))
+}
+
+/// Reads the rest of a subscription: the assignor's data, the owned partitions, the generation, and the rack.
+fn rack(mut bytes: &[u8]) -> Option<&str> {
+    // The length -1 stands for no data.
+    let length = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
+    bytes.split_off(..length)?;
+    take_topics_with_partitions(&mut bytes)?;
+    bytes.try_get_i32().ok()?;
+    take_text(&mut bytes)
+}
+
+fn take_topics_with_partitions<'a>(bytes: &mut &'a [u8]) -> Option<Vec<&'a str>> {
     let mut topics = Vec::new();
     for _ in 0..bytes.try_get_u32().ok()? {
-        let length = bytes.try_get_u16().ok()?;
-        let topic = str::from_utf8(bytes.split_off(..usize::from(length))?).ok()?;
+        let topic = take_text(bytes)?;
         let partitions = usize::try_from(bytes.try_get_u32().ok()?).ok()?;
         bytes.split_off(..partitions.checked_mul(size_of::<i32>())?)?;
         topics.extend((partitions > 0).then_some(topic));
@@ -74,8 +125,16 @@ fn assigned_topics(mut bytes: &[u8]) -> Option<Vec<&str>> {
     Some(topics)
 }
 
+fn take_text<'a>(bytes: &mut &'a [u8]) -> Option<&'a str> {
+    let length = usize::try_from(bytes.try_get_i16().ok()?).ok()?;
+    str::from_utf8(bytes.split_off(..length)?).ok()
+}
+
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -86,5 +145,40 @@ mod tests {
             assert_eq!(assigned_topics(&bytes[..end]), None, "{end}");
         }
         assert_eq!(assigned_topics(b"\0\0\xff\xff\xff\xff\0\0\xff\xff\xff\xff"), None);
+    }
+
+    fn text(text: Option<&str>) -> Vec<u8> {
+        let length = text.map_or(-1, |text| i16::try_from(text.len()).unwrap());
+        [&length.to_be_bytes(), text.unwrap_or("").as_bytes()].concat()
+    }
+
+    fn count(count: usize) -> Vec<u8> {
+        u32::try_from(count).unwrap().to_be_bytes().to_vec()
+    }
+
+    proptest! {
+        #[test]
+        fn a_subscription_gives_its_topics_and_a_part_of_it_gives_no_rack(
+            topics in vec(".{0,9}", 0..4),
+            data in proptest::option::of(vec(any::<u8>(), 0..9)),
+            rack in proptest::option::of(".{0,9}"),
+        ) {
+            let mut parts = vec![vec![0, 3], count(topics.len())];
+            parts.extend(topics.iter().map(|topic| text(Some(topic))));
+            parts.push(data.map_or(vec![0xff; 4], |data| [count(data.len()), data].concat()));
+            parts.extend([count(1), text(Some("owned")), count(1), count(0), count(7), text(rack.as_deref())]);
+            let bytes = parts.concat();
+            let topics = topics.iter().map(String::as_str).collect();
+            prop_assert_eq!(subscription(&bytes), Some((topics, rack.as_deref())));
+            for end in 0..bytes.len() {
+                prop_assert_eq!(subscription(&bytes[..end]).and_then(|(_, rack)| rack), None);
+            }
+        }
+
+        #[test]
+        fn no_bytes_give_more_topics_than_they_can_hold(bytes in vec(prop_oneof![Just(0), 0..4_u8, any::<u8>()], 0..48)) {
+            let topics = [subscription(&bytes).map(|(topics, _)| topics), assigned_topics(&bytes)];
+            prop_assert!(topics.iter().flatten().all(|topics| 2 * topics.len() <= bytes.len()));
+        }
     }
 }

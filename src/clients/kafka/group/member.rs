@@ -1,6 +1,6 @@
 //! This machine's membership in the group: a consumer that is assigned control topics and never reads them.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::client::ClientContext;
@@ -16,8 +16,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::announcement::MachineId;
+use super::exchange::{ExchangeLink, FileExchange, MemberConsumer};
 use super::monitor::{GroupMonitor, MemberState};
-use super::share::MachineShare;
+use super::share::{MachineShare, Proposals};
 use super::{GroupLink, GroupName, GroupPlace};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
@@ -46,6 +48,7 @@ const LEAVING: Duration = Duration::from_secs(2);
 pub(crate) struct GroupMembership {
     consumer: JoinHandle<()>,
     _monitor: AbortOnDropHandle<()>,
+    _exchange: AbortOnDropHandle<()>,
 }
 
 impl GroupMembership {
@@ -82,9 +85,11 @@ impl GroupMembership {
             running,
         };
         let rejected = |error| client_reason(&error, &place.kafka);
+        let machine = MachineId::random();
         let mut settings = client_config(&place.kafka);
         settings
             .set("client.id", member)
+            .set("client.rack", machine.rack())
             .set("group.id", place.name.id())
             .set("group.protocol", "classic")
             .set("partition.assignment.strategy", "cooperative-sticky")
@@ -93,20 +98,35 @@ impl GroupMembership {
             .set("topic.metadata.refresh.interval.ms", REFRESH_MS)
             .set("allow.auto.create.topics", "false")
             .set("enable.auto.commit", "false");
-        let consumer = TokenClient::new(settings.create_with_context(context).map_err(rejected)?, &place.kafka);
-        let admin = Admin::new(&place.kafka).map_err(rejected)?;
+        let consumer = settings.create_with_context(context).map_err(rejected)?;
+        let consumer: Arc<MemberConsumer> = Arc::new(TokenClient::new(consumer, &place.kafka));
+        let admin = Arc::new(Admin::new(&place.kafka).map_err(rejected)?);
         let wanted = subscribed.subscribe();
+        let exchange_link = ExchangeLink {
+            consumer: Arc::downgrade(&consumer),
+            context: Arc::clone(consumer.context()),
+            offered: link.offered.subscribe(),
+            state: state.subscribe(),
+            compared: watch::Sender::default(),
+        };
+        let compared = exchange_link.compared.subscribe();
+        let exchange = FileExchange::new(place.clone(), machine, Arc::clone(&admin), exchange_link);
         let monitor = GroupMonitor::new(
             place,
             admin,
             link.offered.subscribe(),
             subscribed,
             state.subscribe(),
+            compared,
             view,
         );
         let membership = Self {
-            consumer: spawn_blocking(move || take_part(&consumer, wanted, &stop)),
+            consumer: spawn_blocking(move || {
+                take_part(&consumer, wanted, &stop);
+                leave(consumer);
+            }),
             _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())),
+            _exchange: AbortOnDropHandle::new(tokio::spawn(exchange.run())),
         };
         Ok((membership, link))
     }
@@ -117,7 +137,7 @@ impl GroupMembership {
     }
 }
 
-/// Polls the consumer until `stop`. Dropping the consumer afterwards revokes its pipelines and leaves the group.
+/// Polls the consumer until `stop`.
 fn take_part(
     consumer: &BaseConsumer<MemberContext>,
     mut wanted: watch::Receiver<PipelineNames>,
@@ -144,15 +164,28 @@ fn take_part(
             context.asking.count_failure(consumer.client());
             outside_since = Instant::now();
         }
-        context.tell();
+        // The share also changes with time.
+        context.change_share(|_| {});
     }
 }
 
-struct MemberContext {
+/// Drops the consumer, which revokes its pipelines and leaves the group.
+fn leave(mut consumer: Arc<MemberConsumer>) {
+    // Kafka revokes only the pipelines that it has assigned.
+    let substituted = consumer.context().share().substituted();
+    consumer.context().wait_until_ended(&substituted);
+    // The exchange holds the consumer during each of its requests.
+    while let Err(shared) = Arc::try_unwrap(consumer) {
+        let _ = shared.poll(POLL / 10);
+        consumer = shared;
+    }
+}
+
+pub(super) struct MemberContext {
     group: GroupName,
     asking: Asking,
     share: Mutex<MachineShare>,
-    told: watch::Sender<PipelineNames>,
+    told: watch::Sender<Proposals>,
     running: watch::Receiver<PipelineNames>,
     state: watch::Sender<MemberState>,
     runtime: Handle,
@@ -163,11 +196,14 @@ impl MemberContext {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Passes a changed share on to the pipelines.
-    fn tell(&self) {
-        let pipelines = self.share().pipelines(Instant::now());
-        if *self.told.borrow() != pipelines {
-            self.told.send_replace(pipelines);
+    /// Changes the share, and passes it on to the pipelines.
+    pub(super) fn change_share(&self, change: impl FnOnce(&mut MachineShare)) {
+        // Two threads call this. The lock is held to the end, so that an older share cannot overtake a newer one.
+        let mut share = self.share();
+        change(&mut share);
+        let proposals = share.proposals(Instant::now());
+        if *self.told.borrow() != proposals {
+            self.told.send_replace(proposals);
         }
     }
 
@@ -239,8 +275,7 @@ impl ConsumerContext for MemberContext {
             self.state.send_modify(|state| state.is_member = false);
             consumer.incremental_unassign(&nothing)
         } else {
-            self.share().revoke(&pipelines);
-            self.tell();
+            self.change_share(|share| share.revoke(&pipelines));
             self.wait_until_ended(&pipelines);
             consumer.incremental_unassign(&nothing)
         };

@@ -3,12 +3,22 @@
 //! Each pipeline has an empty control topic with one partition, and a machine subscribes to the topics of its pipeline
 //! files. So Kafka spreads the pipelines evenly, and never gives a pipeline to a machine that lacks its file.
 //!
+//! The machines also announce a summary of each file to each other. If Kafka assigns a pipeline to a machine whose file
+//! selects less than another machine's file, the assignee does not run it. All machines derive the same substitute from
+//! the announcements. The subscriptions do not change, so the assignee takes over as soon as no wider file is left.
+//!
 //! The group only proposes who runs a pipeline. The source's lock and the checkpoint's fence decide, so a wrong proposal
 //! costs a wait and never a second writer.
 
+mod announcement;
+mod comparison;
 mod description;
+mod exchange;
+mod files;
 mod member;
 mod monitor;
+mod offsets;
+mod preflight;
 mod share;
 mod topics;
 
@@ -17,11 +27,12 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use self::share::Proposals;
 use crate::config;
-use crate::model::group::{GroupView, PipelineNames};
+use crate::model::group::{FileSummaries, GroupView, PipelineNames};
 
 pub(crate) use member::GroupMembership;
-pub(crate) use topics::preflight;
+pub(crate) use preflight::preflight;
 
 /// The name of a group, as the user gives it. It has no dot, so that it ends unambiguously in a topic's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,13 +80,25 @@ pub(crate) struct GroupPlace {
 /// The channels between the membership and the pipelines of this process.
 #[derive(Debug)]
 pub(crate) struct GroupLink {
-    /// The pipelines whose files this machine has.
-    pub(crate) offered: watch::Sender<PipelineNames>,
-    /// The pipelines that this machine must run.
-    pub(crate) share: watch::Receiver<PipelineNames>,
+    /// The files that this machine has.
+    pub(crate) offered: watch::Sender<FileSummaries>,
+    /// Changes when the group changes an answer of [`Self::is_own`].
+    pub(crate) share: watch::Receiver<Proposals>,
     /// The pipelines that have started and not ended yet.
     pub(crate) running: watch::Sender<PipelineNames>,
     pub(crate) view: watch::Receiver<GroupView>,
+}
+
+impl GroupLink {
+    /// Whether this machine must run the pipeline. The answer is for the file that is offered now, so a file that has
+    /// become narrower does not run while the group has yet to hear of it.
+    pub(crate) fn is_own(&self, pipeline: &str) -> bool {
+        let (share, offered) = (self.share.borrow(), self.offered.borrow());
+        let (Some(rivals), Some(own)) = (share.get(pipeline), offered.get(pipeline)) else {
+            return false;
+        };
+        !rivals.iter().any(|rival| comparison::selects_more(rival, &own.scope))
+    }
 }
 
 #[cfg(test)]

@@ -8,11 +8,12 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::description::{GroupDescription, describe};
+use super::description::{DescribedMember, GroupDescription, describe};
+use super::exchange::Compared;
 use super::{GroupPlace, topics};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::creation::Creation;
-use crate::model::group::{GroupView, PipelineNames};
+use crate::model::group::{FileSummaries, GroupMember, GroupView, PipelineNames};
 
 pub(super) const JOINING: &str = "this machine has not joined the group yet";
 /// How often Kafka is asked while the group works. Each rebalance also causes a request.
@@ -33,10 +34,11 @@ pub(super) struct MemberState {
 pub(super) struct GroupMonitor {
     place: GroupPlace,
     admin: Arc<Admin>,
-    offered: watch::Receiver<PipelineNames>,
+    offered: watch::Receiver<FileSummaries>,
     /// The pipelines to whose topics the consumer subscribes.
     subscribed: watch::Sender<PipelineNames>,
     state: watch::Receiver<MemberState>,
+    compared: watch::Receiver<Compared>,
     view: watch::Sender<GroupView>,
     /// The offered pipelines that no machine has, each with the time since when.
     unassigned: BTreeMap<String, Instant>,
@@ -45,18 +47,20 @@ pub(super) struct GroupMonitor {
 impl GroupMonitor {
     pub(super) fn new(
         place: GroupPlace,
-        admin: Admin,
-        offered: watch::Receiver<PipelineNames>,
+        admin: Arc<Admin>,
+        offered: watch::Receiver<FileSummaries>,
         subscribed: watch::Sender<PipelineNames>,
         state: watch::Receiver<MemberState>,
+        compared: watch::Receiver<Compared>,
         view: watch::Sender<GroupView>,
     ) -> Self {
         Self {
             place,
-            admin: Arc::new(admin),
+            admin,
             offered,
             subscribed,
             state,
+            compared,
             view,
             unassigned: BTreeMap::new(),
         }
@@ -64,7 +68,7 @@ impl GroupMonitor {
 
     pub(super) async fn run(mut self) {
         loop {
-            let offered = self.offered.borrow_and_update().clone();
+            let offered = self.offered.borrow_and_update().keys().cloned().collect();
             self.state.mark_unchanged();
             let missing_topic = self.provide_topics(&offered).await;
             let described = self.with_admin(describe).await;
@@ -74,6 +78,7 @@ impl GroupMonitor {
                 () = sleep(if is_calm { CALM } else { BUSY }) => {}
                 Ok(()) = self.offered.changed() => {}
                 Ok(()) = self.state.changed() => {}
+                Ok(()) = self.compared.changed() => {}
             }
         }
     }
@@ -113,7 +118,9 @@ impl GroupMonitor {
             Ok(description) => (description, None),
             Err(reason) => (GroupDescription::default(), Some(reason)),
         };
-        let has_machine = |name: &String| description.members.iter().any(|member| member.pipelines.contains(name));
+        let compared = self.compared.borrow_and_update().clone();
+        let members = with_substitutes(&description, &compared);
+        let has_machine = |name: &String| members.iter().any(|member| member.pipelines.contains(name));
         let since = |name: &String| {
             (
                 name.clone(),
@@ -142,13 +149,30 @@ impl GroupMonitor {
                 tracing::warn!(error, "the group cannot spread the pipelines")
             }
             (None, Some(_)) if !is_joining => {
-                tracing::info!(members = description.members.len(), "this machine is in the group")
+                tracing::info!(members = members.len(), "this machine is in the group")
             }
             _ => {}
         }
         self.view.send_modify(|view| {
-            (view.members, view.rebalancing) = (description.members, description.is_rebalancing);
+            (view.members, view.rebalancing) = (members, description.is_rebalancing);
+            view.differing_files = compared.differences;
             view.not_ready_because = problem.or_else(|| is_joining.then(|| JOINING.to_owned()));
         });
     }
+}
+
+/// The members, each with the pipelines that it runs.
+fn with_substitutes(description: &GroupDescription, compared: &Compared) -> Vec<GroupMember> {
+    let shown = |member: &DescribedMember| {
+        let mut shown = member.shown.clone();
+        for (pipeline, substitute) in &compared.substitutes {
+            if member.id == Some(*substitute) {
+                shown.pipelines.insert(pipeline.clone());
+            } else if description.members.iter().any(|other| other.id == Some(*substitute)) {
+                shown.pipelines.remove(pipeline);
+            }
+        }
+        shown
+    };
+    description.members.iter().map(shown).collect()
 }

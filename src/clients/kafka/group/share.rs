@@ -1,12 +1,29 @@
-//! Decides from Kafka's assignments which pipelines this machine runs. No I/O.
+//! Decides from Kafka's assignments and the comparison of the files which pipelines this machine runs. No I/O.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::model::group::PipelineNames;
+use crate::model::scope::Scope;
 
 /// How long a machine that has joined again keeps the pipelines that it had before. Kafka assigns in several rounds, and
 /// a later round often gives these pipelines back.
 const SETTLING: Duration = Duration::from_secs(5);
+/// How long a newly assigned pipeline waits for the comparison of the files, which normally takes milliseconds. After
+/// this time, the last comparison counts.
+const LONGEST_COMPARISON: Duration = Duration::from_secs(5);
+
+/// The pipelines that the group proposes for this machine, each with its [`Standing::rivals`].
+pub(crate) type Proposals = BTreeMap<String, Vec<Scope>>;
+
+/// How this machine's file of a pipeline stands among the other machines' files.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// The scopes of the other machines' files. This machine gives way if any of them selects more than its own file.
+    pub(super) rivals: Vec<Scope>,
+    /// Whether this machine runs the pipeline for an assignee that gives way.
+    pub(super) is_substitute: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct MachineShare {
@@ -16,10 +33,15 @@ pub(super) struct MachineShare {
     kept: PipelineNames,
     /// `None` until the machine has joined again.
     kept_until: Option<Instant>,
+    /// The pipelines whose files were not compared since their assignment, each with the time of that assignment.
+    waiting: BTreeMap<String, Instant>,
+    standings: BTreeMap<String, Standing>,
 }
 
 impl MachineShare {
     pub(super) fn assign(&mut self, pipelines: PipelineNames, now: Instant) {
+        let new = pipelines.difference(&self.kept);
+        self.waiting.extend(new.map(|name| (name.clone(), now)));
         self.kept.retain(|name| !pipelines.contains(name));
         self.assigned.extend(pipelines);
         self.kept_until = Some(now + SETTLING);
@@ -37,7 +59,42 @@ impl MachineShare {
         self.kept_until = None;
     }
 
-    pub(super) fn pipelines(&mut self, now: Instant) -> PipelineNames {
+    /// Takes a comparison among the members that the group had at `asked_at`. A pipeline whose standing is `None` keeps
+    /// its last standing.
+    pub(super) fn compare(&mut self, standings: BTreeMap<String, Option<Standing>>, asked_at: Instant) {
+        self.standings.retain(|name, _| standings.contains_key(name));
+        for (name, standing) in standings {
+            let Some(standing) = standing else { continue };
+            if self.waiting.get(&name).is_some_and(|since| *since <= asked_at) {
+                self.waiting.remove(&name);
+            }
+            self.standings.insert(name, standing);
+        }
+    }
+
+    /// No comparison is possible for the pipelines that were assigned until `asked_at`.
+    pub(super) fn stop_waiting(&mut self, asked_at: Instant) {
+        self.waiting.retain(|_, since| *since > asked_at);
+    }
+
+    /// The pipelines that this machine runs as a substitute.
+    pub(super) fn substituted(&self) -> PipelineNames {
+        let substituted = self.standings.iter().filter(|(_, standing)| standing.is_substitute);
+        substituted.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(super) fn proposals(&mut self, now: Instant) -> Proposals {
+        self.waiting.retain(|_, since| now < *since + LONGEST_COMPARISON);
+        let assigned = self.pipelines(now).into_iter();
+        let compared = assigned.filter(|name| !self.waiting.contains_key(name));
+        let with_rivals = |name: String| {
+            let rivals = self.standings.get(&name).map(|standing| standing.rivals.clone());
+            (name, rivals.unwrap_or_default())
+        };
+        compared.chain(self.substituted()).map(with_rivals).collect()
+    }
+
+    fn pipelines(&mut self, now: Instant) -> PipelineNames {
         if self.kept_until.is_some_and(|until| until <= now) {
             self.kept.clear();
         }
@@ -66,5 +123,38 @@ mod tests {
         share.revoke(&names("b"));
         assert_eq!(share.pipelines(back + SETTLING), names("ace"));
         assert_eq!(share.pipelines(back + 2 * SETTLING), names("ae"));
+    }
+
+    fn proposed(share: &mut MachineShare, now: Instant) -> String {
+        share.proposals(now).into_keys().collect()
+    }
+
+    #[test]
+    fn a_new_pipeline_waits_a_limited_time_for_a_comparison_that_began_after_its_assignment() {
+        let (mut share, before) = (MachineShare::default(), Instant::now());
+        let now = before + Duration::from_secs(1);
+        let standings = || [("a".to_owned(), Some(Standing::default())), ("b".to_owned(), None)].into();
+        share.assign(names("ab"), now);
+        share.compare(standings(), before);
+        assert_eq!(proposed(&mut share, now), "");
+        share.compare(standings(), now);
+        assert_eq!(proposed(&mut share, now), "a");
+        assert_eq!(proposed(&mut share, now + LONGEST_COMPARISON), "ab");
+    }
+
+    #[test]
+    fn a_running_pipeline_does_not_wait_when_it_is_assigned() {
+        let (mut share, now) = (MachineShare::default(), Instant::now());
+        let substitute = Standing {
+            is_substitute: true,
+            ..Standing::default()
+        };
+        share.assign(names("a"), now);
+        share.stop_waiting(now);
+        share.compare([("b".to_owned(), Some(substitute))].into(), now);
+        share.lose(names("a"));
+        assert_eq!(proposed(&mut share, now), "ab");
+        share.assign(names("abc"), now);
+        assert_eq!(proposed(&mut share, now), "ab");
     }
 }

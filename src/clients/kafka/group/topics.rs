@@ -1,17 +1,14 @@
-//! Creates a group's control topics, and checks beforehand whether the group can work.
+//! Creates a group's control topics.
 
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::types::RDKafkaRespErr;
 
 use super::GroupPlace;
-use super::description::describe;
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::creation::{Creation, WantedTopic, create_topic};
 use crate::clients::kafka::metadata::{first_broker, lists};
-use crate::clients::kafka::remedies::client_reason;
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
 use crate::model::group::PipelineNames;
 
 /// Creates the missing topics of these pipelines, and returns their number. This call blocks.
@@ -62,20 +59,4 @@ fn is_hidden(admin: &Admin, name: &str) -> bool {
         |topic: &MetadataTopic| topic.error() == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
     let metadata = admin.cluster(Some(name));
     metadata.is_ok_and(|metadata| metadata.topics().iter().any(is_refused))
-}
-
-/// Checks that the group's topics exist or can be created. Changes nothing, and blocks.
-pub(crate) fn preflight(place: &GroupPlace, pipelines: &PipelineNames) -> Finding {
-    let check = || {
-        let admin = Admin::new(&place.kafka).map_err(|error| client_reason(&error, &place.kafka))?;
-        let missing = create_missing(&admin, place, pipelines, Creation::Trial)?;
-        let (machines, brokers) = (describe(&admin, place)?.members.len(), admin.brokers());
-        Ok::<_, String>(format!(
-            "at {brokers}; machines in the group: {machines}; control topics to create: {missing}"
-        ))
-    };
-    match check() {
-        Ok(text) => Finding::good("Kafka", text),
-        Err(text) => Finding::bad("Kafka", text),
-    }
 }

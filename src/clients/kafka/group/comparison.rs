@@ -1,0 +1,206 @@
+//! Compares the machines' files of one pipeline: how they differ, and who must run the pipeline. No I/O.
+
+use std::collections::BTreeMap;
+
+use super::announcement::{Announcements, MachineId};
+use crate::model::group::{FileDifference, FileVersion};
+use crate::model::scope::Scope;
+
+/// The content of a file, as far as the group knows it: the digest of its text, and its patterns if they are known.
+pub(super) type FileContent = (u32, Option<Scope>);
+
+/// Whether `wide` selects all that `narrow` selects, and more.
+pub(super) fn selects_more(wide: &Scope, narrow: &Scope) -> bool {
+    beyond(narrow, wide).is_empty() && !beyond(wide, narrow).is_empty()
+}
+
+/// Like [`Scope::beyond`], but quick for long lists that are nearly equal.
+fn beyond(scope: &Scope, other: &Scope) -> Scope {
+    let unshared = Scope {
+        prefixes: &scope.prefixes - &other.prefixes,
+        outboxes: &scope.outboxes - &other.outboxes,
+        tables: &scope.tables - &other.tables,
+    };
+    unshared.beyond(other)
+}
+
+/// The different scopes in these announcements, without the announcement of `except`.
+pub(super) fn scopes(announcements: &Announcements, except: MachineId) -> Vec<Scope> {
+    let mut scopes = Vec::new();
+    for (_, announcement) in announcements.iter().filter(|(id, _)| **id != except) {
+        scopes.extend(
+            announcement
+                .scope
+                .as_ref()
+                .filter(|scope| !scopes.contains(*scope))
+                .cloned(),
+        );
+    }
+    scopes
+}
+
+/// The machine that runs the pipeline instead of the `assignee` that Kafka chose. `None` if no file selects more than
+/// the assignee's file. All machines that know the same announcements get the same answer.
+pub(super) fn substitute(pipeline: &str, assignee: MachineId, announcements: &Announcements) -> Option<MachineId> {
+    let narrow = announcements.get(&assignee)?.scope.as_ref()?;
+    let all = scopes(announcements, assignee);
+    let is_widest = |scope: &&Scope| selects_more(scope, narrow) && !all.iter().any(|other| selects_more(other, scope));
+    let widest: Vec<&Scope> = all.iter().filter(is_widest).collect();
+    let candidates = announcements
+        .iter()
+        .filter(|(_, file)| file.scope.as_ref().is_some_and(|scope| widest.contains(&scope)));
+    candidates.map(|(id, _)| *id).max_by_key(|id| rank(pipeline, *id))
+}
+
+/// Spreads pipelines over their substitutes, and keeps a substitute when other machines leave. Machines of different
+/// versions must compute the same rank.
+fn rank(pipeline: &str, machine: MachineId) -> [u8; 32] {
+    use sha2::{Digest, Sha256};
+    let hash = Sha256::new().chain_update(machine.0.to_be_bytes());
+    hash.chain_update(pipeline).finalize().into()
+}
+
+/// One pipeline's files, with the machines' names for each different content.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct FileVersions(Vec<(FileContent, Vec<String>)>);
+
+impl FileVersions {
+    /// Leaves out each announcement whose machine is not in `names`.
+    pub(super) fn of(announcements: &Announcements, names: &BTreeMap<MachineId, &str>) -> Self {
+        let mut versions = Self::default();
+        for (id, file) in announcements {
+            if let Some(name) = names.get(id) {
+                versions.add((file.digest, file.scope.clone()), name);
+            }
+        }
+        versions
+    }
+
+    pub(super) fn add(&mut self, content: FileContent, machine: &str) {
+        // Without its patterns, a file is compared by its text alone.
+        let is_same = |(digest, scope): &FileContent| {
+            *digest == content.0 && (scope.is_none() || content.1.is_none() || *scope == content.1)
+        };
+        match self.0.iter_mut().find(|(known, _)| is_same(known)) {
+            Some(((_, scope), machines)) => {
+                *scope = scope.take().or(content.1);
+                machines.push(machine.to_owned());
+                machines.sort();
+            }
+            None => self.0.push((content, vec![machine.to_owned()])),
+        }
+    }
+
+    /// Whether both have the same contents, on whichever machines.
+    pub(super) fn has_contents_of(&self, other: &Self) -> bool {
+        let is_in_other = |(content, _): &(FileContent, _)| other.0.iter().any(|(known, _)| known == content);
+        self.0.len() == other.0.len() && self.0.iter().all(is_in_other)
+    }
+
+    pub(super) fn differ(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// `None` if all files are equal.
+    pub(super) fn difference(&self, pipeline: &str) -> Option<FileDifference> {
+        if !self.differ() {
+            return None;
+        }
+        let scopes = self.0.iter().filter_map(|((_, scope), _)| scope.as_ref());
+        let all = scopes.fold(Scope::default(), |all, scope| all.with(scope));
+        let version = |((_, scope), machines): &(FileContent, Vec<String>)| FileVersion {
+            members: machines.clone(),
+            lacks: scope.as_ref().map(|scope| beyond(&all, scope)),
+        };
+        let mut versions: Vec<FileVersion> = self.0.iter().map(version).collect();
+        versions.sort_by(|one, other| one.members.cmp(&other.members));
+        Some(FileDifference {
+            pipeline: pipeline.to_owned(),
+            versions,
+        })
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::super::announcement::Announcement;
+    use super::*;
+
+    /// A scope with the prefixes in this text, which spaces separate.
+    pub(in super::super) fn scope(prefixes: &str) -> Scope {
+        Scope {
+            prefixes: prefixes.split_whitespace().map(str::to_owned).collect(),
+            ..Scope::default()
+        }
+    }
+
+    /// The machines get the ids 0, 1 and so on.
+    fn announcements(files: &[impl AsRef<str>]) -> Announcements {
+        let announcement = |prefixes: &str| Announcement {
+            revision: 1,
+            digest: 0,
+            scope: Some(scope(prefixes)),
+        };
+        let files = files.iter().map(|prefixes| announcement(prefixes.as_ref()));
+        (0..).map(MachineId).zip(files).collect()
+    }
+
+    #[test]
+    fn only_the_widest_file_replaces_the_assignee() {
+        let chosen = |files: &[&str]| substitute("p", MachineId(0), &announcements(files)).map(|id| id.0);
+        assert_eq!(chosen(&["a", "a b", "a b c", "d"]), Some(2));
+        assert_eq!(chosen(&["ab", "a*"]), Some(1));
+        for files in [["a", "a"], ["a b", "a"], ["a b", "b c"], ["a*", "a* ab"]] {
+            assert_eq!(chosen(&files), None, "{files:?}");
+        }
+        assert_eq!(substitute("p", MachineId(9), &announcements(&["a", "a b"])), None);
+    }
+
+    #[test]
+    fn pipelines_are_spread_over_equal_substitutes() {
+        let files = announcements(&["a", "a b", "a b"]);
+        let chosen = (0..100).map(|number| substitute(&format!("p{number}"), MachineId(0), &files));
+        assert!((30..70).contains(&chosen.filter(|id| *id == Some(MachineId(1))).count()));
+    }
+
+    #[test]
+    fn a_difference_names_the_machines_and_the_patterns_that_they_lack() {
+        let text = |files: &[(u32, Option<&str>)]| {
+            let mut versions = FileVersions::default();
+            for ((digest, prefixes), name) in files.iter().zip(["z", "y", "x"]) {
+                versions.add((*digest, prefixes.map(scope)), name);
+            }
+            versions.difference("p").map(|difference| difference.to_string())
+        };
+        assert_eq!(text(&[(1, None), (1, Some("a")), (1, Some("a"))]), None);
+        assert_eq!(
+            text(&[(1, Some("a")), (1, Some("a b")), (1, Some("a"))]).unwrap(),
+            "the files of pipeline `p` differ: the file on x, z lacks prefix `b`; the file on y selects all"
+        );
+        assert_eq!(
+            text(&[(1, Some("a")), (2, Some("a"))]).unwrap(),
+            "the files of pipeline `p` differ, but select the same events: one file is on y; one file is on z"
+        );
+        assert_eq!(
+            text(&[(1, Some("a")), (2, None)]).unwrap(),
+            "the files of pipeline `p` differ: the file on y has too many patterns to compare; one file is on z"
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn the_chosen_machine_never_gives_way_itself(files in vec("([ab*?]{1,2} ){1,3}", 1..6)) {
+            let all = announcements(&files);
+            let gives_way = |id: MachineId| {
+                let own = all[&id].scope.as_ref().unwrap();
+                scopes(&all, id).iter().any(|other| selects_more(other, own))
+            };
+            let substitute = substitute("p", MachineId(0), &all);
+            prop_assert_eq!(substitute.is_some(), gives_way(MachineId(0)));
+            prop_assert!(!gives_way(substitute.unwrap_or(MachineId(0))));
+        }
+    }
+}

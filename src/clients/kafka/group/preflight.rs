@@ -1,0 +1,89 @@
+//! The findings of `check --group` about the group itself.
+
+use std::collections::BTreeSet;
+
+use rdkafka::consumer::BaseConsumer;
+
+use super::comparison::FileVersions;
+use super::description::{DescribedMember, GroupDescription, describe, names_with_file};
+use super::topics::create_missing;
+use super::{GroupPlace, offsets};
+use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::connection::client_config;
+use crate::clients::kafka::creation::Creation;
+use crate::clients::kafka::login::TokenClient;
+use crate::clients::kafka::remedies::client_reason;
+use crate::model::finding::Finding;
+use crate::model::group::{FileDifference, FileSummaries};
+
+/// Stands for the checked files among the names of the machines.
+const CHECKED: &str = "this check";
+
+/// Checks that the group's topics exist or can be created, and compares the files with those of the group's machines.
+/// Changes nothing, and blocks.
+pub(crate) fn preflight(place: &GroupPlace, files: &FileSummaries) -> Vec<Finding> {
+    let (finding, description) = match check_cluster(place, files) {
+        Ok(checked) => checked,
+        Err(text) => return vec![Finding::bad("Kafka", text)],
+    };
+    let warnings = match description.is_rebalancing {
+        true => Err("Kafka is assigning the pipelines anew: run the check again".to_owned()),
+        false => compare(place, files, &description.members),
+    };
+    let warnings = warnings.unwrap_or_else(|reason| vec![format!("cannot compare the machines' files: {reason}")]);
+    let warnings = warnings.into_iter().map(|text| Finding::warning("files", text));
+    std::iter::once(finding).chain(warnings).collect()
+}
+
+fn check_cluster(place: &GroupPlace, files: &FileSummaries) -> Result<(Finding, GroupDescription), String> {
+    let admin = Admin::new(&place.kafka).map_err(|error| client_reason(&error, &place.kafka))?;
+    let missing = create_missing(&admin, place, &files.keys().cloned().collect(), Creation::Trial)?;
+    let description = describe(&admin, place)?;
+    let (machines, brokers) = (description.members.len(), admin.brokers());
+    let text = format!("at {brokers}; machines in the group: {machines}; control topics to create: {missing}");
+    Ok((Finding::good("Kafka", text), description))
+}
+
+/// Returns a warning for each pipeline whose files differ, and one for the machines that announce nothing.
+fn compare(place: &GroupPlace, files: &FileSummaries, members: &[DescribedMember]) -> Result<Vec<String>, String> {
+    if members.is_empty() {
+        return Ok(Vec::new());
+    }
+    // This consumer subscribes to nothing, so it does not join the group.
+    let consumer: BaseConsumer = client_config(&place.kafka)
+        .set("group.id", place.name.id())
+        .set("enable.auto.commit", "false")
+        .create()
+        .map_err(|error| client_reason(&error, &place.kafka))?;
+    let consumer = TokenClient::new(consumer, &place.kafka);
+    let pipelines = members.iter().flat_map(|member| member.files.clone()).collect();
+    let mut stored = offsets::read(&consumer, &place.name, &pipelines).map_err(|error| error.to_string())?;
+    let (mut warnings, mut silent) = (Vec::new(), BTreeSet::new());
+    for pipeline in &pipelines {
+        let announcements = stored.remove(pipeline).unwrap_or_default();
+        let mut versions = FileVersions::of(&announcements, &names_with_file(members, pipeline));
+        if let Some(file) = files.get(pipeline) {
+            versions.add((file.digest, Some(file.scope.clone())), CHECKED);
+        }
+        let difference = versions.difference(pipeline);
+        warnings.extend(difference.map(|difference| format!("{difference}. {}", FileDifference::REMEDY)));
+        let is_silent = |member: &&DescribedMember| {
+            member.files.contains(pipeline) && member.id.is_none_or(|id| !announcements.contains_key(&id))
+        };
+        silent.extend(
+            members
+                .iter()
+                .filter(is_silent)
+                .map(|member| member.shown.name.as_str()),
+        );
+    }
+    if !silent.is_empty() {
+        warnings.push(format!(
+            "cannot compare the files on {}: upgrade tailpost there, and allow its user to read the topics that begin \
+             with `{}` (ACL READ)",
+            Vec::from_iter(silent).join(", "),
+            place.name.topic_of("")
+        ));
+    }
+    Ok(warnings)
+}
