@@ -85,3 +85,22 @@ fn each_near_prefix_and_the_first_non_transactional_message_get_one_warning() {
     assert_eq!(bed.values(5), ["1", "3", "4", "5", "6"]);
     assert_eq!(relay.count_log("writes non-transactional messages"), 1);
 }
+
+over_each!(a_deltaforge_file_reads_no_outbox_outside_its_tables: mysql, mariadb);
+fn a_deltaforge_file_reads_no_outbox_outside_its_tables(db: Db) {
+    let (bed, other) = (Bed::new(db), Bed::new(db));
+    let pipeline = ANY_OUTBOX.replace("tailpost/v1", "deltaforge/v1");
+    let selection = "tables: [<name>.outbox], outbox: {tables: ['*.outbox']}";
+    let mut relay = bed.relay(&pipeline.replace("outbox: {<outbox>}", selection));
+    other.app().emit(&Event::of("100"));
+    other.app().emit(&Event::of("101"));
+    bed.app().emit(&Event::of("1"));
+    relay.run_once();
+    assert_eq!(bed.values(1), ["1"]);
+    assert_eq!(
+        relay.count_log(&other.fill("table=<name>.outbox")),
+        1,
+        "{}",
+        relay.log()
+    );
+}

@@ -112,6 +112,34 @@ impl NamePattern {
         self.table.matches_in(case, table) && self.is_in(case, schema)
     }
 
+    /// Whether the pattern certainly matches every table that `other` matches.
+    pub fn covers(&self, other: &Self) -> bool {
+        let has_schemas = match (&self.schema, &other.schema) {
+            (None, _) => true,
+            (Some(own), Some(others)) => own.covers(others),
+            (Some(own), None) => own.text.chars().all(|character| matches!(character, '*' | '%')),
+        };
+        has_schemas && self.table.covers(&other.table)
+    }
+
+    /// Narrows the pattern to the tables that `other` matches too, as far as a pattern can say that. `None` if no table
+    /// matches both.
+    pub fn within(&self, other: &Self) -> Option<Self> {
+        let schema = match (&self.schema, &other.schema) {
+            (Some(own), Some(others)) => Some(own.within(others)?),
+            (own, others) => own.as_ref().or(others.as_ref()),
+        };
+        let table = self.table.within(&other.table)?;
+        Some(Self {
+            text: schema.map_or_else(
+                || table.text.clone(),
+                |schema| format!("{}.{}", schema.text, table.text),
+            ),
+            schema: schema.cloned(),
+            table: table.clone(),
+        })
+    }
+
     /// Returns SQL LIKE patterns for the schema and the table. They may match more names than this pattern does.
     pub fn like(&self) -> (String, String) {
         let like = |glob: &Glob| glob.text.replace('*', "%").replace(['?', '\\'], "_");

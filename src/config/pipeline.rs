@@ -358,6 +358,9 @@ pub struct Mysql {
     pub tables: Vec<NamePattern>,
     /// Tables whose INSERTs are outbox messages.
     pub outbox: Vec<NamePattern>,
+    /// The patterns of a DeltaForge file's `outbox.tables` that are wider than `tables`. They select nothing; `outbox`
+    /// has their parts that `tables` lists.
+    pub narrowed_outbox: Vec<NamePattern>,
     /// The strictest `on_update` of all outbox processors. Unless it is [`OnUpdate::Skip`], the source reports UPDATEs
     /// of outbox tables.
     pub on_update: OnUpdate,

@@ -12,6 +12,8 @@ use crate::model::skip::SkipReason;
 pub(super) struct Selector {
     prefixes: Vec<PrefixPattern>,
     outbox_tables: Vec<NamePattern>,
+    /// Outbox patterns of a DeltaForge file, before they were narrowed to its `tables`.
+    narrowed_outbox: Vec<NamePattern>,
     tables: Vec<NamePattern>,
     on_update: OnUpdate,
     /// The pipeline's own tables, which no pattern selects.
@@ -33,15 +35,18 @@ impl Selector {
     }
 
     pub(super) fn of_mysql(config: &config::Mysql) -> Self {
-        Self::of(Vec::new(), config.outbox.clone(), config.tables.clone())
-            .on_update(config.on_update)
-            .without(&config.state_tables)
+        let selector = Self {
+            narrowed_outbox: config.narrowed_outbox.clone(),
+            ..Self::of(Vec::new(), config.outbox.clone(), config.tables.clone())
+        };
+        selector.on_update(config.on_update).without(&config.state_tables)
     }
 
     pub(super) fn of(prefixes: Vec<PrefixPattern>, outbox_tables: Vec<NamePattern>, tables: Vec<NamePattern>) -> Self {
         Self {
             prefixes,
             outbox_tables,
+            narrowed_outbox: Vec::new(),
             tables,
             on_update: OnUpdate::Skip,
             state_tables: Vec::new(),
@@ -141,6 +146,12 @@ impl Selector {
         } else {
             listed(&self.tables).then_some(Selection::Table)
         }
+    }
+
+    /// Whether a DeltaForge file's `outbox.tables` matches this table, which is not selected.
+    pub(super) fn is_unlisted_outbox(&self, schema: &str, table: &str) -> bool {
+        let mut patterns = self.narrowed_outbox.iter();
+        patterns.any(|pattern| pattern.matches_in(self.name_case, schema, table))
     }
 
     /// Whether a pattern can match tables of this schema.

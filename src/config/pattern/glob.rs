@@ -44,6 +44,22 @@ impl Glob {
         })
     }
 
+    /// Whether the pattern certainly matches every text that `other` matches.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        // A `?` would match the character `*` of the other pattern, but not all that the `*` stands for.
+        self == other || ((other.literal || !self.text.contains('?')) && self.matches(&other.text))
+    }
+
+    /// A pattern for the texts that both patterns match; `None` if there is no such text. If no pattern can say that
+    /// exactly, or the answer depends on how a server treats case, the result is `self`.
+    pub(super) fn within<'a>(&'a self, other: &'a Self) -> Option<&'a Self> {
+        if self.covers(other) {
+            return Some(other);
+        }
+        let excludes = |one: &Self, name: &Self| name.literal && !one.matches_in(NameCase::Insensitive, &name.text);
+        (!excludes(self, other) && !excludes(other, self)).then_some(self)
+    }
+
     pub(super) fn matches(&self, text: &str) -> bool {
         self.matches_in(NameCase::Sensitive, text)
     }
@@ -122,6 +138,16 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_narrowed_pattern_keeps_what_both_match_and_adds_nothing(one in "[aA*?]{1,3}", other in "[aA*?]{1,3}", text in "[aAb]{0,4}") {
+            let (one, other) = (Glob::parse(&one).unwrap(), Glob::parse(&other).unwrap());
+            for case in [NameCase::Sensitive, NameCase::Insensitive] {
+                let is_kept = one.within(&other).is_some_and(|both| both.matches_in(case, &text));
+                prop_assert!(is_kept || !(one.matches_in(case, &text) && other.matches_in(case, &text)));
+                prop_assert!(!is_kept || one.matches_in(case, &text));
+            }
+        }
+
         #[test]
         fn both_matchers_agree(pattern in r"[a/.*%?é\[{\\\n]{1,6}", text in r"[a/.é\[{\\\n]{0,6}") {
             let expected = matches_by_characters(&pattern, NameCase::Sensitive, &text);

@@ -142,3 +142,12 @@ fn a_wrong_version_of_theirs_does_not_drown_in_unknown_keys() {
     let text = theirs("spec:\n", "spec:\n  batch: {}\n").replace("deltaforge/v1", "deltaforge/v2");
     assert!(violation(&text).contains("did you mean `deltaforge/v1`?"));
 }
+
+#[test]
+fn an_outbox_pattern_on_postgres_that_is_wider_than_the_tables_is_noted() {
+    let notes = notes(&theirs("prefixes: [outbox]", "tables: ['*.orders']"));
+    assert!(
+        matches!(&notes[..], [note] if note.contains("reads all tables that `*.orders` matches")),
+        "{notes:?}"
+    );
+}

@@ -66,7 +66,8 @@ fn the_example_loads_in_both_versions_and_as_both_types() {
             assert_eq!(source.tables.len(), 3);
             assert!(source.tables[0].matches("shop", "orders") && source.tables[0].names_one());
             assert!(source.outbox[0].matches("shop", "orders_outbox") && !source.outbox[0].matches("shop", "orders"));
-            assert_eq!((source.outbox.len(), &source.start), (1, &MysqlStart::Earliest));
+            let patterns = if version == "deltaforge/v1" { 2 } else { 1 };
+            assert_eq!((source.outbox.len(), &source.start), (patterns, &MysqlStart::Earliest));
             assert_eq!(source.max_message_bytes, 64 << 20);
             assert!((0x4000_0000..=0x7fff_ffff).contains(&source.server_id));
             assert!(loaded.pipeline.source.selects_outboxes());
@@ -445,5 +446,31 @@ fn a_secret_is_in_no_output() {
             Err(err) => format!("{err} {err:?}"),
         };
         assert!(!output.contains(MARK), "{output}\n{text}");
+    }
+}
+
+#[test]
+fn an_outbox_pattern_of_a_deltaforge_file_selects_only_listed_tables_or_is_noted() {
+    for (tables, outbox, selected, note_count) in [
+        ("shop.outbox", "*.outbox", "shop.outbox", 0),
+        ("'shop.*'", "outbox", "shop.outbox", 0),
+        ("s.a_out, s.b, s.c_out", "s.*_out", "s.a_out s.c_out", 0),
+        ("s.orders, s.outbox", "s.outbox", "s.outbox", 0),
+        ("'*.*'", "outbox", "outbox", 0),
+        ("s.orders", "s.outbox", "s.outbox", 1),
+        ("'s.a*'", "*.*_out", "s.*_out", 1),
+    ] {
+        let text = MYSQL_EXAMPLE
+            .replace("shop.orders, shop.orders_outbox, shop.payments_outbox", tables)
+            .replace("shop.*_outbox", outbox)
+            .replace("tables: [orders_outbox], ", "")
+            .replace("    - {type: outbox, tables: [payments_outbox]", "#");
+        let outboxes = |text: &str| {
+            let loaded = loaded(text);
+            let patterns = mysql(&loaded).outbox.iter().map(ToString::to_string);
+            patterns.collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!((outboxes(&text).as_str(), notes(&text).len()), (selected, note_count));
+        assert_eq!(outboxes(&text.replace("deltaforge/v1", "tailpost/v1")), outbox);
     }
 }

@@ -3,7 +3,7 @@
 //! The server repeats a table's description before the rows of each statement. The parsed result is reused as long as
 //! the bytes stay the same. For tables that are not selected, only the name is parsed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,6 +23,8 @@ use super::statement::TableName;
 
 /// Maximum number of cached table ids. The server assigns a new id whenever it reopens a table.
 const KEPT: usize = 512;
+/// Maximum number of unlisted outboxes to warn about.
+const MAX_UNLISTED: usize = 100;
 pub(super) const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
 
 /// The `TABLE_TYPE` values of tables whose rows appear in the binlog. MariaDB has a separate type for tables that keep
@@ -37,6 +39,8 @@ pub(super) struct Tables {
     by_id: HashMap<u64, LoggedTable>,
     /// The latest definition from information_schema that was used to decode each table's rows, by table name.
     known: HashMap<Arc<str>, DescribedTable>,
+    /// The unlisted outboxes that have had their warning.
+    unlisted: HashSet<Arc<str>>,
 }
 
 /// The result of looking a table up in information_schema.
@@ -99,6 +103,7 @@ impl Tables {
 
             by_id: HashMap::new(),
             known: HashMap::new(),
+            unlisted: HashSet::new(),
         }
     }
 
@@ -168,6 +173,9 @@ impl Tables {
         let (schema, table) = TableMap::name_of(body)?;
         let name: Arc<str> = format!("{schema}.{table}").into();
         let selection = self.selection(schema, table);
+        if selection.is_none() && self.selector.is_unlisted_outbox(schema, table) {
+            self.warn_of_unlisted(&name);
+        }
         let described = LoggedTable {
             // Copy the bytes, because a slice would keep the whole read buffer alive.
             body: Bytes::copy_from_slice(body),
@@ -179,6 +187,17 @@ impl Tables {
         };
         self.by_id.insert(id, described);
         Ok(())
+    }
+
+    #[cold]
+    fn warn_of_unlisted(&mut self, table: &Arc<str>) {
+        if self.unlisted.len() < MAX_UNLISTED && self.unlisted.insert(Arc::clone(table)) {
+            tracing::warn!(
+                %table,
+                "rows are skipped although `outbox.tables` matches their table, because deltaforge/v1 reads only what \
+                 `tables` lists; if they are events of this pipeline, add the table to `tables`"
+            );
+        }
     }
 
     pub(super) fn get(&self, id: u64) -> Option<&LoggedTable> {

@@ -1,5 +1,6 @@
 //! The key `spec.source`, and the keys that the sources of all databases share.
 
+mod listed_outboxes;
 mod mysql;
 mod postgres;
 

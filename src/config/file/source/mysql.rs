@@ -2,7 +2,7 @@
 
 use sha2::{Digest, Sha256};
 
-use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
+use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, listed_outboxes, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
@@ -29,6 +29,7 @@ keys! {
         /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](sources.md#clusters). Without this
         /// key, tailpost refuses to read a Galera node.
         galera_node: Option<String> = filled().optional(),
+        narrowed_outbox: Vec<NamePattern> = fixed(Vec::new()),
         // The next two fields are set later, after the processors are read.
         on_update: OnUpdate = fixed(OnUpdate::default()),
         outbox_fields: OutboxFields = fixed(OutboxFields::default()),
@@ -68,6 +69,11 @@ pub(super) fn section() -> Section<SourceConfig> {
                 && outbox.is_empty()
             {
                 keys.tables.value = Err(nothing_to_publish(reader, whole, "`outbox.tables` or `tables`"));
+            }
+            let at = keys.outbox.at().filter(|_| reader.is_deltaforge()).cloned();
+            if let (Some(at), Ok(outbox), Ok(tables)) = (at, &mut keys.outbox.value, &keys.tables.value) {
+                keys.narrowed_outbox.value = Ok(listed_outboxes::narrow(outbox, tables));
+                listed_outboxes::note_wider(reader, &at, outbox, tables);
             }
         })
         .build()

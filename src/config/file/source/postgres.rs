@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, nothing_to_publish, word_or_position};
+use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, listed_outboxes, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
@@ -78,6 +78,11 @@ pub(super) fn section() -> Section<SourceConfig> {
             {
                 let selecting = "`outbox.prefixes`, `outbox.tables` or `tables`";
                 keys.tables.value = Err(nothing_to_publish(reader, whole, selecting));
+            }
+            // DeltaForge has no outbox tables on PostgreSQL, so nothing is narrowed to match it.
+            let at = keys.outbox.at().filter(|_| reader.is_deltaforge());
+            if let (Some(at), Ok(outbox), Ok(tables)) = (at, &keys.outbox.value, &keys.tables.value) {
+                listed_outboxes::note_wider(reader, at, &outbox.tables, tables);
             }
         })
         .build()
