@@ -43,6 +43,7 @@ mod dlq;
 mod dlq_processors;
 mod encodings;
 mod envelopes;
+mod event_ids;
 mod exactly_once;
 mod examples;
 mod failover_mysql;

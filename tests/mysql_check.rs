@@ -48,11 +48,7 @@ fn each_setting_that_loses_events_is_named_with_its_remedy(db: Db) {
         assert_says(&good, line, &[]);
     }
     assert_says(&good, "ok    replication: ", &["server_id "]);
-    assert_says(
-        &good,
-        &format!("warn  {outbox}"),
-        &["BLACKHOLE", "AUTO_INCREMENT column `number`", "event_id"],
-    );
+    assert_says(&good, &format!("ok    {outbox}"), &["BLACKHOLE"]);
     assert_says(&good, "warn  sync_binlog: 0", &["set sync_binlog = 1"]);
 
     for (setting, line, texts) in [

@@ -2,7 +2,8 @@
 
 use super::pattern::OutboxPattern;
 use super::pipeline::{
-    Columns, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout, is_same_column,
+    Columns, EventIdField, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout,
+    is_same_column,
 };
 use super::suggest::nearest;
 use crate::model::row::{NameCase, Table};
@@ -19,7 +20,7 @@ struct ProcessorFields {
     tables: Vec<OutboxPattern>,
     fields: Vec<WantedField>,
     layout: Option<TableLayout>,
-    id_column: String,
+    id: EventIdField,
     time_column: Option<String>,
 }
 
@@ -27,8 +28,8 @@ struct ProcessorFields {
 #[derive(Debug, Clone, Copy)]
 pub struct TableFields<'a> {
     pub layout: Option<TableLayout>,
-    /// The column with the event's id; `None` if no processor reads an id from a column.
-    pub id_column: Option<&'a str>,
+    /// `None` if no processor takes the table, or if its layout gives the ids.
+    pub id: Option<&'a EventIdField>,
     /// The column that tells a row's age. The table may not have it.
     pub time_column: &'a str,
 }
@@ -73,7 +74,7 @@ impl OutboxFields {
             tables: outbox.tables.clone(),
             fields: wanted_by(outbox, needs_key, needs_payload),
             layout: outbox.layout,
-            id_column: outbox.columns.event_id.clone(),
+            id: outbox.columns.event_id.clone(),
             time_column: match outbox.layout {
                 Some(layout) => layout.time_column().map(str::to_owned),
                 None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),
@@ -93,13 +94,18 @@ impl OutboxFields {
         self.0.iter().any(|processor| processor.layout.is_some())
     }
 
+    /// The field with the id of the table's events; `None` if no processor takes the table, or if its layout gives the
+    /// ids.
+    pub fn id_of(&self, case: NameCase, schema: &str, name: &str) -> Option<&EventIdField> {
+        let processor = self.processor_of(case, schema, name)?;
+        processor.layout.is_none().then_some(&processor.id)
+    }
+
     pub fn of_table(&self, table: &Table) -> TableFields<'_> {
         let processor = self.processor_of(table.name_case, &table.schema, &table.name);
-        let plain = processor.filter(|processor| processor.layout.is_none());
         TableFields {
             layout: processor.and_then(|processor| processor.layout),
-            // A name with a dot is a path into a JSON column.
-            id_column: plain.and_then(|processor| processor.id_column.split('.').next()),
+            id: self.id_of(table.name_case, &table.schema, &table.name),
             time_column: (processor.and_then(|processor| processor.time_column.as_deref())).unwrap_or(TIME_COLUMN),
         }
     }
@@ -147,6 +153,7 @@ fn wanted_by(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<Wante
         is_default: false,
         is_key: false,
     };
+    let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
     let mut fields = Vec::new();
     for (key, name, default) in [
         (
@@ -160,7 +167,7 @@ fn wanted_by(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<Wante
             Some(&defaults.aggregate_type),
         ),
         ("event_type", Some(&columns.event_type), Some(&defaults.event_type)),
-        ("event_id", Some(&columns.event_id), Some(&defaults.event_id)),
+        ("event_id", id.as_ref(), default_id.as_ref()),
         ("payload", needs_payload.then_some(&columns.payload), None),
         ("topic", columns.topic.as_ref(), None),
         ("timestamp", columns.timestamp.as_ref().map(|column| &column.name), None),

@@ -32,8 +32,8 @@ pub use layout::{TableLayout, is_same_column};
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use mask::{Mask, MaskAction, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{
-    Columns, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate,
-    Outbox, PayloadAs, RetryColumns, TimeUnit, TimestampColumn, TopicRule,
+    Columns, EventIdField, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing,
+    OnNull, OnUpdate, Outbox, PayloadAs, RetryColumns, TimeUnit, TimestampColumn, TopicRule,
 };
 pub use past::{Backfill, Cleanup};
 pub use queue::{

@@ -13,6 +13,9 @@ pub struct Table {
     /// every column counts as part of the identity.
     pub keyed: bool,
     pub name_case: NameCase,
+    /// Whether the column [`Self::ID`] is a counter that gives different rows the same number. A source finds this out
+    /// only for an outbox whose events would get their ids from that column by default.
+    pub id_restarts: bool,
 }
 
 /// Whether a server compares the names of schemas and tables with or without regard to case.
@@ -25,6 +28,9 @@ pub enum NameCase {
 }
 
 impl Table {
+    /// The default name of the field with an event's id.
+    pub const ID: &str = "id";
+
     pub fn column_index(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
     }

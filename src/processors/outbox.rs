@@ -35,7 +35,7 @@ use super::topic::{OwnTopic, SinkTopic, TopicCascade, TopicNames};
 use super::url::UrlTemplate;
 use super::{Outcome, ProcessEvent, SinkTarget, SinkWishes, Step, UnknownColumn, sink_payload};
 use crate::config::pattern::OutboxPattern;
-use crate::config::pipeline::{self, HeadersAs, OnMissing, OnUpdate, SinkPayload, TopicRule};
+use crate::config::pipeline::{self, EventIdField, HeadersAs, OnMissing, OnUpdate, SinkPayload, TopicRule};
 use crate::config::template::Template;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
 use crate::model::record::{About, OrderingKey, Record};
@@ -151,7 +151,8 @@ fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Na
         aggregate_type: names.field(&config.columns.aggregate_type),
         aggregate_id: names.field(&config.columns.aggregate_id),
         event_type: names.field(&config.columns.event_type),
-        event_id: names.field(&config.columns.event_id),
+        event_id: config.columns.event_id.name().map(|name| names.field(name)),
+        is_default_id: config.columns.event_id == EventIdField::Default,
         timestamp: config
             .columns
             .timestamp
@@ -318,7 +319,7 @@ impl OutboxProcessor {
         }
         let (fields, payload) = self.layout.fields(change)?;
         let text = |slot| self.layout.text(&fields, slot);
-        let texts = self.layout.texts(text)?;
+        let texts = self.layout.texts(change, text)?;
         if self.layout.strict {
             self.layout.demand(&texts)?;
         }
@@ -396,7 +397,7 @@ impl OutboxProcessor {
         let fields = self.layout.all_fields(change).unwrap_or(Fields::None);
         let facts = change.facts(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.layout.text(&fields, slot).ok().flatten());
-        let Ok(texts) = self.layout.texts(text);
+        let Ok(texts) = self.layout.texts(change, text);
         let about = self.about.as_ref();
         let about = about.and_then(|ordering| {
             self.layout

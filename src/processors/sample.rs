@@ -178,6 +178,7 @@ pub(super) fn table(name: &str, columns: &[(&str, ColumnKind)]) -> Arc<Table> {
         columns: columns.iter().map(|(name, kind)| column(name, *kind)).collect(),
         name_case: Default::default(),
         keyed: true,
+        id_restarts: false,
     })
 }
 

@@ -141,7 +141,7 @@ fn with_conditions(processors: Vec<Processor>, conditions: &[(String, String)]) 
 fn filter(conditions: &[(String, String)], outbox: Option<&Outbox>) -> Processor {
     let conditions = conditions.iter().map(|(name, text)| {
         let field = match (name.as_str(), outbox.map(|outbox| &outbox.columns)) {
-            ("event_id", Some(columns)) => &columns.event_id,
+            ("event_id", Some(columns)) => columns.event_id.name().unwrap_or(name),
             ("event_type", Some(columns)) => &columns.event_type,
             ("aggregate_type", Some(columns)) => &columns.aggregate_type,
             ("aggregate_id", Some(columns)) => &columns.aggregate_id,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::{self, NamePattern, OnUpdate, PrefixPattern, StateTable};
+use crate::config::pipeline::EventIdField;
+use crate::config::{self, NamePattern, OnUpdate, OutboxFields, PrefixPattern, StateTable};
 use crate::model::event::{Operation, Selection};
-use crate::model::row::NameCase;
+use crate::model::row::{ColumnKind, NameCase, Table};
 use crate::model::scope::Scope;
 use crate::model::skip::SkipReason;
 
@@ -15,6 +16,7 @@ pub(super) struct Selector {
     /// Outbox patterns of a DeltaForge file, before they were narrowed to its `tables`.
     narrowed_outbox: Vec<NamePattern>,
     tables: Vec<NamePattern>,
+    outbox_fields: OutboxFields,
     on_update: OnUpdate,
     /// The pipeline's own tables, which no pattern selects.
     state_tables: Vec<StateTable>,
@@ -37,6 +39,7 @@ impl Selector {
     pub(super) fn of_mysql(config: &config::Mysql) -> Self {
         let selector = Self {
             narrowed_outbox: config.narrowed_outbox.clone(),
+            outbox_fields: config.outbox_fields.clone(),
             ..Self::of(Vec::new(), config.outbox.clone(), config.tables.clone())
         };
         selector.on_update(config.on_update).without(&config.state_tables)
@@ -48,6 +51,7 @@ impl Selector {
             outbox_tables,
             narrowed_outbox: Vec::new(),
             tables,
+            outbox_fields: OutboxFields::default(),
             on_update: OnUpdate::Skip,
             state_tables: Vec::new(),
             name_case: NameCase::Sensitive,
@@ -152,6 +156,13 @@ impl Selector {
     pub(super) fn is_unlisted_outbox(&self, schema: &str, table: &str) -> bool {
         let mut patterns = self.narrowed_outbox.iter();
         patterns.any(|pattern| pattern.matches_in(self.name_case, schema, table))
+    }
+
+    /// Whether the events of this outbox get their ids by default from a column that may be a counter.
+    pub(super) fn may_count_ids(&self, outbox: &Table) -> bool {
+        let mut columns = outbox.columns.iter();
+        columns.any(|column| column.name == Table::ID && column.kind == ColumnKind::Integer)
+            && self.outbox_fields.of_table(outbox).id == Some(&EventIdField::Default)
     }
 
     /// Whether a pattern can match tables of this schema.

@@ -6,6 +6,7 @@ use super::TableLayout;
 use crate::config::pattern::OutboxPattern;
 use crate::config::route::Route;
 use crate::config::template::Template;
+use crate::model::row::Table;
 
 /// A processor that turns outbox events into records. By default it handles every outbox.
 #[derive(Debug, Clone)]
@@ -93,7 +94,7 @@ pub struct Columns {
     pub event_type: String,
     /// The field that holds the topic. `None` if the pipeline file names no such field; see [`Outbox::topic_column`].
     pub topic: Option<String>,
-    pub event_id: String,
+    pub event_id: EventIdField,
     /// The field that holds the record's timestamp. If the field is not configured, missing or null, the commit time is
     /// used.
     pub timestamp: Option<TimestampColumn>,
@@ -105,6 +106,26 @@ pub struct Columns {
     /// The field that holds the context of a distributed trace.
     pub trace: Option<String>,
     pub retry: RetryColumns,
+}
+
+/// The field that holds an event's own id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EventIdField {
+    /// The pipeline file names no field. [`Table::ID`] is used, unless it is a counter that restarts.
+    Default,
+    Named(String),
+    /// No field is used, so each id is derived from the event's position.
+    None,
+}
+
+impl EventIdField {
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Default => Some(Table::ID),
+            Self::Named(name) => Some(name),
+            Self::None => None,
+        }
+    }
 }
 
 /// The names of the fields that hold per-event retry settings, for sinks of type `http`.

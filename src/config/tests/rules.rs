@@ -57,7 +57,7 @@ fn defaults_are_those_of_the_contract() {
         ["payload", "aggregate_type", "aggregate_id"]
     );
     assert_eq!(
-        [&columns.event_type, Columns::TOPIC, &columns.event_id],
+        [&columns.event_type, Columns::TOPIC, columns.event_id.name().unwrap()],
         ["event_type", "topic", "id"]
     );
     let sink = kafka(&loaded);
@@ -174,7 +174,7 @@ spec:
             aggregate_id,
             event_type,
             topic,
-            event_id,
+            event_id: crate::config::pipeline::EventIdField::Named(event_id),
             ..Columns::default()
         }
     );

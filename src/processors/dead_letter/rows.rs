@@ -29,6 +29,8 @@ pub(super) struct RowShape {
     table: String,
     keyed: bool,
     ignores_case: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    id_restarts: bool,
     columns: Vec<StoredColumn>,
     /// The cells that the JSON does not give back, by column number; `None` if the change has no such row.
     before: Option<Vec<(usize, StoredCell)>>,
@@ -107,6 +109,7 @@ impl RowShape {
             table: table.name.clone(),
             keyed: table.keyed,
             ignores_case: table.name_case == NameCase::Insensitive,
+            id_restarts: table.id_restarts,
             columns: columns
                 .map(|column| StoredColumn(column.name.clone(), column.kind, column.key))
                 .collect(),
@@ -135,6 +138,7 @@ impl RowShape {
             table: table.to_owned(),
             keyed: false,
             ignores_case: false,
+            id_restarts: false,
             columns: members
                 .map(|(name, written)| StoredColumn(name, guessed_kind(written), false))
                 .collect(),
@@ -166,6 +170,7 @@ impl RowShape {
                 name: self.table.clone(),
                 columns: columns.collect(),
                 keyed: self.keyed,
+                id_restarts: self.id_restarts,
                 name_case: if self.ignores_case {
                     NameCase::Insensitive
                 } else {

@@ -44,7 +44,10 @@ pub(super) struct ColumnSlots {
     pub(super) aggregate_type: Slot,
     pub(super) aggregate_id: Slot,
     pub(super) event_type: Slot,
-    pub(super) event_id: Slot,
+    /// `None` if each id is derived.
+    pub(super) event_id: Option<Slot>,
+    /// Whether the pipeline file leaves the field with the id to the default.
+    pub(super) is_default_id: bool,
     pub(super) timestamp: Option<(Slot, Option<TimeUnit>)>,
     pub(super) partition: Option<Slot>,
     pub(super) headers: Option<Slot>,
@@ -66,13 +69,19 @@ pub(super) struct HeaderLayout {
 
 /// The text of an event's four standard fields, which become headers.
 pub(super) struct Texts<'a> {
-    event_id: Option<Text<'a>>,
+    /// The event's own id, and its field.
+    event_id: Option<(Slot, Text<'a>)>,
     aggregate_type: Option<Text<'a>>,
     aggregate_id: Option<Text<'a>>,
     event_type: Option<Text<'a>>,
 }
 
 impl Texts<'_> {
+    /// `None` if the event's id is derived from its position.
+    pub(super) fn own_id(&self) -> Option<&str> {
+        self.event_id.as_ref().map(|(_, id)| id.as_str())
+    }
+
     /// Collects the parts of the event that an envelope uses. `timestamp_ms` is the event's own timestamp, if it has
     /// one.
     pub(super) fn event<'e>(
@@ -85,7 +94,7 @@ impl Texts<'_> {
         OutboxEvent {
             change,
             payload,
-            id: self.event_id.as_ref().map(Text::as_str),
+            id: self.own_id(),
             event_type: self.event_type.as_ref().map(Text::as_str),
             aggregate_id: self.aggregate_id.as_ref().map(Text::as_str),
             time_us: timestamp_ms.map_or(event.commit_time_us, |millis| millis.saturating_mul(1000)),
@@ -154,9 +163,18 @@ impl Layout {
     }
 
     /// Reads the four standard fields that become headers.
-    pub(super) fn texts<'a, E>(&self, text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>) -> Result<Texts<'a>, E> {
+    pub(super) fn texts<'a, E>(
+        &self,
+        change: OutboxChange<'_>,
+        text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
+    ) -> Result<Texts<'a>, E> {
+        let event_id = match (self.columns.event_id, change) {
+            (_, OutboxChange::Insert(row)) if row.table.id_restarts && self.columns.is_default_id => None,
+            (Some(slot), _) => text(slot)?.filter(|id| !id.as_str().is_empty()).map(|id| (slot, id)),
+            (None, _) => None,
+        };
         Ok(Texts {
-            event_id: text(self.columns.event_id)?.filter(|id| !id.as_str().is_empty()),
+            event_id,
             aggregate_type: text(self.columns.aggregate_type)?,
             aggregate_id: text(self.columns.aggregate_id)?,
             event_type: text(self.columns.event_type)?,
@@ -217,7 +235,7 @@ impl Layout {
         };
         if let Some(name) = &names.event_id {
             let derived = || Some(connect::text_header(names.form, &event.position.to_string()));
-            let id = texts.event_id.map(|id| value(self.columns.event_id, Some(id)));
+            let id = texts.event_id.map(|(slot, id)| value(slot, Some(id)));
             push(name, id.unwrap_or_else(derived));
         }
         if let (Some(name), Some(text)) = (&names.aggregate_type, texts.aggregate_type) {
@@ -292,7 +310,7 @@ impl Layout {
             }
         };
         Ok(About {
-            event_id: owned(&texts.event_id).unwrap_or_else(|| event.position.to_string()),
+            event_id: texts.own_id().map_or_else(|| event.position.to_string(), str::to_owned),
             event_type: owned(&texts.event_type),
             aggregate_type: owned(&texts.aggregate_type),
             aggregate_id: owned(&texts.aggregate_id),

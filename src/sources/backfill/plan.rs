@@ -115,10 +115,14 @@ impl BackfillPlan {
                 (order, backfill.condition.clone())
             }
             BackfillPurpose::Replay { times, time_column } => {
-                if let Some(id) = fields.id_column {
+                if let Some(id) = fields.id {
                     let remedy = "without an id of their own, the replayed events would get other ids; name the \
                                   column in `columns.event_id`, or replay from the log";
-                    table.column(id, remedy)?;
+                    let id = id.name().ok_or_else(|| TableError::DerivedIds {
+                        table: table.name.to_string(),
+                    })?;
+                    // A name with a dot is a path into a JSON column.
+                    table.column(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
                 }
                 let time = table.time_column(time_column.as_deref().unwrap_or(fields.time_column), NAME_THE_TIME)?;
                 let order = Vec::from_iter((!table.has_counting_key()).then_some(time));

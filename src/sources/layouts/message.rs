@@ -131,6 +131,7 @@ pub(super) fn unpacked_table(table: &Table) -> Arc<Table> {
     Arc::new(Table {
         columns: names.map(column).into(),
         keyed: false,
+        id_restarts: false,
         ..table.clone()
     })
 }

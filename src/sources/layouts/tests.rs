@@ -20,6 +20,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
         name: "t".to_owned(),
         columns: columns.collect(),
         keyed: false,
+        id_restarts: false,
         name_case: NameCase::Sensitive,
     };
     let values = cells

@@ -42,8 +42,6 @@ pub(super) struct ListedTable {
     /// How the pipeline uses the table. `None` for a view, or if no configured pattern matches the table on this
     /// server.
     pub(super) selection: Option<Selection>,
-    /// The name of the AUTO_INCREMENT column, if the table is an outbox and has one.
-    pub(super) counter: Option<String>,
 }
 
 impl ListedTable {
@@ -107,7 +105,7 @@ pub(super) async fn compare(
         }
     }
     tables.retain(|table| table.selection.is_some());
-    for table in &mut tables {
+    for table in &tables {
         comparison.tables.insert(table.full_name());
         comparison.faults.extend(filters.fault_of(&table.schema, &table.name));
         comparison.faults.extend(engine_fault(table, variables));
@@ -171,7 +169,6 @@ async fn list(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<Liste
                 name,
                 engine,
                 selection,
-                counter: None,
             })
         });
     Ok(tables.collect())
@@ -225,23 +222,17 @@ async fn compare_columns(
     client: &mut MysqlClient,
     config: &config::Mysql,
     name_case: NameCase,
-    table: &mut ListedTable,
+    table: &ListedTable,
     comparison: &mut CaptureComparison,
 ) -> Result<(), MysqlError> {
     let (schema, name) = (&table.schema, &table.name);
     let statement = format!(
-        "SELECT COLUMN_NAME, EXTRA FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+        "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
         quote(schema),
         quote(name)
     );
-    let mut columns = Vec::new();
-    for row in client.query("list the columns of an outbox table", &statement).await? {
-        let [Some(column), extra] = &row[..] else { continue };
-        if extra.as_ref().is_some_and(|extra| extra.contains("auto_increment")) {
-            table.counter = Some(column.clone());
-        }
-        columns.push(column.clone());
-    }
+    let rows = client.query("list the columns of an outbox table", &statement).await?;
+    let columns: Vec<String> = rows.into_iter().flatten().flatten().collect();
     // A table without columns was dropped just after it was listed.
     if !columns.is_empty() {
         comparison.add_missing_columns(config.outbox_fields.missing_in(OutboxTable {

@@ -23,6 +23,7 @@ mod assemble;
 pub mod bench;
 mod binlog;
 mod client;
+mod counter;
 mod coverage;
 mod ddl;
 mod dump;

@@ -123,6 +123,7 @@ impl MysqlTables {
                 schema: listed.schema.clone(),
                 name: listed.name.clone(),
                 keyed: !key.is_empty(),
+                id_restarts: false,
                 name_case: self.selector.name_case(),
                 columns,
             }),

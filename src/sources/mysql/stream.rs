@@ -25,6 +25,7 @@ use crate::sources::{CaptureReport, Hosting, LogChannel};
 
 use super::assemble::{BinlogAssembler, UnknownTable};
 use super::client::StartedDump;
+use super::counter;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::history::Resolver;
@@ -280,6 +281,10 @@ impl BinlogStream {
             UnknownTable::Types { id, name } => self
                 .assembler
                 .describe(id, schema::describe(&options.endpoint, &name).await?),
+            UnknownTable::Counter { name } => {
+                let id_restarts = counter::id_restarts(&options.endpoint, &name).await?;
+                self.assembler.describe_counter(name, id_restarts)
+            }
             UnknownTable::Names { asked, kept } => self
                 .assembler
                 .name_columns(&asked, self.resolver.resolve(&asked, kept).await?),

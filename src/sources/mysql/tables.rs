@@ -15,6 +15,7 @@ use crate::sources::select::Selector;
 
 use super::assemble::operation;
 use super::binlog::RowsKind;
+use super::ddl::{Ddl, folded};
 use super::history::Resolved;
 use super::rows::{
     DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan, count_rows,
@@ -23,6 +24,8 @@ use super::statement::TableName;
 
 /// Maximum number of cached table ids. The server assigns a new id whenever it reopens a table.
 const KEPT: usize = 512;
+/// Maximum number of tables whose counter is remembered. It is high because each lookup takes a connection.
+const KEPT_COUNTERS: usize = 65_536;
 /// Maximum number of unlisted outboxes to warn about.
 const MAX_UNLISTED: usize = 100;
 pub(super) const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
@@ -39,6 +42,8 @@ pub(super) struct Tables {
     by_id: HashMap<u64, LoggedTable>,
     /// The latest definition from information_schema that was used to decode each table's rows, by table name.
     known: HashMap<Arc<str>, DescribedTable>,
+    /// Whether an outbox's column `id` is a counter that restarts, by table name.
+    id_restarts: HashMap<Arc<str>, bool>,
     /// The unlisted outboxes that have had their warning.
     unlisted: HashSet<Arc<str>>,
 }
@@ -67,6 +72,8 @@ pub(super) struct LoggedTable {
     from_schema: Option<TableAnswer>,
     /// The guessed definition, used if the definition from information_schema does not fit the rows.
     guessed: Option<DescribedTable>,
+    /// A plan that does not know yet whether the column `id` restarts.
+    draft: Option<TablePlan>,
     /// The plan for decoding rows. It is built when it is first needed.
     plan: Option<Arc<TablePlan>>,
 }
@@ -78,6 +85,8 @@ pub(super) enum Missing {
     Names(TableMap),
     /// The binlog lacks details about the table, so information_schema must be queried.
     Description,
+    /// It is not known whether the outbox's column `id` is a counter that restarts.
+    Counter,
     /// The table has changed since the rows were written, so some column types can only be guessed.
     Guess(GuessedTable),
     /// The table was dropped since the rows were written, so some column types can only be guessed.
@@ -103,6 +112,7 @@ impl Tables {
 
             by_id: HashMap::new(),
             known: HashMap::new(),
+            id_restarts: HashMap::new(),
             unlisted: HashSet::new(),
         }
     }
@@ -122,6 +132,9 @@ impl Tables {
         }
         if self.known.len() >= KEPT {
             self.known.clear();
+        }
+        if self.id_restarts.len() >= KEPT_COUNTERS {
+            self.id_restarts.clear();
         }
     }
 
@@ -183,6 +196,7 @@ impl Tables {
             selection,
             from_schema: None,
             guessed: None,
+            draft: None,
             plan: None,
         };
         self.by_id.insert(id, described);
@@ -206,11 +220,35 @@ impl Tables {
 
     /// Returns the plan for decoding the table's rows, or the information that is missing to build it.
     pub(super) fn plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
-        let Some(described) = self.by_id.get_mut(&id) else {
-            return Err(Missing::Description);
+        match self.by_id.get(&id).and_then(|described| described.plan.as_ref()) {
+            Some(plan) => Ok(Arc::clone(plan)),
+            None => self.build_plan(id),
+        }
+    }
+
+    #[cold]
+    fn build_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
+        let draft = self.take_draft(id)?;
+        let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
+        let may_count = described.selection == Some(Selection::Outbox) && self.selector.may_count_ids(draft.table());
+        let id_restarts = match may_count {
+            true => self.id_restarts.get(&described.name).copied(),
+            false => Some(false),
         };
-        if let Some(plan) = &described.plan {
-            return Ok(Arc::clone(plan));
+        let Some(id_restarts) = id_restarts else {
+            described.draft = Some(draft);
+            return Err(Missing::Counter);
+        };
+        let plan = Arc::new(draft.with_id_restarts(id_restarts));
+        described.plan = Some(Arc::clone(&plan));
+        Ok(plan)
+    }
+
+    /// Returns the table's draft of a plan, which is built if there is none.
+    fn take_draft(&mut self, id: u64) -> Result<TablePlan, Missing> {
+        let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
+        if let Some(draft) = described.draft.take() {
+            return Ok(draft);
         }
         let map = TableMap::parse(&described.body, self.flavor)
             .map_err(|error| Missing::Failed(PlanFailure::TableMap(error)))?;
@@ -244,11 +282,9 @@ impl Tables {
             }
             (planned, _) => planned,
         };
-        let plan = Arc::new(
-            planned
-                .map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?
-                .with_name_case(self.selector.name_case()),
-        );
+        let plan = planned
+            .map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?
+            .with_name_case(self.selector.name_case());
         if let (None, Some(now)) = (&described.guessed, now) {
             let retyped = known.map(|known| map.retyped(plan.table(), known, now));
             if let Some(retyped) = retyped.filter(|retyped| !retyped.is_empty()) {
@@ -256,7 +292,6 @@ impl Tables {
             }
             self.known.insert(Arc::clone(&described.name), now.clone());
         }
-        described.plan = Some(Arc::clone(&plan));
         Ok(plan)
     }
 
@@ -266,7 +301,7 @@ impl Tables {
             .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
         plan.flaw.clone_from(&resolved.flaw);
         if let Some(described) = self.by_id.get_mut(&id) {
-            described.plan = Some(Arc::new(plan.with_name_case(self.selector.name_case())));
+            described.draft = Some(plan.with_name_case(self.selector.name_case()));
         }
         Ok(())
     }
@@ -284,6 +319,17 @@ impl Tables {
         if let Some(described) = self.by_id.get_mut(&id) {
             described.from_schema = Some(answer);
         }
+    }
+
+    /// Stores whether a table's column `id` is a counter that restarts.
+    pub(super) fn describe_counter(&mut self, table: Arc<str>, id_restarts: bool) {
+        self.id_restarts.insert(table, id_restarts);
+    }
+
+    /// Forgets the counters of the tables that this statement may have changed.
+    pub(super) fn forget_counters(&mut self, ddl: &Ddl) {
+        let case = self.name_case();
+        self.id_restarts.retain(|table, _| !ddl.changes(&folded(table, case)));
     }
 
     /// Stores a guessed table definition, which is then used to decode the table's rows.

@@ -142,6 +142,7 @@ impl Relations {
             name: name.to_owned(),
             name_case: NameCase::Sensitive,
             keyed: by_key && columns.iter().any(|column| column.key),
+            id_restarts: false,
             columns,
         }
     }

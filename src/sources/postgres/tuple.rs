@@ -197,6 +197,7 @@ mod tests {
             columns: columns.collect(),
             name_case: Default::default(),
             keyed: true,
+            id_restarts: false,
         }
     }
 

@@ -16,6 +16,11 @@ pub enum TableError {
         column: String,
         remedy: &'static str,
     },
+    #[error(
+        "the events of `{table}` have ids from their positions in the log (`columns.event_id: null`), so events from \
+         its rows would get other ids: replay from the log"
+    )]
+    DerivedIds { table: String },
     #[error("column `{column}` of `{table}` is neither a time nor an integer that counts from 1970: {remedy}")]
     NoTime {
         table: String,

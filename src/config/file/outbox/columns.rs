@@ -1,8 +1,9 @@
 //! The keys of `columns` in an `outbox` processor.
 
 use super::headers::reserve_trace_headers;
-use crate::config::key::{ValueType, filled, is_text, keys, mapping, words};
-use crate::config::pipeline::{Columns, RetryColumns, TimeUnit, TimestampColumn};
+use crate::config::document::NodeValue;
+use crate::config::key::{Takes, ValueType, filled, is_text, keys, mapping, words};
+use crate::config::pipeline::{Columns, EventIdField, RetryColumns, TimeUnit, TimestampColumn};
 
 keys! {
     struct ColumnKeys -> Columns {
@@ -17,8 +18,9 @@ keys! {
         /// The field with the event's own topic.
         topic: Option<String> =
             filled().optional().default_text(format!("`{}`, or none with a `route`", Columns::TOPIC)),
-        /// The field with the event id.
-        event_id: String = filled().default("id"),
+        /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
+        /// log.
+        event_id: EventIdField = event_id().or_else(|_| EventIdField::Default).default_text("`id`, unless it is a counter that restarts"),
         /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
         /// name, or a mapping with `column` and `unit`.
         timestamp: Option<TimestampColumn> = timestamp().optional(),
@@ -80,6 +82,12 @@ pub(super) fn columns() -> ValueType<Columns> {
         }
     });
     mapping(columns.build())
+}
+
+fn event_id() -> ValueType<EventIdField> {
+    let null = ValueType::new(Takes::Null, |_, _| Ok(EventIdField::None));
+    let name = filled().map(EventIdField::Named);
+    name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
 fn timestamp() -> ValueType<TimestampColumn> {

@@ -500,6 +500,7 @@ fn table_without_columns(schema: &str, name: &str, name_case: NameCase) -> Arc<T
         columns: Vec::new(),
         name_case,
         keyed: false,
+        id_restarts: false,
     })
 }
 

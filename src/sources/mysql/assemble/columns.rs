@@ -32,6 +32,9 @@ pub(super) struct PlannedTable {
 pub(crate) enum UnknownTable {
     /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::describe`].
     Types { id: u64, name: Arc<str> },
+    /// The outbox's column `id` may be a counter that restarts. Pass the lookup's result to
+    /// [`BinlogAssembler::describe_counter`].
+    Counter { name: Arc<str> },
     /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::name_columns`].
     Names {
         asked: Box<NamelessMap>,
@@ -48,6 +51,12 @@ impl BinlogAssembler {
     /// Stores a table's description from information_schema, then processes the rows that waited for it.
     pub(crate) fn describe(&mut self, id: u64, answer: TableAnswer) -> Result<(), MysqlError> {
         self.tables.describe_from_schema(id, answer);
+        self.resume_rows()
+    }
+
+    /// Stores whether a table's column `id` restarts, then processes the rows that waited for the answer.
+    pub(crate) fn describe_counter(&mut self, table: Arc<str>, id_restarts: bool) -> Result<(), MysqlError> {
+        self.tables.describe_counter(table, id_restarts);
         self.resume_rows()
     }
 
@@ -102,6 +111,7 @@ impl BinlogAssembler {
             {
                 self.former_outboxes.insert(to.clone(), from.clone());
             }
+            self.tables.forget_counters(&ddl);
             self.history.apply(&ddl, &self.place);
             self.save_columns();
         }
@@ -165,6 +175,7 @@ impl BinlogAssembler {
                     name: Arc::clone(name),
                 })
             }
+            Missing::Counter => self.unknown_table = Some(UnknownTable::Counter { name: Arc::clone(name) }),
             Missing::Guess(guessed) => {
                 self.guess(selection, name, &guessed.columns)?;
                 self.tables.guess(id, guessed.table);

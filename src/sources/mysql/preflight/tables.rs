@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::super::client::MysqlClient;
-use super::super::coverage;
+use super::super::counter;
+use super::super::coverage::{self, ListedTable};
 use super::super::ddl::split_name;
 use super::super::endpoint::MysqlEndpoint;
 use super::super::error::MysqlError;
@@ -15,6 +16,7 @@ use super::super::log_reader::LogReader;
 use super::super::place::position_at;
 use super::super::schema::quoted_table;
 use super::super::server::MysqlFacts;
+use crate::config::pipeline::EventIdField;
 use crate::config::{self, MysqlStart};
 use crate::model::error_text::error_chain;
 use crate::model::event::{Flaw, Selection};
@@ -45,12 +47,11 @@ pub(super) async fn selected(
         .iter()
         .filter(|table| table.selection == Some(Selection::Outbox) && comparison.faults.is_empty())
     {
-        findings.push(outbox_table(
-            &table.schema,
-            &table.name,
-            table.engine.as_deref().unwrap_or_default(),
-            table.counter.as_deref().unwrap_or_default(),
-        ));
+        findings.push(outbox_table(table));
+        let name_case = facts.variables.name_case();
+        if let Some(id) = config.outbox_fields.id_of(name_case, &table.schema, &table.name) {
+            findings.extend(restarting_id(client, table, id).await?);
+        }
     }
     findings.extend(comparison.into_findings(is_first_start));
     // Since 9.6, MySQL logs changes made by foreign key cascades, unless `innodb_native_foreign_keys` is on.
@@ -149,18 +150,11 @@ pub(super) async fn old_rows(
     Ok(findings.collect())
 }
 
-fn outbox_table(schema: &str, name: &str, engine: &str, counter: &str) -> Finding {
-    let subject = format!("outbox {schema}.{name}");
-    match (engine, counter) {
-        ("BLACKHOLE", "") => Finding::good(subject, "BLACKHOLE: rows go to the binlog only"),
-        ("BLACKHOLE", counter) => Finding::warning(
-            subject,
-            format!(
-                "BLACKHOLE with the AUTO_INCREMENT column `{counter}`, which restarts at 1 in each statement and so \
-                 cannot identify an event; do not map event_id to this column: the id that tailpost derives is unique"
-            ),
-        ),
-        _ => Finding::good(
+fn outbox_table(table: &ListedTable) -> Finding {
+    let subject = format!("outbox {}", table.full_name());
+    match table.engine.as_deref().unwrap_or_default() {
+        "BLACKHOLE" => Finding::good(subject, "BLACKHOLE: rows go to the binlog only"),
+        engine => Finding::good(
             subject,
             format!(
                 "{engine}: rows stay in the table until the application deletes them; a BLACKHOLE table would store \
@@ -168,4 +162,31 @@ fn outbox_table(schema: &str, name: &str, engine: &str, counter: &str) -> Findin
             ),
         ),
     }
+}
+
+/// `None` unless the outbox's column for the event id is a counter that restarts.
+async fn restarting_id(
+    client: &mut MysqlClient,
+    table: &ListedTable,
+    id: &EventIdField,
+) -> Result<Option<Finding>, MysqlError> {
+    let Some(column) = id.name() else { return Ok(None) };
+    let restart = counter::restart_of(client, &table.full_name(), column).await?;
+    Ok(restart.map(|restart| {
+        let subject = format!("event ids of {}", table.full_name());
+        let found = format!("the AUTO_INCREMENT column `{column}` restarts {}", restart.when());
+        match id {
+            EventIdField::Default => Finding::good(
+                subject,
+                format!("{found}, so each id is derived from the event's position in the binlog"),
+            ),
+            EventIdField::Named(_) | EventIdField::None => Finding::warning(
+                subject,
+                format!(
+                    "{found}, so different events get the same id unless the application sets it: write \
+                     `columns: {{event_id: null}}` in the outbox processor"
+                ),
+            ),
+        }
+    }))
 }

@@ -210,6 +210,11 @@ impl TablePlan {
         self
     }
 
+    pub(crate) fn with_id_restarts(mut self, id_restarts: bool) -> Self {
+        Arc::make_mut(&mut self.table).id_restarts = id_restarts;
+        self
+    }
+
     /// Whether this is a history row, which MariaDB's system versioning inserts to keep the old version of an updated
     /// row.
     pub(crate) fn is_history(&self, row: &Row) -> bool {
@@ -259,6 +264,7 @@ impl Planner<'_> {
             name: self.map.table.clone(),
             name_case: NameCase::Sensitive,
             keyed: columns.iter().any(|column| column.key),
+            id_restarts: false,
             columns,
         };
         TablePlan {

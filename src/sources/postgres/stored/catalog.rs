@@ -92,6 +92,7 @@ async fn describe(
         schema: name.schema.clone(),
         name: name.name.clone(),
         keyed: columns.iter().any(|column| column.is_key),
+        id_restarts: false,
         name_case: NameCase::Sensitive,
         columns: (columns.iter())
             .map(|column| Column {

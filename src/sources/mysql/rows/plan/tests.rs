@@ -55,6 +55,7 @@ fn columns_without_names_need_the_database() {
         ],
         name_case: Default::default(),
         keyed: true,
+        id_restarts: false,
     };
     assert_eq!(**plan.table(), expected);
 }
