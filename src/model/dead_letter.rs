@@ -91,6 +91,8 @@ impl DeadLetter {
             Some(RawOrigin::Table(table)) => notes.push((TABLE, table.clone().into())),
             None => {}
         }
+        let id_scope = self.record.about.as_ref().and_then(|about| about.id_scope.as_deref());
+        notes.extend(id_scope.map(|scope| (ID_SCOPE, scope.to_owned().into())));
         notes.extend(self.context.clone().map(|context| (CONTEXT, context)));
         if let Some(Stub { bytes, sha256 }) = &self.stub {
             notes.extend([(STUB, "true".into()), (SIZE, bytes.to_string().into())]);
@@ -110,6 +112,7 @@ pub(crate) mod dead_letter_headers {
     pub(crate) const SINK: &str = "tailpost-dlq-sink";
     pub(crate) const POSITION: &str = "tailpost-dlq-position";
     pub(crate) const EVENT_ID: &str = "tailpost-dlq-event-id";
+    pub(crate) const ID_SCOPE: &str = "tailpost-dlq-id-scope";
     pub(crate) const TOPIC: &str = "tailpost-dlq-topic";
     pub(crate) const PREFIX: &str = "tailpost-dlq-prefix";
     pub(crate) const TABLE: &str = "tailpost-dlq-table";

@@ -31,6 +31,8 @@ pub struct Record {
 pub struct About {
     /// The event's own id, or else an id derived from the event's position.
     pub event_id: String,
+    /// The table or prefix within which the id is unique; `None` if a target may compare the id by itself.
+    pub id_scope: Option<Arc<str>>,
     pub event_type: Option<String>,
     pub aggregate_type: Option<String>,
     pub aggregate_id: Option<String>,
@@ -46,6 +48,7 @@ impl About {
     pub fn of_position(at: &EventPosition) -> Self {
         Self {
             event_id: at.to_string(),
+            id_scope: None,
             event_type: None,
             aggregate_type: None,
             aggregate_id: None,

@@ -252,10 +252,12 @@ impl DeadLetters {
     /// Builds a dead letter around a record, with the fields that every dead letter has.
     fn around(&self, record: Record, why: Why, at: &EventPosition, now: SystemTime) -> DeadLetter {
         let position = at.to_string();
-        let event_id = record.headers.iter().find_map(|header| {
+        let in_header = record.headers.iter().find_map(|header| {
             let (_, form) = self.id_headers.iter().find(|(name, _)| **name == *header.name)?;
             header.value.as_ref().map(|value| id_text(value, *form))
         });
+        // The pipeline file may have switched the header off.
+        let event_id = in_header.or_else(|| Some(Bytes::from(record.about.as_ref()?.event_id.clone())));
         DeadLetter {
             record,
             reason: why.reason,

@@ -46,6 +46,7 @@ use crate::stores::sequences::Sequences;
 use envelope::EnvelopeWriter;
 use filter::FilterProcessor;
 use mask::MaskProcessor;
+use outbox::IdScopes;
 use table::TableEvents;
 use validate::{KeyConflicts, SequenceFaults, ValidateProcessor};
 
@@ -145,6 +146,8 @@ struct SinkWishes<'a> {
     key: Option<&'a Template>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     about: Option<&'a pipeline::Ordering>,
+    /// `None` unless the target drops a message whose id it has seen.
+    id_scopes: Option<IdScopes>,
     /// The names and templates of the extra fields for the audit log.
     audited: &'a [(String, Template)],
 }
@@ -210,6 +213,7 @@ impl<'a> SinkWishes<'a> {
             retries: sink.ordering().is_some(),
             key: sink.key(),
             about,
+            id_scopes: None,
             audited: &[],
         }
     }
@@ -219,6 +223,9 @@ impl<'a> SinkWishes<'a> {
     fn of_pipeline(pipeline: &'a Pipeline) -> Self {
         let mut wishes = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
         wishes.has_tables = pipeline.source.selects_tables();
+        if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
+            wishes.id_scopes = Some(IdScopes::new(&pipeline.source));
+        }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
             wishes.about.get_or_insert(&pipeline::Ordering::Unordered);
         }

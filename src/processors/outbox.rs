@@ -14,6 +14,7 @@
 
 mod carried;
 mod connect;
+mod id_scope;
 mod idempotency;
 mod layout;
 mod missing_key;
@@ -42,8 +43,9 @@ use crate::model::record::{About, OrderingKey, Record};
 use crate::model::skip::SkipReason;
 use carried::TraceColumn;
 use connect::SchemaEnvelope;
+pub(super) use id_scope::IdScopes;
 use idempotency::IdempotencyHeader;
-use layout::{ColumnSlots, HeaderLayout, Layout, demanded};
+use layout::{ColumnSlots, HeaderLayout, Layout, Texts, demanded};
 use missing_key::MissingKeys;
 use own_retry::RetrySlots;
 use payload::PayloadForm;
@@ -61,6 +63,8 @@ pub struct OutboxProcessor {
     target: OutboxTarget,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     about: Option<CompiledOrdering<OutboxPlace>>,
+    /// `None` unless the sink's target compares ids.
+    id_scopes: Option<IdScopes>,
     /// The templates of the extra fields for the audit log, in the configured order.
     audited: Vec<Compiled<OutboxPlace>>,
     /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
@@ -172,6 +176,11 @@ fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Na
     }
 }
 
+/// An id that is derived from a position needs no scope.
+fn id_scope(scopes: &mut Option<IdScopes>, change: OutboxChange<'_>, texts: &Texts<'_>) -> Option<Arc<str>> {
+    scopes.as_mut()?.of(change, texts.own_id()?)
+}
+
 /// `additional` pairs the name of each additional header with its field.
 fn header_layout(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderLayout {
     let name = |name: &Option<String>| name.as_deref().map(Arc::from);
@@ -252,6 +261,7 @@ impl OutboxProcessor {
             layout,
             target,
             about,
+            id_scopes: sink.id_scopes.clone(),
             audited,
             payload_form,
             payload_template,
@@ -328,8 +338,11 @@ impl OutboxProcessor {
         let topic = self.target.find(&fields, facts, &self.layout.names)?;
         let about = self.about.as_ref();
         let about = about.map(|ordering| {
-            self.layout
-                .about(event, (&fields, facts), &texts, ordering, &self.audited)
+            let mut about = self
+                .layout
+                .about(event, (&fields, facts), &texts, ordering, &self.audited)?;
+            about.id_scope = id_scope(&mut self.id_scopes, change, &texts);
+            Ok::<_, Problem>(about)
         });
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
         let outbox = || texts.event(change, payload, timestamp_ms, event);
@@ -400,9 +413,13 @@ impl OutboxProcessor {
         let Ok(texts) = self.layout.texts(change, text);
         let about = self.about.as_ref();
         let about = about.and_then(|ordering| {
-            self.layout
-                .about(event, (&fields, facts), &texts, ordering, &self.audited)
-                .ok()
+            let about = self
+                .layout
+                .about(event, (&fields, facts), &texts, ordering, &self.audited);
+            Some(About {
+                id_scope: id_scope(&mut self.id_scopes, change, &texts),
+                ..about.ok()?
+            })
         });
         let Ok((mut headers, aggregate_id)) = self.layout.headers(event, &fields, texts, text);
         // Ignore errors here: one of these headers may be the reason why the record failed.

@@ -183,6 +183,7 @@ impl TableEvents {
         };
         Ok(Some(Box::new(About {
             event_id: event.position.to_string(),
+            id_scope: None,
             event_type: None,
             aggregate_type: None,
             aggregate_id: None,

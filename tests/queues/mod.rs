@@ -4,6 +4,7 @@ mod aws;
 mod behaviour;
 mod convert;
 mod example;
+mod message_ids;
 mod nats;
 mod payloads;
 mod rabbitmq;

@@ -311,6 +311,7 @@ impl Layout {
         };
         Ok(About {
             event_id: texts.own_id().map_or_else(|| event.position.to_string(), str::to_owned),
+            id_scope: None,
             event_type: owned(&texts.event_type),
             aggregate_type: owned(&texts.aggregate_type),
             aggregate_id: owned(&texts.aggregate_id),

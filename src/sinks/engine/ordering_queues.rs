@@ -308,6 +308,7 @@ mod tests {
                 timestamp_ms: 0,
                 about: Some(Box::new(About {
                     event_id: seq.to_string(),
+                    id_scope: None,
                     event_type: None,
                     aggregate_type: None,
                     aggregate_id: None,

@@ -78,6 +78,7 @@ async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, De
     for (seq, name) in (0..).zip(names) {
         let about = About {
             event_id: (*name).to_owned(),
+            id_scope: None,
             event_type: None,
             aggregate_type: None,
             aggregate_id: None,

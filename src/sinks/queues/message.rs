@@ -23,7 +23,11 @@ pub(super) fn plain_id(id: &[u8], longest: usize) -> String {
 
 /// The id by which a target recognises a repeat of the record.
 pub(super) fn repeat_id(prefix: &str, record: &Record, longest: usize) -> String {
-    plain_id([prefix, event_id(record)].concat().as_bytes(), longest)
+    let id = match record.about.as_ref().and_then(|about| about.id_scope.as_deref()) {
+        Some(scope) => [prefix, scope, ":", event_id(record)].concat(),
+        None => [prefix, event_id(record)].concat(),
+    };
+    plain_id(id.as_bytes(), longest)
 }
 
 /// A header's value as one line of text. It is percent-encoded if it is not UTF-8 or has a control character.

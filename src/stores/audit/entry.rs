@@ -193,6 +193,7 @@ pub(super) mod tests {
         AuditEntry {
             about: About {
                 event_id: format!("e{number}"),
+                id_scope: None,
                 event_type: Some("placed".to_owned()),
                 aggregate_type: None,
                 aggregate_id: None,

@@ -237,6 +237,7 @@ impl StoredDeadLetter {
     pub(crate) fn about(&self) -> About {
         About {
             event_id: self.event_id.clone(),
+            id_scope: self.note(names::ID_SCOPE).map(Arc::from),
             event_type: self.event_type.clone(),
             aggregate_type: self.aggregate_type.clone(),
             aggregate_id: self.aggregate_id.clone(),
@@ -270,6 +271,11 @@ impl StoredDeadLetter {
     }
 
     fn has_note(&self, name: &str) -> bool {
-        self.notes.iter().any(|(found, _)| found == name)
+        self.note(name).is_some()
+    }
+
+    fn note(&self, name: &str) -> Option<&str> {
+        let (_, text) = self.notes.iter().find(|(found, _)| found == name)?;
+        Some(text)
     }
 }

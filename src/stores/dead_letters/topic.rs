@@ -83,6 +83,7 @@ impl FieldNames {
         };
         About {
             event_id: field(&self.names.event_id).unwrap_or_default(),
+            id_scope: None,
             event_type: field(&self.names.event_type),
             aggregate_type: field(&self.names.aggregate_type),
             aggregate_id: field(&self.names.aggregate_id),

@@ -31,6 +31,7 @@ fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)])
             timestamp_ms: 5,
             about: Some(Box::new(About {
                 event_id: "msg_2KWPBgLlAfxdpx2AI54pPJ85f4W".to_owned(),
+                id_scope: None,
                 event_type: None,
                 aggregate_type: None,
                 aggregate_id: None,

@@ -1,0 +1,115 @@
+//! Keeps the ids of different outboxes apart, for a target that drops a message whose id it has seen.
+//!
+//! Two outboxes can both number their events from 1, so such an id gets its outbox's name as its scope. The ids of the
+//! first outbox in the pipeline file have no scope: a pipeline with one outbox needs none, and an outbox that is added
+//! after it must not change its ids.
+
+use std::sync::Arc;
+
+use super::OutboxChange;
+use crate::config::{NamePattern, SourceConfig};
+use crate::model::row::{NameCase, Table};
+
+/// Finds the scope of an event's own id.
+#[derive(Debug, Clone)]
+pub(in crate::processors) struct IdScopes {
+    /// `None` if the first entry of `outbox.prefixes` can match several prefixes.
+    first_prefix: Option<String>,
+    /// `None` if the first entry of `outbox.tables` can match several tables.
+    first_table: Option<NamePattern>,
+    /// The table of the previous row, with its scope.
+    last: Option<(Arc<Table>, Option<Arc<str>>)>,
+}
+
+impl IdScopes {
+    pub(in crate::processors) fn new(source: &SourceConfig) -> Self {
+        let (prefix, default_schema) = match source {
+            SourceConfig::Postgres(source) => (source.outbox.prefixes.first(), Some("public")),
+            SourceConfig::Mysql(source) => (None, source.dsn.database.as_deref()),
+        };
+        // A name without a schema matches in every schema, and only one of those tables can be the first.
+        let table = source
+            .outbox_tables()
+            .first()
+            .and_then(|table| match table.as_str().contains('.') {
+                true => Some(table.clone()),
+                false => NamePattern::parse(&format!("{}.{table}", default_schema?)).ok(),
+            });
+        Self {
+            first_prefix: prefix.filter(|prefix| prefix.is_literal()).map(ToString::to_string),
+            first_table: table.filter(NamePattern::names_one),
+            last: None,
+        }
+    }
+
+    /// `None` if the id needs no scope.
+    pub(super) fn of(&mut self, change: OutboxChange<'_>, own_id: &str) -> Option<Arc<str>> {
+        let scope = match change {
+            OutboxChange::Message(message) => {
+                Some(&message.prefix).filter(|prefix| self.first_prefix.as_deref() != Some(prefix))
+            }
+            OutboxChange::Insert(row) => self.of_table(&row.table),
+        };
+        scope.filter(|_| !is_unique_everywhere(own_id)).cloned()
+    }
+
+    fn of_table(&mut self, table: &Arc<Table>) -> Option<&Arc<str>> {
+        self.last.take_if(|(last, _)| !Arc::ptr_eq(last, table));
+        let (_, scope) = self.last.get_or_insert_with(|| {
+            let first = self.first_table.as_ref();
+            let is_first = first.is_some_and(|first| first.matches_in(table.name_case, &table.schema, &table.name));
+            let name = format!("{}.{}", table.schema, table.name);
+            let name = match table.name_case {
+                NameCase::Sensitive => name,
+                NameCase::Insensitive => name.to_lowercase(),
+            };
+            (Arc::clone(table), (!is_first).then(|| name.into()))
+        });
+        scope.as_ref()
+    }
+}
+
+/// Whether the id contains a UUID, or is a UUID without dashes or a ULID. Targets remember the ids, so this rule must
+/// never change.
+fn is_unique_everywhere(id: &str) -> bool {
+    let is_uuid = |text: &[u8]| {
+        text.iter().enumerate().all(|(at, byte)| match at {
+            8 | 13 | 18 | 23 => *byte == b'-',
+            _ => byte.is_ascii_hexdigit(),
+        })
+    };
+    let id = id.as_bytes();
+    // Digits alone can be a counter that is padded with zeros.
+    let has_letter = || id.iter().any(u8::is_ascii_alphabetic);
+    match id {
+        [b'0'..=b'7', ..] if id.len() == 26 => id.iter().all(u8::is_ascii_alphanumeric) && has_letter(),
+        _ if id.len() == 32 => id.iter().all(u8::is_ascii_hexdigit) && has_letter(),
+        _ => id.windows(36).any(is_uuid),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uuids_and_ulids_are_unique_everywhere_and_counters_are_not() {
+        for id in [
+            "3e11fa47-71ca-11e1-9e33-c80aa9429562",
+            "evt_3E11FA47-71CA-11E1-9E33-C80AA9429562",
+            "3e11fa4771ca11e19e33c80aa9429562",
+            "01JD3M8Q5V7W9X2Y4Z6A8B0C1D",
+        ] {
+            assert!(is_unique_everywhere(id), "{id}");
+        }
+        for id in [
+            "1",
+            "order-1",
+            &format!("{:026}", 1),
+            &format!("{:032}", 1),
+            &format!("INV{:023}", 1),
+        ] {
+            assert!(!is_unique_everywhere(id), "{id}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The ids by which JetStream and FIFO queues drop repeats.
+
+use crate::support::kafka::Record;
+use crate::support::queues::aws::Aws;
+use crate::support::queues::nats::Nats;
+use crate::support::queues::{QUICK, Queue, pipeline};
+use crate::support::relay::Relay;
+use crate::support::{Bed, DEAD_LETTERS, Db, over_each};
+
+const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+
+/// A bed with the empty outboxes `t_a`, `t_b` and `t_c`.
+fn bed(db: Db) -> Bed {
+    let bed = Bed::new(db);
+    for table in ["t_a", "t_b", "t_c"] {
+        bed.app().run(&format!(
+            "CREATE TABLE {table} (id varchar(40) PRIMARY KEY, payload text, created_at timestamp DEFAULT now())"
+        ));
+    }
+    if let Bed::Postgres(bed) = &bed {
+        let grant = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC";
+        bed.run(grant);
+    }
+    bed
+}
+
+fn write(bed: &Bed, table: &str, id: &str) {
+    bed.app()
+        .run(&format!("INSERT INTO {table} (id, payload) VALUES ('{id}', '{table}')"));
+}
+
+/// A pipeline for the queue, with this content of `outbox`.
+fn selecting(queue: &dyn Queue, topic: &str, outbox: &str, rest: &str) -> String {
+    pipeline(queue.sink(), topic, QUICK, rest).replace("<outbox>", outbox)
+}
+
+fn relay(bed: &Bed, pipeline: &str) -> Relay {
+    let relay = bed.relay(pipeline).env("AWS_ACCESS_KEY_ID", "test");
+    relay.env("AWS_SECRET_ACCESS_KEY", "test-secret")
+}
+
+/// Each message's id for the target and its event id, sorted.
+fn ids(records: &[Record]) -> Vec<String> {
+    let ids = records.iter().map(|record| {
+        let compared = record.header("Nats-Msg-Id").or(record.header("@id")).expect("an id");
+        format!("{compared} {}", record.header("df-event-id").unwrap_or("-"))
+    });
+    let mut ids: Vec<String> = ids.collect();
+    ids.sort();
+    ids
+}
+
+fn expected(bed: &Bed, ids: &[&str]) -> Vec<String> {
+    let mut ids: Vec<String> = ids.iter().map(|id| bed.fill(id)).collect();
+    ids.sort();
+    ids
+}
+
+fn every_event_of_tables_that_number_from_one_arrives(db: Db, queue: &dyn Queue) {
+    let bed = bed(db);
+    let topic = queue.create(&bed.name);
+    let mut relay = relay(&bed, &selecting(queue, &topic, "tables: ['<schema>.t_*']", ""));
+    relay.start_ready();
+    for (table, id) in [("t_a", "1"), ("t_b", "1"), ("t_b", "2"), ("t_c", "1"), ("t_c", UUID)] {
+        write(&bed, table, id);
+    }
+    relay.wait_published(5);
+    let all = [
+        "<schema>.t_a:1 1",
+        "<schema>.t_b:1 1",
+        "<schema>.t_b:2 2",
+        "<schema>.t_c:1 1",
+        &format!("{UUID} {UUID}"),
+    ];
+    assert_eq!(ids(&queue.read(&topic)), expected(&bed, &all));
+}
+
+over_each!(jetstream_stores_every_event_of_tables_that_number_from_one);
+fn jetstream_stores_every_event_of_tables_that_number_from_one(db: Db) {
+    every_event_of_tables_that_number_from_one_arrives(db, &Nats::start(""));
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn fifo_queues_and_topics_store_every_event_of_tables_that_number_from_one() {
+    for service in ["sqs", "sns"] {
+        every_event_of_tables_that_number_from_one_arrives(Db::Postgres, &Aws::start(service));
+    }
+}
+
+#[test]
+fn an_added_outbox_changes_no_id_and_a_replay_has_the_first_ids() {
+    let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
+    let (topic, again) = (nats.create("orders"), nats.create("again"));
+    let backfilling =
+        |outbox| selecting(&nats, &topic, outbox, "").replace("<source>", "<source>, start: {backfill: true}");
+    write(&bed, "t_b", "1");
+    let mut relay = relay(&bed, &backfilling("tables: [t_b]"));
+    relay.run_once();
+    relay.rewrite(&bed.fill(&backfilling("tables: [t_b, t_a], prefixes: [first, second]")));
+    relay.run_once();
+    write(&bed, "t_b", "2");
+    write(&bed, "t_a", "1");
+    for prefix in ["first", "second"] {
+        let message = r#"{"id": "m1", "payload": 1}"#;
+        bed.app().run(&format!(
+            "SELECT pg_logical_emit_message(true, '{prefix}', '{message}')"
+        ));
+    }
+    relay.run_once();
+    let rows = ["1 1", "2 2", "public.t_a:1 1"];
+    assert_eq!(
+        ids(&nats.read(&topic)),
+        expected(&bed, &[&rows[..], &["m1 m1", "second:m1 m1"]].concat())
+    );
+
+    let replayed = relay.command(&["replay"], &["--since", "1h", "--from", "rows", "--to", &again]);
+    assert_eq!(replayed.code, 0, "{replayed:?}");
+    assert_eq!(ids(&nats.read(&again)), rows);
+}
+
+#[test]
+fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
+    let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
+    let pipeline = selecting(&nats, "orders", "tables: ['t_*']", DEAD_LETTERS)
+        .replace("retry: {", "retry: {max_attempts: 1, ")
+        .replace("raw_payload: true", "raw_payload: true, header_names: {event_id: null}");
+    let mut relay = relay(&bed, &pipeline);
+    relay.start_ready();
+    write(&bed, "t_a", "1");
+    write(&bed, "t_b", "1");
+    relay.wait_settled(2);
+    let topic = nats.create("orders");
+    let replayed = relay.command(&["dlq", "replay"], &["--all"]);
+    assert_eq!(replayed.code, 0, "{replayed:?}");
+    assert_eq!(ids(&nats.read(&topic)), ["public.t_a:1 -", "public.t_b:1 -"]);
+}
