@@ -256,6 +256,9 @@ impl ReplayArguments {
             "{verb} {} events: --since {since} --until {}\n",
             totals.published, times.until
         ));
+        if let dropped @ 1.. = totals.dropped_repeats {
+            complain!("note: the target dropped {dropped} of them as repeats, because it had seen their ids");
+        }
         if failed == 0 {
             return super::SUCCESS;
         }

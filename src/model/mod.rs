@@ -20,6 +20,7 @@ pub mod outgoing;
 pub mod position;
 pub mod progress;
 pub mod record;
+pub(crate) mod repeats;
 pub mod row;
 pub mod scope;
 pub mod sequence_fault;

@@ -4,6 +4,7 @@
 //! received = published + skipped + dead-lettered + in flight.
 
 mod log_reach;
+mod overlap;
 mod rate;
 mod snapshot;
 mod source_view;
@@ -29,6 +30,7 @@ use super::histogram::Histogram;
 use super::trace::dispatch::DispatchQueue;
 use super::trace::tracer::Tracer;
 use crate::model::status::log_reach::LogReach;
+use crate::model::status::overlap::Overlap;
 use crate::model::status::rate::Rate;
 
 pub use self::snapshot::{SinkSnapshot, Snapshot};
@@ -97,6 +99,7 @@ pub(crate) struct StatusFields {
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
     attempts: u32,
+    overlap: Overlap,
     totals: Totals,
     published: Rate,
     /// Counts recent dead letters; `None` unless a readiness limit needs the count.
@@ -209,6 +212,7 @@ impl PipelineStatus {
                 last_error: None,
                 retry: None,
                 attempts: 0,
+                overlap: Overlap::Open,
                 totals: Totals::default(),
                 published: Rate::new(Instant::now()),
                 recent_dead_letters: None,
@@ -313,6 +317,7 @@ impl PipelineStatus {
     /// Notes that the source has started streaming.
     pub(crate) fn streaming(&self) {
         self.streams.fetch_add(1, Ordering::Relaxed);
+        self.all().for_each(|status| status.inner().overlap.close());
         let mut inner = self.inner();
         if inner
             .retry
@@ -504,6 +509,14 @@ impl PipelineStatus {
     /// Notes that a session starts, from the checkpoint `from` if there is one.
     pub fn begins(&self, from: Option<&Position>) {
         self.log().begin(from);
+        for status in self.all() {
+            status.inner().overlap = Overlap::of_checkpoint(from);
+        }
+    }
+
+    /// Whether no earlier session can have sent the record with this timestamp.
+    pub fn is_first_delivery(&self, timestamp_ms: i64) -> bool {
+        !self.inner().overlap.may_have(timestamp_ms)
     }
 
     /// Notes that the source has handed over a batch.

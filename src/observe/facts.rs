@@ -44,6 +44,9 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
             p.states.published
         )),
     );
+    let repeats: u64 = p.sinks.iter().map(|sink| sink.dropped_repeats).sum();
+    let repeats = (repeats > 0).then(|| format!("{repeats}, because the target had seen their ids"));
+    say("dropped as repeats", repeats);
     say("backfill", p.backfill.map(backfill));
     say("pending", Some(pending(p)));
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, size(p.in_flight_bytes));

@@ -104,6 +104,8 @@ pub struct SinkReport {
     pub trouble: Option<String>,
     pub retry: Option<SinkRetryReport>,
     pub published: u64,
+    /// Number of published events that the target says it dropped as repeats.
+    pub dropped_repeats: u64,
     pub dead: u64,
     /// Number of events that this sink did not get because an error policy skipped them.
     pub skipped_by_policy: u64,
@@ -121,6 +123,7 @@ impl From<SinkSnapshot> for SinkReport {
             trouble: sink.trouble,
             retry: sink.retry.map(SinkRetryReport::from),
             published: sink.published,
+            dropped_repeats: sink.dropped_repeats,
             dead: sink.dead_lettered,
             skipped_by_policy: sink.skipped_by_policy,
             lost: sink.lost,

@@ -110,6 +110,7 @@ pub(super) fn chain_beside_tables(outbox: pipeline::Outbox, sink: &pipeline::Kaf
 /// A chain for a sink with a URL template.
 pub(super) fn chain_to_url(processors: &[pipeline::Processor], url: &Template) -> Chain {
     let wishes = SinkWishes {
+        id_scopes: None,
         source_id: "pg1",
         has_tables: true,
         target: SinkTarget::Url(url),

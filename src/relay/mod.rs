@@ -33,7 +33,6 @@ mod policy;
 mod processing;
 mod reach;
 mod relays;
-mod repeats;
 pub(crate) mod replay;
 mod reports;
 mod saver;

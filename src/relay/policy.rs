@@ -17,6 +17,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
+use crate::model::repeats::Repeats;
 use crate::model::skip::SkipReason;
 use crate::model::status::PipelineStatus;
 use crate::processors::{DeadLetters, ProcessError};
@@ -25,7 +26,6 @@ use crate::sinks::Sink;
 use super::Relay;
 use super::halt::HaltError;
 use super::news::{News, SkippedEvent};
-use super::repeats::Repeats;
 use super::sending::UnsentRecord;
 
 /// An event whose record or dead letter the sink refused when it was sent alone. The next session applies the error

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::clients::schema_registry::{RegistryError, SchemaLookups};
+use crate::model::repeats::Repeats;
 use crate::model::status::PipelineStatus;
 use crate::processors::{Chain, UnknownColumn};
-
-use super::repeats::Repeats;
 
 #[derive(Debug)]
 pub(super) struct Processing {

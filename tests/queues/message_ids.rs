@@ -1,5 +1,8 @@
 //! The ids by which JetStream and FIFO queues drop repeats.
 
+use std::fs;
+
+use crate::support::cli::tailpost;
 use crate::support::kafka::Record;
 use crate::support::queues::aws::Aws;
 use crate::support::queues::nats::Nats;
@@ -18,8 +21,7 @@ fn bed(db: Db) -> Bed {
         ));
     }
     if let Bed::Postgres(bed) = &bed {
-        let grant = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC";
-        bed.run(grant);
+        bed.run("GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC");
     }
     bed
 }
@@ -134,4 +136,49 @@ fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
     let replayed = relay.command(&["dlq", "replay"], &["--all"]);
     assert_eq!(replayed.code, 0, "{replayed:?}");
     assert_eq!(ids(&nats.read(&topic)), ["public.t_a:1 -", "public.t_b:1 -"]);
+}
+
+#[test]
+fn dropped_repeats_are_counted_and_only_a_first_sending_gets_a_warning() {
+    const WARNING: &str = "dropped an event as a repeat at its first sending";
+    let dropped = |relay: &Relay| relay.metric("tailpost_events_dropped_as_repeats_total", &[]);
+    let (bed, other, nats) = (bed(Db::Mysql), bed(Db::Postgres), Nats::start(""));
+    let topic = nats.create("orders");
+    let pipeline = selecting(&nats, &topic, "tables: [<schema>.t_a]", "");
+    let [mut first, mut second] = [&bed, &other].map(|bed| relay(bed, &pipeline));
+    first.run_once();
+    second.run_once();
+
+    // With the earlier checkpoint, the event is sent again as after a crash.
+    let checkpoint = fs::read(first.checkpoint_file()).unwrap();
+    write(&bed, "t_a", "1");
+    first.run_once();
+    fs::write(first.checkpoint_file(), checkpoint).unwrap();
+    first.start_ready();
+    first.wait_published(1);
+    assert_eq!(dropped(&first), 1.0);
+    first.stop();
+    assert_eq!(first.count_log(WARNING), 0);
+    let replayed = first.command(&["replay"], &["--since", "1h", "--from", "rows"]);
+    assert!(
+        replayed.stderr.contains("dropped 1 of them") && !replayed.stderr.contains(WARNING),
+        "{replayed:?}"
+    );
+
+    // Another pipeline has an event with the same id.
+    second.start_ready();
+    write(&other, "t_a", "1");
+    assert!(second.wait_log(WARNING).contains("event_id=\"1\""));
+    second.wait_published(1);
+    let status = tailpost(["status", "--http", &second.http()]).stdout;
+    assert!(status.contains("dropped as repeats  1,"), "{status}");
+    second.stop();
+
+    // The remedy of the warning brings the event.
+    second.rewrite(&other.fill(&pipeline.replace("id: queue", "id: queue, id_prefix: 'other:'")));
+    assert_eq!(
+        second.command(&["replay"], &["--since", "1h", "--from", "rows"]).code,
+        0
+    );
+    assert_eq!(ids(&nats.read(&topic)), ["1 1", "other:1 1"]);
 }

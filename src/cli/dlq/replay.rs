@@ -287,6 +287,9 @@ impl<'a, 'p> Replayer<'a, 'p> {
 
     async fn close(&mut self) {
         for (_, sender) in self.sinks.drain(..) {
+            if let dropped @ 1.. = sender.dropped_repeats() {
+                complain!("note: the target dropped {dropped} dead letters as repeats, because it had seen their ids");
+            }
             sender.close().await;
         }
         if let Some(dispatches) = self.dispatches.take() {

@@ -51,6 +51,11 @@ impl Sender {
         self.patience
     }
 
+    /// The number of records so far that the target acknowledged, but dropped as repeats.
+    pub(super) fn dropped_repeats(&self) -> u64 {
+        self.status.snapshot().totals.dropped_repeats
+    }
+
     /// Sends a record. If it is not acknowledged, the sink is closed so that the record is not sent later.
     ///
     /// # Errors

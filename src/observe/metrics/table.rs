@@ -25,6 +25,13 @@ pub const METRICS: &[Metric] = &[
         reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.published)),
     },
     Metric {
+        name: "events_dropped_as_repeats",
+        unit: "events",
+        labels: &["sink"],
+        help: "Published events that the target dropped because it had seen their ids. Only JetStream reports them",
+        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.dropped_repeats)),
+    },
+    Metric {
         name: "events_skipped",
         unit: "events",
         labels: &["reason"],

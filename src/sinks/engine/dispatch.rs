@@ -17,6 +17,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::status::PipelineStatus;
 use crate::model::timer::until;
 
+use super::dropped::DroppedRepeats;
 use super::ordering_queues::{Job, OrderingQueues, QueuedRecord};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
@@ -62,6 +63,7 @@ pub(super) struct Dispatcher<C> {
     withdrawn: BTreeSet<Seq>,
     troubled: RetriedJobs,
     hold: TargetPause,
+    dropped: DroppedRepeats,
 }
 
 /// The dispatcher must stop, because the sink was dropped or a fatal error was reported.
@@ -83,6 +85,7 @@ impl<C: TargetClient> Dispatcher<C> {
             withdrawn: BTreeSet::new(),
             troubled: RetriedJobs::default(),
             hold: TargetPause::default(),
+            dropped: DroppedRepeats::default(),
         }
     }
 
@@ -270,7 +273,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn settle(&mut self, mut job: Job, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
-        if verdict != AnswerVerdict::Accepted {
+        if !matches!(verdict, AnswerVerdict::Accepted | AnswerVerdict::Repeat) {
             self.status.count(|totals| totals.failed += job.items.len() as u64);
         }
         if let AnswerVerdict::Later { why, said, after, how } = verdict {
@@ -280,7 +283,10 @@ impl<C: TargetClient> Dispatcher<C> {
         self.calm_down(&mut job);
         match verdict {
             AnswerVerdict::Later { .. } => {}
-            AnswerVerdict::Accepted => {
+            AnswerVerdict::Accepted | AnswerVerdict::Repeat => {
+                if verdict == AnswerVerdict::Repeat {
+                    self.dropped.note(&job, &self.status);
+                }
                 self.hold.accepted();
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);

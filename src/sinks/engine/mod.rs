@@ -6,6 +6,7 @@
 //! continue. Only a target that denies access ends the sink.
 
 mod dispatch;
+mod dropped;
 mod ordering_queues;
 mod pause;
 mod retried;

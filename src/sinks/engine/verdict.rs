@@ -20,6 +20,8 @@ pub(in crate::sinks) enum Verdicts {
 pub(in crate::sinks) enum AnswerVerdict {
     /// The target has the records.
     Accepted,
+    /// The target has dropped the records, because it already has messages with their ids. They count as accepted.
+    Repeat,
     /// The records should be retried. If there was no answer, the target may have them anyway.
     Later {
         why: String,
@@ -76,7 +78,7 @@ impl AnswerVerdict {
     /// Whether records with this verdict may be retried together, because none of them is at fault.
     pub(super) fn is_shared(&self) -> bool {
         match self {
-            Self::Accepted | Self::Suspect | Self::Forbidden { .. } => true,
+            Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } => true,
             Self::Later { how, .. } => !matches!(how, Failed::Answered | Failed::Missing),
             Self::Refused { .. } => false,
         }

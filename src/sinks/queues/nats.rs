@@ -35,6 +35,9 @@ struct PublishAnswer {
     /// The message's number in its stream.
     #[serde(default)]
     seq: u64,
+    /// Whether the stream dropped the message, because it has seen its id.
+    #[serde(default)]
+    duplicate: bool,
     error: Option<ApiError>,
 }
 
@@ -130,6 +133,11 @@ impl NatsClient {
         let name = &self.name;
         let error = match serde_json::from_slice(answer) {
             Ok(PublishAnswer { error: Some(error), .. }) => error,
+            Ok(PublishAnswer {
+                seq: 1..,
+                duplicate: true,
+                ..
+            }) => return AnswerVerdict::Repeat,
             Ok(PublishAnswer { seq: 1.., .. }) => return AnswerVerdict::Accepted,
             _ => {
                 let why = format!(

@@ -205,7 +205,7 @@ pub(super) async fn preflight(config: &AwsConfig, topics: &BTreeSet<String>) -> 
             _,
             AnswerVerdict::Later { why, .. } | AnswerVerdict::Refused { why, .. } | AnswerVerdict::Forbidden { why },
         ) => Finding::bad(about, why),
-        (_, AnswerVerdict::Accepted | AnswerVerdict::Suspect) => Finding::good(about, "exists"),
+        (_, AnswerVerdict::Accepted | AnswerVerdict::Repeat | AnswerVerdict::Suspect) => Finding::good(about, "exists"),
     };
     if topics.is_empty() {
         // The answer that a queue or topic is missing proves the endpoint and the credentials.

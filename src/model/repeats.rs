@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 /// For each subject, the time of its last log line and the number of lines suppressed since.
 #[derive(Debug, Default)]
-pub(super) struct Repeats(HashMap<String, (Instant, u64)>);
+pub(crate) struct Repeats(HashMap<String, (Instant, u64)>);
 
 impl Repeats {
     const EVERY: Duration = Duration::from_secs(60);
 
     /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
-    pub(super) fn due(&mut self, subject: &str, now: Instant) -> Option<u64> {
+    pub(crate) fn due(&mut self, subject: &str, now: Instant) -> Option<u64> {
         let Some((last, suppressed)) = self.0.get_mut(subject) else {
             self.0.insert(subject.to_owned(), (now, 0));
             return Some(0);

@@ -1,0 +1,43 @@
+//! Tells which events an earlier session may already have sent.
+
+use jiff::Timestamp;
+
+use crate::model::position::Position;
+
+/// The events of this session that an earlier session may have sent after its last checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overlap {
+    /// There is no checkpoint, so there was no earlier session.
+    None,
+    /// The session has a checkpoint, and does not stream yet. Another instance may still be sending.
+    Open,
+    /// The events up to this time, in milliseconds since 1970.
+    Until(i64),
+    /// Any event. A row of a backfill gets a new time on each delivery.
+    Any,
+}
+
+impl Overlap {
+    pub(super) fn of_checkpoint(checkpoint: Option<&Position>) -> Self {
+        match checkpoint {
+            None => Self::None,
+            Some(position) if position.backfill().is_some() => Self::Any,
+            Some(_) => Self::Open,
+        }
+    }
+
+    /// Notes that the source streams, so that no other instance reads further events.
+    pub(super) fn close(&mut self) {
+        if *self == Self::Open {
+            *self = Self::Until(Timestamp::now().as_millisecond());
+        }
+    }
+
+    pub(super) fn may_have(self, timestamp_ms: i64) -> bool {
+        match self {
+            Self::None => false,
+            Self::Until(end_ms) => timestamp_ms <= end_ms,
+            Self::Open | Self::Any => true,
+        }
+    }
+}

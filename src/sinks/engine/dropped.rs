@@ -1,0 +1,40 @@
+//! Counts the records that a target dropped as repeats, and warns about those that were not sent before.
+
+use tokio::time::Instant;
+
+use super::Job;
+use crate::model::error_text::shown_text;
+use crate::model::record::{REPLAYED_AT, Record};
+use crate::model::repeats::Repeats;
+use crate::model::status::PipelineStatus;
+
+#[derive(Debug, Default)]
+pub(super) struct DroppedRepeats {
+    warnings: Repeats,
+}
+
+impl DroppedRepeats {
+    /// Notes that the target dropped all records of this job.
+    pub(super) fn note(&mut self, job: &Job, status: &PipelineStatus) {
+        status.count(|totals| totals.dropped_repeats += job.items.len() as u64);
+        // An earlier attempt may have reached the target although it failed.
+        if job.attempts > 1 {
+            return;
+        }
+        let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
+        let is_new = |record: &&Record| !is_replay(record) && status.is_first_delivery(record.timestamp_ms);
+        for record in job.records().filter(is_new) {
+            let Some(spared) = self.warnings.due("dropped", Instant::now()) else {
+                continue;
+            };
+            tracing::warn!(
+                topic = shown_text(record.topic.as_bytes()),
+                event_id = record.about.as_ref().map(|about| shown_text(about.event_id.as_bytes())),
+                spared = (spared > 0).then_some(spared),
+                "the target dropped an event as a repeat at its first sending, because another message has its id; if \
+                 another pipeline uses the same ids, set `id_prefix` of the sink; if the application does, set \
+                 `columns.event_id` to a unique field or to null; then send the event again with `tailpost replay`"
+            );
+        }
+    }
+}
