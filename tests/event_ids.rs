@@ -113,14 +113,25 @@ fn a_counter_that_restarts_is_found_without_column_names_in_the_binlog() {
     assert_eq!(BTreeSet::from_iter(ids(&bed, "events", 2)).len(), 2);
 }
 
-over_each!(event_id_null_gives_each_event_the_id_of_its_position);
-fn event_id_null_gives_each_event_the_id_of_its_position(db: Db) {
+over_each!(a_field_that_repeats_gets_one_warning_and_event_id_null_mends_it);
+fn a_field_that_repeats_gets_one_warning_and_event_id_null_mends_it(db: Db) {
+    const WARNING: &str = "different events have the same id";
     let bed = Bed::new(db);
-    let mut relay = bed.relay(&with_columns(ANY_OUTBOX, "{event_id: null}"));
-    relay.start_ready();
-    bed.app().emit_all(&vec![Event::of("1").id("same"); 2]).unwrap();
-    let ids = BTreeSet::from_iter(ids(&bed, "events", 2));
-    assert!(ids.len() == 2 && !ids.contains("same"), "{ids:?}");
+    let mut relay = bed.relay(ANY_OUTBOX);
+    let mut publish = |pipeline: &str, ids: &[&str]| {
+        relay.rewrite(&bed.fill(pipeline));
+        relay.start_ready();
+        ids.iter().for_each(|id| bed.app().emit(&Event::of("1").id(*id)));
+        relay.wait_published(ids.len() as u64);
+        relay.stop();
+        relay.count_log(WARNING)
+    };
+    assert_eq!(publish(ANY_OUTBOX, &["a", "b"]), 0);
+    assert_eq!(publish(ANY_OUTBOX, &["a", "b", "a", "b"]), 1);
+    let mended = with_columns(ANY_OUTBOX, "{event_id: null}").replace("<topic>", "<name>.mended");
+    assert_eq!(publish(&mended, &["a", "a"]), 0);
+    let ids = BTreeSet::from_iter(ids(&bed, "mended", 2));
+    assert!(ids.len() == 2 && !ids.contains("a"), "{ids:?}");
 }
 
 #[test]

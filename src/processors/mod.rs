@@ -346,6 +346,14 @@ impl Chain {
         of_links.chain([(Arc::from("sink"), text, of_sink)])
     }
 
+    /// Each outbox processor's id, with the outboxes that gave one id to two events since the last call.
+    pub(crate) fn take_shared_ids(&mut self) -> impl Iterator<Item = (&str, Vec<String>)> {
+        self.links.iter_mut().filter_map(|link| match link {
+            AnyProcessor::Outbox(outbox) => Some(outbox.take_shared_ids()),
+            AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
+        })
+    }
+
     /// Each processor's id, with the number of events that the processor acted on since the last call.
     pub fn take_counts(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
         self.links.iter_mut().map(AnyProcessor::take_count)

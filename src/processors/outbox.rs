@@ -21,6 +21,7 @@ mod missing_key;
 mod moment;
 mod own_retry;
 mod payload;
+mod shared_ids;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ use layout::{ColumnSlots, HeaderLayout, Layout, Texts, demanded};
 use missing_key::MissingKeys;
 use own_retry::RetrySlots;
 use payload::PayloadForm;
+use shared_ids::SharedIds;
 
 /// A processor of type `outbox`.
 #[derive(Debug)]
@@ -73,6 +75,8 @@ pub struct OutboxProcessor {
     payload_template: Option<Compiled<OutboxPlace>>,
     envelope: EnvelopeWriter,
     missing_keys: MissingKeys,
+    /// `None` with a library's layout: a library may send one message to several destinations under one id.
+    shared_ids: Option<SharedIds>,
 }
 
 /// Determines the topic or URL of an event's record.
@@ -267,6 +271,7 @@ impl OutboxProcessor {
             payload_template,
             envelope,
             missing_keys: MissingKeys::default(),
+            shared_ids: config.layout.is_none().then(SharedIds::default),
         }
     }
 
@@ -282,6 +287,14 @@ impl OutboxProcessor {
     /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
     pub(super) fn take_missing_keys(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
         (Arc::clone(&self.id), self.missing_keys.take())
+    }
+
+    /// The processor's id, and the outboxes that gave one id to two events since the last call.
+    pub(super) fn take_shared_ids(&mut self) -> (&str, Vec<String>) {
+        (
+            &self.id,
+            self.shared_ids.as_mut().map(SharedIds::take).unwrap_or_default(),
+        )
     }
 
     /// The event's id, if this processor made the record. The id is then the record's first header.
@@ -330,6 +343,9 @@ impl OutboxProcessor {
         let (fields, payload) = self.layout.fields(change)?;
         let text = |slot| self.layout.text(&fields, slot);
         let texts = self.layout.texts(change, text)?;
+        if let Some(shared_ids) = &mut self.shared_ids {
+            shared_ids.note(change, texts.own_id());
+        }
         if self.layout.strict {
             self.layout.demand(&texts)?;
         }

@@ -64,6 +64,7 @@ impl Processing {
         self.report_sequence_faults();
         self.report_key_conflicts();
         self.report_unknown_columns();
+        self.report_shared_ids();
     }
 
     /// Counts events whose sequence number is out of order, and logs those that are let through with a warning.
@@ -90,6 +91,19 @@ impl Processing {
             if let Some(spared) = self.repeats.due(&format!("keys of {processor}"), Instant::now()) {
                 let spared = (spared > 0).then_some(spared);
                 tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
+            }
+        }
+    }
+
+    fn report_shared_ids(&mut self) {
+        for (processor, outboxes) in self.chain.take_shared_ids() {
+            for outbox in outboxes {
+                tracing::warn!(
+                    %processor,
+                    outbox,
+                    "different events have the same id, so a target or a consumer may drop them as repeats; unless \
+                     they are repeats, set `columns.event_id` of the outbox processor to a unique field or to null"
+                );
             }
         }
     }

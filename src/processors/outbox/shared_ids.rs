@@ -1,0 +1,66 @@
+//! Notices different events of one outbox that have the same id. No catalog can show that for an id which the
+//! application writes.
+//!
+//! This is a sample, so that a backlog does not pay for it: the first events of each batch are compared with the ids of
+//! earlier samples. At a low rate, the sample has every event.
+
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+use std::mem;
+
+use super::OutboxChange;
+
+const SAMPLE_OF_A_BATCH: u32 = 16;
+/// The maximum number of ids to remember.
+const MAX_IDS: usize = 4096;
+/// The maximum number of outboxes to report.
+const MAX_OUTBOXES: usize = 100;
+
+/// The outboxes that gave one id to two events. Each table and each prefix is reported once.
+#[derive(Debug, Default)]
+pub(super) struct SharedIds {
+    /// Number of ids of the current batch that were compared.
+    sampled: u32,
+    /// Hashes of an outbox's name together with an id.
+    seen: HashSet<u64>,
+    noted: HashSet<String>,
+    unreported: Vec<String>,
+}
+
+impl SharedIds {
+    /// Notes an event's own id.
+    #[inline]
+    pub(super) fn note(&mut self, change: OutboxChange<'_>, id: Option<&str>) {
+        if self.sampled < SAMPLE_OF_A_BATCH
+            && let Some(id) = id
+        {
+            self.compare(change, id);
+        }
+    }
+
+    #[cold]
+    fn compare(&mut self, change: OutboxChange<'_>, id: &str) {
+        self.sampled += 1;
+        let (schema, name) = match change {
+            OutboxChange::Message(message) => (None, &*message.prefix),
+            OutboxChange::Insert(row) => (Some(&row.table.schema), &*row.table.name),
+        };
+        if self.seen.len() >= MAX_IDS {
+            self.seen.clear();
+        }
+        let hash = self.seen.hasher().hash_one((schema, name, id));
+        if self.seen.insert(hash) || self.noted.len() >= MAX_OUTBOXES {
+            return;
+        }
+        let outbox = schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
+        if self.noted.insert(outbox.clone()) {
+            self.unreported.push(outbox);
+        }
+    }
+
+    /// Ends a batch. Returns the outboxes that were found since the last call.
+    pub(super) fn take(&mut self) -> Vec<String> {
+        self.sampled = 0;
+        mem::take(&mut self.unreported)
+    }
+}
