@@ -132,4 +132,5 @@ mod synchronous;
 mod tail;
 mod takeover;
 mod timestamps;
+mod topic_remedies;
 mod unknown_topics;

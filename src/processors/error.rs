@@ -197,8 +197,15 @@ pub enum Problem {
         "`strict` found no text in {fields}: expected a non-empty text, a number or a boolean in each of these fields"
     )]
     StrictFields { fields: String },
-    #[error("`strict` found no topic: {tried}; give the event a topic, or set `strict: false` to fall back to {later}")]
-    StrictTopic { tried: String, later: String },
+    #[error(
+        "`strict` found no topic: {tried}; {remedy}; `strict: false` would send all such events to {later}, where their \
+         consumers may miss them"
+    )]
+    StrictTopic {
+        tried: String,
+        remedy: TopicRemedy,
+        later: String,
+    },
     #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
     NotText { field: String, fault: TextFault },
     #[error(
@@ -274,17 +281,16 @@ pub enum Problem {
          without `tables`"
     )]
     NotTaken,
-    #[error("the event has no topic: {tried}; set `default_topic` of the outbox processor or `{key}` of the sink")]
-    NoTopic { tried: String, key: &'static str },
+    #[error(
+        "the event has no topic: {tried}; {remedy}; `default_topic` would send all such events to one topic, where \
+         their consumers may miss them"
+    )]
+    NoTopic { tried: String, remedy: TopicRemedy },
     #[error(
         "the event has no exchange: the sink's `exchange` finds no usable text in `{field}`; expected a text without a \
          slash, a number or a boolean in that field"
     )]
     NoExchange { field: String },
-    #[error(
-        "the event has no topic: {tried}; set `default_topic` of the outbox processor, or change its `route` to match"
-    )]
-    NotRouted { tried: String },
     #[error("the event has no topic: {tried}; {remedy}")]
     NoTableTopic { tried: String, remedy: Remedy },
     #[error("the event has no URL: the sink's `url` finds no text in `{field}`; {remedy}")]
@@ -315,6 +321,24 @@ pub enum Problem {
          events of this size"
     )]
     Oversized { name: String, bytes: u64, limit: u64 },
+}
+
+/// How an outbox event without a topic still reaches the topic that it belongs in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TopicRemedy {
+    #[error("set `topic` of the outbox processor, or name the field with the topic in `columns.topic`")]
+    SetRule,
+    #[error("correct the processor's `topic`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong")]
+    CorrectTemplate,
+    #[error("correct the processor's `route`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong")]
+    CorrectRoute,
+    #[error("correct the sink's `{0}`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong")]
+    CorrectSink(&'static str),
+    #[error(
+        "keep the event as a dead letter (`spec.dead_letter`) and fix the application, because the message is not a \
+         JSON object and so has no fields"
+    )]
+    KeepWithoutFields,
 }
 
 impl Problem {
@@ -382,7 +406,6 @@ impl Problem {
             Self::NotTaken
             | Self::NoTopic { .. }
             | Self::NoExchange { .. }
-            | Self::NotRouted { .. }
             | Self::NoTableTopic { .. }
             | Self::NoTableUrl { .. }
             | Self::IllegalTopic { .. }

@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 pub(crate) use dead_letter::Revived;
 pub use dead_letter::{DeadLetterError, DeadLetters};
-pub use error::{ErrorKind, Outline, Problem, ProcessError, Remedy};
+pub use error::{ErrorKind, Outline, Problem, ProcessError, Remedy, TopicRemedy};
 pub use outbox::OutboxProcessor;
 pub(crate) use unknown::UnknownColumn;
 

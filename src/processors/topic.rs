@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::TopicNaming;
-use super::error::{Problem, TopicFault};
+use super::error::{Problem, TopicFault, TopicRemedy};
 use super::field::{FieldPath, Fields, Names, Slot, named_text};
 use super::place::{ChangeFacts, OutboxPlace, is_fact};
 use super::template::{Compiled, Rendering};
@@ -162,10 +162,11 @@ impl TopicCascade {
         if self.strict {
             let later = match self.own {
                 Some(OwnTopic::Route { .. }) => "`default_topic`".to_owned(),
-                Some(OwnTopic::Template(_)) | None => format!("`default_topic` and the sink's `{key}`"),
+                Some(OwnTopic::Template(_)) | None => format!("`default_topic` or the sink's `{key}`"),
             };
             return Err(Problem::StrictTopic {
                 tried: tried(None),
+                remedy: self.remedy(fields),
                 later,
             });
         }
@@ -174,7 +175,10 @@ impl TopicCascade {
             return Ok(TopicStep::Default);
         }
         if let Some(OwnTopic::Route { .. }) = self.own {
-            return Err(Problem::NotRouted { tried: tried(None) });
+            return Err(Problem::NoTopic {
+                tried: tried(None),
+                remedy: self.remedy(fields),
+            });
         }
         let last = match &self.sink {
             SinkTopic::None => format!("the sink has no `{key}`"),
@@ -190,8 +194,20 @@ impl TopicCascade {
         };
         Err(Problem::NoTopic {
             tried: tried(Some(last)),
-            key,
+            remedy: self.remedy(fields),
         })
+    }
+
+    /// Names the rule that was meant to give the topic of an event which has none.
+    fn remedy(&self, fields: &Fields<'_>) -> TopicRemedy {
+        let uses_sink = !self.strict && matches!(self.sink, SinkTopic::Template(_));
+        match (&self.own, fields) {
+            (None, _) if !uses_sink => TopicRemedy::SetRule,
+            (_, Fields::None) => TopicRemedy::KeepWithoutFields,
+            (None, _) => TopicRemedy::CorrectSink(self.sink_key),
+            (Some(OwnTopic::Template(_)), _) => TopicRemedy::CorrectTemplate,
+            (Some(OwnTopic::Route { .. }), _) => TopicRemedy::CorrectRoute,
+        }
     }
 
     fn origin(&self, step: TopicStep, columns: &Names) -> String {

@@ -17,11 +17,14 @@ const OPENINGS: &[&str] = &[
     "add the ",
     "add this ",
     "check the ",
+    "correct the ",
     "fix ",
     "give this ",
     "grant ",
+    "keep the event ",
     "run ALTER ",
     "restore it",
+    "set `topic` ",
     "stop the ",
 ];
 

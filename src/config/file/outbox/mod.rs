@@ -26,7 +26,8 @@ keys! {
         /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
         layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
         topic: Option<TopicRule> = topic::section(),
-        /// The topic for events whose fields do not give a topic.
+        /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
+        /// field, without a warning.
         default_topic: Option<String> = fixed_topic().optional(),
         /// The record's key.
         key: Option<Template> = template().optional().default_text("the aggregate id"),

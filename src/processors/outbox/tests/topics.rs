@@ -59,7 +59,9 @@ fn the_topic_s_steps_come_in_order() {
     assert!(
         text.ends_with(
             "the event has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, and the sink's \
-         `topic` finds no text in `source.schema`; set `default_topic` of the outbox processor or `topic` of the sink"
+         `topic` finds no text in `source.schema`; correct the processor's `topic`, or keep the event as a dead letter \
+         (`spec.dead_letter`) if it is wrong; `default_topic` would send all such events to one topic, where their consumers \
+         may miss them"
         ),
         "{text}"
     );
@@ -181,7 +183,7 @@ fn strict_wants_a_topic_of_the_first_two_steps_and_all_fields() {
         "{text}"
     );
     assert!(
-        text.ends_with("to fall back to `default_topic` and the sink's `topic`"),
+        text.contains("would send all such events to `default_topic` or the sink's `topic`, where"),
         "{text}"
     );
     assert_eq!(error(strict(None), ORDER).0, ErrorKind::Invalid);
@@ -259,17 +261,18 @@ fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() 
         let (kind, text) = failed(topic(|_| {}, event_type));
         assert_eq!(kind, ErrorKind::Unroutable);
         assert!(
-            text.ends_with(
-                " `event_type`; set `default_topic` of the outbox processor, or change its `route` to match"
-            ),
+            text.contains(" `event_type`; correct the processor's `route`, or keep"),
             "{text}"
         );
         let (kind, text) = failed(topic(|config| config.strict = true, event_type));
         assert_eq!(kind, ErrorKind::Invalid);
         assert!(!text.contains("`topic`"), "{text}");
-        let of_topic =
-            "of `event_type`; give the event a topic, or set `strict: false` to fall back to `default_topic`";
-        assert!(text.ends_with(of_topic) || event_type == "null", "{text}");
+        for part in [
+            "correct the processor's `route`",
+            "all such events to `default_topic`, where",
+        ] {
+            assert!(text.contains(part) || event_type == "null", "{text}");
+        }
         let by_default = |config: &mut Config| config.default_topic = Some("default".to_owned());
         assert_eq!(&*published(topic(by_default, event_type)).topic, "default");
         let written = |config: &mut Config| config.columns.topic = Some("topic".to_owned());

@@ -1,0 +1,105 @@
+//! An event without a topic halts its pipeline. The first remedy in that message brings the event to where it belongs.
+
+use crate::support::relay::Relay;
+use crate::support::{DEAD_LETTERS, Emit, OUTBOX, TestBed, message};
+
+const RULE: &str = "topic: '<topic>', ";
+const BROKERS: &str = "brokers: '<brokers>'";
+const RIGHT: &str = "topic: '<name>.${event_type}', ";
+const MISSPELT: &str = "topic: '<name>.${type}', ";
+
+/// A pipeline with these keys of the outbox processor and of the sink. Each key is followed by a comma.
+fn pipeline(processor: &str, sink: &str) -> String {
+    OUTBOX
+        .replace(RULE, processor)
+        .replace(BROKERS, &format!("{sink}{BROKERS}"))
+}
+
+/// Writes the messages, and returns a relay that has halted with `remedy` as the first advice.
+fn halted(bed: &TestBed, pipeline: &str, messages: &[String], remedy: &str) -> Relay {
+    let mut relay = bed.relay(pipeline);
+    relay.run_once();
+    bed.app().emit_all("outbox", messages).unwrap();
+    let line = relay.fails();
+    let (_, advice) = line.split_once("; ").expect("a remedy");
+    assert!(advice.starts_with(remedy), "{line}");
+    let (_, fallback) = advice.split_once("`default_topic`").expect("the fallback");
+    assert!(fallback.contains("consumers may miss them"), "{line}");
+    relay
+}
+
+fn events() -> Vec<String> {
+    let types = ["placed", "paid", "placed"];
+    types.map(|event_type| message("Order", "1", event_type, "1")).into()
+}
+
+fn assert_all_are_in_their_topics(bed: &TestBed) {
+    bed.reader(&["placed"]).exactly(2);
+    bed.reader(&["paid"]).exactly(1);
+}
+
+fn follow(wrong: &str, remedy: &str, corrected: &str) {
+    let bed = TestBed::new();
+    let mut relay = halted(&bed, wrong, &events(), remedy);
+    relay.rewrite(&bed.fill(corrected));
+    relay.run_once();
+    assert_all_are_in_their_topics(&bed);
+}
+
+#[test]
+fn a_corrected_template_brings_all_events() {
+    let remedy = "correct the processor's `topic`";
+    follow(&pipeline(MISSPELT, ""), remedy, &pipeline(RIGHT, ""));
+}
+
+#[test]
+fn a_corrected_template_brings_all_events_with_strict() {
+    let strict = |topic| pipeline(&format!("{topic}strict: true, "), "");
+    follow(&strict(MISSPELT), "correct the processor's `topic`", &strict(RIGHT));
+}
+
+#[test]
+fn a_corrected_route_brings_all_events() {
+    let route = |regex| {
+        let route = format!("route: {{by: event_type, regex: '({regex})', replacement: '<name>.${{1}}'}}, ");
+        pipeline(&route, "")
+    };
+    follow(
+        &route("placed"),
+        "correct the processor's `route`",
+        &route("placed|paid"),
+    );
+}
+
+#[test]
+fn a_corrected_topic_of_the_sink_brings_all_events() {
+    follow(
+        &pipeline("", MISSPELT),
+        "correct the sink's `topic`",
+        &pipeline("", RIGHT),
+    );
+}
+
+#[test]
+fn a_first_topic_rule_brings_all_events() {
+    follow(
+        &pipeline("", ""),
+        "set `topic` of the outbox processor",
+        &pipeline(RIGHT, ""),
+    );
+}
+
+#[test]
+fn a_message_that_is_not_json_is_kept_as_a_dead_letter_and_the_others_arrive() {
+    let (bed, broken) = (TestBed::new(), r#"{"event_type": "paid",}"#);
+    let mut messages = events();
+    messages.insert(1, broken.to_owned());
+    let pipeline = pipeline(RIGHT, "");
+    let mut relay = halted(&bed, &pipeline, &messages, "keep the event as a dead letter");
+    relay.rewrite(&bed.fill(&format!("{pipeline}{DEAD_LETTERS}")));
+    relay.run_once();
+    assert_all_are_in_their_topics(&bed);
+    let letters = relay.letters("dead.sqlite");
+    let values: Vec<_> = letters.iter().map(|row| row.letter.value.as_deref()).collect();
+    assert_eq!(values, [Some(broken.as_bytes())]);
+}
