@@ -40,6 +40,7 @@ mod debezium;
 mod debezium_source;
 mod delivery;
 mod dlq;
+mod dlq_owners;
 mod dlq_processors;
 mod encodings;
 mod envelopes;

@@ -15,14 +15,17 @@ use super::worker::Medium;
 /// The settings of a store for dead letters that is not the sink's own target.
 #[derive(Debug, Clone)]
 pub(super) enum DeadLetterParts {
-    File(DeadLetterFile),
+    File { file: DeadLetterFile, pipeline: String },
     Shared { place: Arc<SharedPlace>, pipeline: String },
 }
 
 impl DeadLetterParts {
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         match &pipeline.dead_letter.as_ref()?.place {
-            DeadLetterPlace::File(file) => Some(Self::File(file.in_folder(state_dir))),
+            DeadLetterPlace::File(file) => Some(Self::File {
+                file: file.in_folder(state_dir),
+                pipeline: pipeline.name.clone(),
+            }),
             DeadLetterPlace::Shared(place) => Some(Self::Shared {
                 place: Arc::clone(place),
                 pipeline: pipeline.name.clone(),
@@ -33,7 +36,7 @@ impl DeadLetterParts {
 
     pub(super) fn open(&self) -> Result<DeadLetterMedium, DeadLetterStoreError> {
         Ok(match self.clone() {
-            Self::File(file) => DeadLetterMedium::File(Box::new(DeadLetterStore::open(&file)?)),
+            Self::File { file, pipeline } => DeadLetterMedium::File(Box::new(DeadLetterStore::open(&file, &pipeline)?)),
             Self::Shared { place, pipeline } => DeadLetterMedium::Shared { place, pipeline },
         })
     }

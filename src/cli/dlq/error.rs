@@ -14,8 +14,21 @@ use crate::stores::dead_letters::{DeadLetterId, DeadLetterStoreError, DeadLetter
 pub(super) enum DlqError {
     #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
     NoDeadLetterStore { pipeline: String },
-    #[error("{place} has no dead letter {id}")]
-    Unknown { id: DeadLetterId, place: String },
+    #[error("{place} has no dead letter {id} of pipeline `{pipeline}`")]
+    Unknown {
+        id: DeadLetterId,
+        place: String,
+        pipeline: String,
+    },
+    #[error(
+        "dead letter {id} belongs to pipeline `{found}`, expected `{pipeline}`: pass the file of `{found}`, or \
+         `--pipeline {found}` if this pipeline had that name before"
+    )]
+    Foreign {
+        id: DeadLetterId,
+        found: String,
+        pipeline: String,
+    },
     #[error("cannot replay dead letter {id}: {why}")]
     NotToBeSent { id: DeadLetterId, why: String },
     #[error("dead letter {id} was already replayed and published at {at}: pass --again to send it once more")]
@@ -31,6 +44,16 @@ pub(super) enum DlqError {
          other filters to delete all that are older; or wait until the topic's retention.ms deletes them"
     )]
     SingleRecords,
+    #[error(
+        "{count} dead letters stay in topic `{topic}`, because Kafka deletes only the start of a partition, and dead \
+         letters of other pipelines are before them: purge those with their own files first, or pass --all-pipelines, \
+         which deletes them too"
+    )]
+    BehindOthers { count: usize, topic: String },
+    #[error(
+        "--all-pipelines is only for a Kafka topic: pass --pipeline NAME to purge the dead letters of another name"
+    )]
+    NoTopic,
     #[error("a purge deletes dead letters permanently: pass --yes to confirm")]
     NotConfirmed,
     #[error("the purge was cancelled; no dead letters were deleted")]
@@ -81,6 +104,7 @@ impl DlqError {
                 | Self::IdAndFilter
                 | Self::NoUrl { .. }
                 | Self::SingleRecords
+                | Self::NoTopic
                 | Self::NotConfirmed
                 | Self::Dispatches(_)
         )

@@ -34,9 +34,6 @@ pub(super) struct FilterArguments {
     /// Select dead letters with this event type.
     #[arg(long, value_name = "TYPE")]
     pub(super) event_type: Option<String>,
-    /// Select the dead letters of this pipeline. For `replay` and `purge`, the default is the pipeline in FILE.
-    #[arg(long, value_name = "NAME")]
-    pub(super) pipeline: Option<String>,
     /// Select the dead letters for the sink with this id.
     #[arg(long, value_name = "ID")]
     pub(super) sink: Option<String>,
@@ -69,20 +66,11 @@ impl FilterArguments {
             aggregate_type,
             aggregate_id,
             event_type,
-            pipeline,
             sink,
             replayed,
             limit,
         } = self;
-        let texts = [
-            reason,
-            event_id,
-            aggregate_type,
-            aggregate_id,
-            event_type,
-            pipeline,
-            sink,
-        ];
+        let texts = [reason, event_id, aggregate_type, aggregate_id, event_type, sink];
         since.is_none() && replayed.is_none() && limit.is_none() && texts.into_iter().all(Option::is_none)
     }
 
@@ -99,7 +87,6 @@ impl FilterArguments {
             && is(&self.aggregate_type, letter.aggregate_type.as_deref())
             && is(&self.aggregate_id, letter.aggregate_id.as_deref())
             && is(&self.event_type, letter.event_type.as_deref())
-            && is(&self.pipeline, Some(&letter.pipeline))
             && is(&self.sink, Some(&letter.sink))
     }
 
@@ -201,7 +188,7 @@ mod tests {
             ),
             (
                 FilterArguments {
-                    pipeline: text("orders"),
+                    event_id: text("7f"),
                     ..none()
                 },
                 true,

@@ -1,5 +1,7 @@
 //! `tailpost dlq`: lists, replays and deletes the dead letters of a pipeline.
 //!
+//! Several pipelines can share a store, and each command works on the dead letters of one of them.
+//!
 //! All commands work while the pipeline runs. They use neither its lock nor its transactional id.
 
 mod error;
@@ -61,7 +63,8 @@ enum DlqCommand {
     /// Delete dead letters permanently.
     #[command(
         after_help = "Example:\n  tailpost dlq purge pipelines/orders.yaml --replayed yes --until 7d\n\nIn a Kafka topic, you \
-             can delete only all dead letters (--all), or all that were stored before a given time (--until)."
+             can delete only all dead letters (--all), or all that were stored before a given time (--until). The \
+             purge stops at the first dead letter of another pipeline in each partition."
     )]
     Purge(PurgeArguments),
     /// Count dead letters by reason, event type and target.
@@ -81,6 +84,10 @@ struct DlqTarget {
     /// The pipeline's state directory. A relative path of the dead-letter file starts here.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
+    /// Work on the dead letters that were stored under this name, such as the pipeline's name before a renaming. The
+    /// default is the name in FILE.
+    #[arg(long, value_name = "NAME")]
+    pipeline: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -156,7 +163,7 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
 }
 
 async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {
-    let mut stored = OpenedDeadLetters::open(pipeline, &command.target().state_dir)?;
+    let mut stored = OpenedDeadLetters::open(pipeline, command.target())?;
     match command {
         DlqCommand::List(arguments) => {
             let letters = stored.matching(&arguments.filter).await?;
@@ -164,6 +171,7 @@ async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode
                 true => print(&[shown::list_json(&letters)?, b"\n".to_vec()].concat())?,
                 false => print(shown::table(&letters).as_bytes())?,
             }
+            stored.note_other_pipelines();
         }
         DlqCommand::Show(arguments) => {
             let listed = stored.one(arguments.id).await?;
@@ -173,7 +181,7 @@ async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode
             }
         }
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
-        DlqCommand::Purge(arguments) => purge::run(pipeline, &mut stored, arguments).await?,
+        DlqCommand::Purge(arguments) => purge::run(&mut stored, arguments).await?,
         DlqCommand::Stats(arguments) => {
             let letters = stored.matching(&arguments.filter).await?;
             let stats = stats::Stats::of(&letters);

@@ -2,27 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
-use std::time::SystemTime;
 
 use clap::Args;
 
 use crate::clients::kafka::admin::Admin;
-use crate::config::{Kafka, Pipeline};
+use crate::config::Kafka;
 use crate::model::calendar::rfc3339;
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter};
+use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
 use super::filter::FilterArguments;
-use super::stored::OpenedDeadLetters;
+use super::stored::{OpenedDeadLetters, OpenedStore};
 use super::{DlqTarget, print};
 
 #[derive(Debug, Args)]
 pub(super) struct PurgeArguments {
     #[command(flatten)]
     pub(super) target: DlqTarget,
-    /// Delete all dead letters of the pipeline. In a Kafka topic, this also deletes those of other pipelines.
+    /// Delete all dead letters of the pipeline.
     #[arg(long)]
     all: bool,
+    /// In a Kafka topic, also delete the dead letters of other pipelines.
+    #[arg(long, conflicts_with = "pipeline")]
+    all_pipelines: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -34,30 +36,25 @@ pub(super) struct PurgeArguments {
     filter: FilterArguments,
 }
 
-pub(super) async fn run(
-    pipeline: &Pipeline,
-    stored: &mut OpenedDeadLetters<'_>,
-    arguments: &PurgeArguments,
-) -> Result<(), DlqError> {
-    if arguments.filter.is_empty() && !arguments.all {
+pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArguments) -> Result<(), DlqError> {
+    if arguments.filter.is_empty() && arguments.target.pipeline.is_none() && !arguments.all {
         return Err(DlqError::NothingChosen);
     }
-    if let OpenedDeadLetters::Topic { cluster, name, .. } = stored {
-        let (cluster, name) = (*cluster, *name);
+    if let OpenedStore::Topic { cluster, name, .. } = stored.store {
         return of_topic(stored, cluster, name, arguments).await;
     }
-    let mut filter = arguments.filter.clone();
-    filter.pipeline.get_or_insert_with(|| pipeline.name.clone());
-    let letters = stored.matching(&filter).await?;
-    if !confirmed(letters.len(), &stored.place(), arguments)? {
+    if arguments.all_pipelines {
+        return Err(DlqError::NoTopic);
+    }
+    let letters = stored.matching(&arguments.filter).await?;
+    if !confirmed(letters.len(), &stored.store.place(), arguments)? {
         return Ok(());
     }
-    stored.remove(&letters).await?;
+    stored.store.remove(&letters).await?;
     print(format!("{} purged\n", letters.len()).as_bytes())
 }
 
-/// Purges a dead-letter topic. Kafka can only delete everything before an offset, including the dead letters of other
-/// pipelines.
+/// Purges a dead-letter topic. Kafka can only delete everything before an offset.
 async fn of_topic(
     stored: &mut OpenedDeadLetters<'_>,
     cluster: &Kafka,
@@ -67,41 +64,50 @@ async fn of_topic(
     if !arguments.filter.is_until_alone() {
         return Err(DlqError::SingleRecords);
     }
-    let held = stored.read(|_, _| true).await?;
-    let (count, cuts) = cuts(&held.letters, held.ends, arguments.filter.until);
-    if !confirmed(count, &stored.place(), arguments)? {
-        return Ok(());
-    }
-    let failed = |source| DlqError::Delete {
-        topic: topic.to_owned(),
-        source,
+    let held = stored.store.read(|_, _| true).await?;
+    let until = arguments.filter.until.map(rfc3339);
+    let is_old = |letter: &StoredDeadLetter| until.as_ref().is_none_or(|until| letter.parked_at < *until);
+    let is_own = |letter: &StoredDeadLetter| arguments.all_pipelines || letter.pipeline == stored.owner;
+    let count_before = |cuts: &Cuts| {
+        let letters = held.letters.iter().filter(|listed| is_own(&listed.letter));
+        letters.filter(|listed| is_before(listed.id, cuts)).count()
     };
-    let admin = Admin::new(cluster).map_err(failed)?;
-    admin.delete_before(topic, &cuts).await.map_err(failed)?;
-    print(format!("{count} purged\n").as_bytes())
+    let old = cuts(&held.letters, held.ends.clone(), is_old);
+    let old_and_own = cuts(&held.letters, old.clone(), is_own);
+    let count = count_before(&old_and_own);
+    if confirmed(count, &stored.store.place(), arguments)? {
+        let failed = |source| DlqError::Delete {
+            topic: topic.to_owned(),
+            source,
+        };
+        let admin = Admin::new(cluster).map_err(failed)?;
+        admin.delete_before(topic, &old_and_own).await.map_err(failed)?;
+        print(format!("{count} purged\n").as_bytes())?;
+    }
+    match count_before(&old) - count {
+        0 => Ok(()),
+        count => Err(DlqError::BehindOthers {
+            count,
+            topic: topic.to_owned(),
+        }),
+    }
 }
 
-/// Returns the number of dead letters to delete, and for each partition the offset to delete up to. Deletion stops at
-/// the first dead letter that was stored at `until` or later.
-fn cuts(
-    letters: &[ListedDeadLetter],
-    mut ends: BTreeMap<i32, i64>,
-    until: Option<SystemTime>,
-) -> (usize, BTreeMap<i32, i64>) {
-    let until = until.map(rfc3339);
-    let places = || {
-        letters.iter().filter_map(|listed| match listed.id {
-            DeadLetterId::Record { partition, offset } => Some((partition, offset, &listed.letter.parked_at)),
-            DeadLetterId::Row(_) => None,
-        })
-    };
-    for (partition, offset, parked_at) in places() {
-        if until.as_ref().is_some_and(|until| parked_at >= until) {
-            ends.entry(partition).and_modify(|end| *end = offset.min(*end));
+/// For each partition, the offset before which records are deleted.
+type Cuts = BTreeMap<i32, i64>;
+
+/// Moves each cut back to the first dead letter of its partition that must stay.
+fn cuts(letters: &[ListedDeadLetter], mut cuts: Cuts, may_go: impl Fn(&StoredDeadLetter) -> bool) -> Cuts {
+    for listed in letters.iter().filter(|listed| !may_go(&listed.letter)) {
+        if let DeadLetterId::Record { partition, offset } = listed.id {
+            cuts.entry(partition).and_modify(|cut| *cut = offset.min(*cut));
         }
     }
-    let goes = |(partition, offset, _): &(i32, i64, &String)| ends.get(partition).is_some_and(|end| offset < end);
-    (places().filter(goes).count(), ends)
+    cuts
+}
+
+fn is_before(id: DeadLetterId, cuts: &Cuts) -> bool {
+    matches!(id, DeadLetterId::Record { partition, offset } if cuts.get(&partition).is_some_and(|cut| offset < *cut))
 }
 
 /// Whether to go ahead with the purge; asks the user unless `--yes` is given. For a dry run or a count of 0, only

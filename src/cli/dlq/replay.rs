@@ -25,7 +25,7 @@ use super::error::DlqError;
 use super::filter::{FilterArguments, YesNo};
 use super::remake::{Remade, RemakeOptions, remake};
 use super::sender::{ReplayDelivery, Sender};
-use super::stored::OpenedDeadLetters;
+use super::stored::{OpenedDeadLetters, OpenedStore};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
@@ -116,7 +116,7 @@ pub(super) async fn run(
     {
         return Err(DlqError::NoUrl { to: to.clone() });
     }
-    let letters = chosen(pipeline, stored, arguments).await?;
+    let letters = chosen(stored, arguments).await?;
     let mut replayer = Replayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
     for ListedDeadLetter { id, letter, .. } in &letters {
@@ -303,7 +303,6 @@ impl<'a, 'p> Replayer<'a, 'p> {
 
 /// The dead letters that the arguments select, in the order in which they were stored.
 async fn chosen(
-    pipeline: &Pipeline,
     stored: &mut OpenedDeadLetters<'_>,
     arguments: &ReplayArguments,
 ) -> Result<Vec<ListedDeadLetter>, DlqError> {
@@ -318,11 +317,10 @@ async fn chosen(
         }
         return Ok(vec![listed]);
     }
-    if arguments.filter.is_empty() && !arguments.all {
+    if arguments.filter.is_empty() && arguments.target.pipeline.is_none() && !arguments.all {
         return Err(DlqError::NothingChosen);
     }
     let mut filter = arguments.filter.clone();
-    filter.pipeline.get_or_insert_with(|| pipeline.name.clone());
     if !arguments.again && filter.replayed.is_none() {
         filter.replayed = Some(YesNo::No);
     }
@@ -379,8 +377,8 @@ async fn mark(
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
     };
-    let (OpenedDeadLetters::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&*stored, id) else {
-        return stored.mark(id, now, &outcome).await;
+    let (OpenedStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id) else {
+        return stored.store.mark(id, now, &outcome).await;
     };
     let unmarked = |why: String| DlqError::Mark {
         id,

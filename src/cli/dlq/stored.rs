@@ -1,5 +1,6 @@
 //! Reads and marks the dead letters of a pipeline, in the store that holds them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -9,11 +10,21 @@ use crate::stores::dead_letters::{
     read_topic,
 };
 
+use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::FilterArguments;
 
-/// The file, Kafka topic or shared store that holds a pipeline's dead letters.
-pub(super) enum OpenedDeadLetters<'p> {
+/// One pipeline's dead letters. A file or a topic can also hold those of other pipelines.
+pub(super) struct OpenedDeadLetters<'p> {
+    /// The name of the pipeline whose dead letters these are.
+    pub(super) owner: String,
+    pub(super) store: OpenedStore<'p>,
+    /// The other pipelines whose dead letters [`Self::matching`] has passed over.
+    others: BTreeSet<String>,
+}
+
+/// The file, Kafka topic or shared store that holds dead letters.
+pub(super) enum OpenedStore<'p> {
     File {
         store: DeadLetterStore,
         path: String,
@@ -27,7 +38,58 @@ pub(super) enum OpenedDeadLetters<'p> {
 }
 
 impl<'p> OpenedDeadLetters<'p> {
-    pub(super) fn open(pipeline: &'p Pipeline, state_dir: &Path) -> Result<Self, DlqError> {
+    pub(super) fn open(pipeline: &'p Pipeline, target: &DlqTarget) -> Result<Self, DlqError> {
+        let owner = target.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
+        Ok(Self {
+            store: OpenedStore::open(pipeline, &owner, &target.state_dir)?,
+            owner,
+            others: BTreeSet::new(),
+        })
+    }
+
+    /// The owner's dead letters that match the filter, in the order in which they were stored.
+    pub(super) async fn matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
+        let (owner, wanted) = (self.owner.clone(), filter.clone());
+        // One dead letter of each other pipeline is enough to name it.
+        let mut others = BTreeSet::new();
+        let is_wanted = move |_, letter: &StoredDeadLetter| match letter.pipeline == owner {
+            true => wanted.takes(letter),
+            false => others.insert(letter.pipeline.clone()),
+        };
+        let letters = self.store.read(is_wanted).await?.letters.into_iter();
+        let (mut own, others): (Vec<_>, Vec<_>) = letters.partition(|listed| listed.letter.pipeline == self.owner);
+        self.others = others.into_iter().map(|listed| listed.letter.pipeline).collect();
+        filter.choose(&mut own);
+        Ok(own)
+    }
+
+    pub(super) async fn one(&mut self, id: DeadLetterId) -> Result<ListedDeadLetter, DlqError> {
+        let found = self.store.read(move |found, _| found == id).await?.letters.pop();
+        let (place, pipeline) = (self.store.place(), self.owner.clone());
+        match found {
+            Some(listed) if listed.letter.pipeline == pipeline => Ok(listed),
+            Some(listed) => Err(DlqError::Foreign {
+                id,
+                found: listed.letter.pipeline.escape_debug().to_string(),
+                pipeline,
+            }),
+            None => Err(DlqError::Unknown { id, place, pipeline }),
+        }
+    }
+
+    /// Names the other pipelines that have dead letters here, so that those of a renamed pipeline are not forgotten.
+    pub(super) fn note_other_pipelines(&self) {
+        if !self.others.is_empty() {
+            let names = self.others.iter().map(|name| format!("`{}`", name.escape_debug()));
+            let (place, names) = (self.store.place(), names.collect::<Vec<_>>().join(", "));
+            complain!("note: {place} also has dead letters of {names}; `--pipeline NAME` shows them");
+        }
+    }
+}
+
+impl<'p> OpenedStore<'p> {
+    /// A shared store keeps pipelines apart by itself, and is opened for `owner` only.
+    fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DlqError> {
         let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
         match (place, pipeline.sink.kafka()) {
             (Some(DeadLetterPlace::File(file)), _) => {
@@ -37,9 +99,7 @@ impl<'p> OpenedDeadLetters<'p> {
                     path: path.display().to_string(),
                 })
             }
-            (Some(DeadLetterPlace::Shared(place)), _) => {
-                Ok(Self::Shared(SharedDeadLetters::new(place, &pipeline.name)))
-            }
+            (Some(DeadLetterPlace::Shared(place)), _) => Ok(Self::Shared(SharedDeadLetters::new(place, owner))),
             (Some(DeadLetterPlace::Topic(name)), Some(cluster)) => Ok(Self::Topic {
                 cluster,
                 name,
@@ -60,25 +120,10 @@ impl<'p> OpenedDeadLetters<'p> {
         }
     }
 
-    /// The dead letters that match the filter, in the order in which they were stored.
-    pub(super) async fn matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
-        let filter_too = filter.clone();
-        let mut letters = self.read(move |_, letter| filter_too.takes(letter)).await?.letters;
-        filter.choose(&mut letters);
-        Ok(letters)
-    }
-
-    pub(super) async fn one(&mut self, id: DeadLetterId) -> Result<ListedDeadLetter, DlqError> {
-        let found = self.read(move |found, _| found == id).await?.letters.pop();
-        found.ok_or_else(|| DlqError::Unknown {
-            id,
-            place: self.place(),
-        })
-    }
-
+    /// The wanted dead letters, of whichever pipeline.
     pub(super) async fn read(
         &mut self,
-        wanted: impl Fn(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
+        mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
     ) -> Result<TopicContents, DlqError> {
         match self {
             Self::File { store, .. } => {

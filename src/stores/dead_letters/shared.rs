@@ -90,7 +90,7 @@ impl SharedDeadLetters {
     /// The dead letters that are `wanted`, in the order in which they were stored.
     pub(crate) async fn list(
         &mut self,
-        wanted: impl Fn(DeadLetterId, &StoredDeadLetter) -> bool,
+        mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
     ) -> Result<Vec<ListedDeadLetter>, DeliveryError> {
         let mut replays = BTreeMap::new();
         for shelf in [Shelf::FailedReplays, Shelf::Replayed] {

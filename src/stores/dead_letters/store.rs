@@ -115,16 +115,18 @@ pub struct DeadLetterRow {
 pub struct DeadLetterStore {
     connection: Connection,
     path: PathBuf,
-    retention: Option<Duration>,
+    /// A pipeline's name, and how long its dead letters are kept. Other pipelines in the file have their own retention.
+    retention: Option<(String, Duration)>,
     purged: Option<Instant>,
 }
 
 impl DeadLetterStore {
-    /// Opens the dead-letter file, and creates the file and its folder if they are missing.
+    /// Opens the dead-letter file, and creates the file and its folder if they are missing. The file's retention
+    /// applies to the dead letters of `pipeline`.
     ///
     /// # Errors
     /// The file cannot be opened, or it is not a dead-letter file.
-    pub fn open(file: &DeadLetterFile) -> Result<Self, DeadLetterStoreError> {
+    pub fn open(file: &DeadLetterFile, pipeline: &str) -> Result<Self, DeadLetterStoreError> {
         if let Some(folder) = file.path.parent() {
             std::fs::create_dir_all(folder).map_err(|source| DeadLetterStoreError::Folder {
                 path: folder.to_owned(),
@@ -133,7 +135,7 @@ impl DeadLetterStore {
         }
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut store = Self::connect(&file.path, flags)?;
-        store.retention = file.retention;
+        store.retention = file.retention.map(|retention| (pipeline.to_owned(), retention));
         store.prepare()?;
         Ok(store)
     }
@@ -268,19 +270,18 @@ impl DeadLetterStore {
 
     /// Deletes the dead letters that are past their retention, at most once in each `PURGE_EVERY`.
     fn purge_now_and_then(&mut self) -> Result<(), DeadLetterStoreError> {
-        let Some(retention) = self.retention else {
+        let Some((pipeline, retention)) = &self.retention else {
             return Ok(());
         };
         if self.purged.is_some_and(|purged| purged.elapsed() < PURGE_EVERY) {
             return Ok(());
         }
         self.purged = Some(Instant::now());
-        let Some(limit) = SystemTime::now().checked_sub(retention) else {
+        let Some(limit) = SystemTime::now().checked_sub(*retention) else {
             return Ok(());
         };
-        let purged = self
-            .connection
-            .execute("DELETE FROM letters WHERE parked_at < ?1", [rfc3339(limit)]);
+        let sql = "DELETE FROM letters WHERE pipeline = ?1 AND parked_at < ?2";
+        let purged = self.connection.execute(sql, [pipeline, &rfc3339(limit)]);
         let count = purged.map_err(|source| DeadLetterStoreError::Sqlite {
             what: "purge the file",
             path: self.path.clone(),
@@ -507,7 +508,7 @@ mod tests {
     #[test]
     fn letters_come_back_as_they_were_and_an_event_has_one() {
         let folder = tempfile::tempdir().unwrap();
-        let mut store = DeadLetterStore::open(&file(folder.path())).unwrap();
+        let mut store = DeadLetterStore::open(&file(folder.path()), "orders").unwrap();
         let (one, mut two) = (letter("0/1"), letter("0/2"));
         store.insert(&[one.clone(), two.clone()]).unwrap();
         two.error = "still no".to_owned();
@@ -531,21 +532,22 @@ mod tests {
             retention: Some(Duration::from_secs(24 * 60 * 60)),
             ..file(folder.path())
         };
-        let mut store = DeadLetterStore::open(&file).unwrap();
+        let mut store = DeadLetterStore::open(&file, "orders").unwrap();
         let fresh = StoredDeadLetter {
             parked_at: rfc3339(SystemTime::now()),
             ..letter("0/2")
         };
-        store.insert(&[letter("0/1"), fresh.clone()]).unwrap();
+        let foreign = StoredDeadLetter {
+            pipeline: "payments".to_owned(),
+            ..letter("0/1")
+        };
+        store.insert(&[letter("0/1"), fresh.clone(), foreign.clone()]).unwrap();
         drop(store);
-        let mut store = DeadLetterStore::open(&file).unwrap();
+        let mut store = DeadLetterStore::open(&file, "orders").unwrap();
         store.insert(&[]).unwrap();
         assert_eq!(
             all(&store).iter().map(|kept| &kept.letter).collect::<Vec<_>>(),
-            [&StoredDeadLetter {
-                parked_at: fresh.parked_at.clone(),
-                ..fresh
-            }]
+            [&fresh, &foreign]
         );
     }
 

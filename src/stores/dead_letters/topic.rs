@@ -124,7 +124,7 @@ pub(crate) fn read(
     kafka: &config::Kafka,
     topic: &str,
     fields: &FieldNames,
-    wanted: impl Fn(DeadLetterId, &StoredDeadLetter) -> bool,
+    mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
 ) -> Result<TopicContents, DeadLetterTopicError> {
     let mut held = TopicContents::default();
     let mut replays = HashMap::new();
