@@ -7,8 +7,8 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 
-use super::{json, sample, text};
-use crate::support::binlog::Binlog;
+use super::{FIRST, RELEASES, Release, SECOND, json};
+use crate::support::binlog::{Binlog, purge_all};
 use crate::support::cli::tailpost;
 use crate::support::plot::Plot;
 use crate::support::relay::Relay;
@@ -16,6 +16,7 @@ use crate::support::{DEADLINE, TestBed, eventually, variable};
 
 /// One folder of `state/`, with the servers and topics of a test.
 struct Stored<'a> {
+    release: Release,
     folder: String,
     name: String,
     plot: &'a Plot,
@@ -23,9 +24,9 @@ struct Stored<'a> {
 }
 
 impl<'a> Stored<'a> {
-    fn copy(kind: &str, plot: &'a Plot, dsn: &str) -> Self {
+    fn copy(release: Release, kind: &str, plot: &'a Plot, dsn: &str) -> Self {
         let folder = format!("state/{kind}");
-        let pipeline = text(&format!("{folder}/pipeline.yaml"));
+        let pipeline = release.text(&format!("{folder}/pipeline.yaml"));
         let name = json(&pipeline)["metadata"]["name"].as_str().unwrap().to_owned();
         let pipeline = pipeline
             .replace("${DSN}", dsn)
@@ -35,10 +36,14 @@ impl<'a> Stored<'a> {
             .replace(&format!("{name}-"), &plot.topic(""));
         let relay = Relay::new(&name, &pipeline);
         fs::create_dir_all(relay.state_dir()).unwrap();
-        for file in fs::read_dir(sample(&folder).join("state")).unwrap().map(Result::unwrap) {
+        for file in fs::read_dir(release.sample(&folder).join("state"))
+            .unwrap()
+            .map(Result::unwrap)
+        {
             fs::copy(file.path(), relay.state_dir().join(file.file_name())).unwrap();
         }
         Self {
+            release,
             folder,
             name,
             plot,
@@ -47,7 +52,7 @@ impl<'a> Stored<'a> {
     }
 
     fn text(&self, file: &str) -> String {
-        text(&format!("{}/{file}", self.folder))
+        self.release.text(&format!("{}/{file}", self.folder))
     }
 
     fn verify_audit_log(&self) -> String {
@@ -190,27 +195,36 @@ const OUTBOX: &str =
     "CREATE TABLE outbox (aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, seq INT, payload INT)";
 
 /// The statements in `restore` make the server look as if it was restored to the stored position.
-fn with_binlog(binlog: Binlog, restore: &str) {
+fn with_binlog(release: Release, binlog: Binlog, restore: &str) {
     let (bed, _server) = binlog.own();
-    let mut stored = Stored::copy(bed.flavor().name(), &bed, &bed.database.mysql.url);
+    let mut stored = Stored::copy(release, bed.flavor().name(), &bed, &bed.database.mysql.url);
     stored.assert_opens();
-    bed.run(&format!(
-        "CREATE DATABASE released; USE released; {OUTBOX}; {restore}; {NEXT_EVENTS}"
-    ));
+    bed.run(&format!("CREATE DATABASE released; USE released; {OUTBOX}; {restore}"));
+    if release != FIRST {
+        // The checkpoint knows its binlog file, so that file must be gone and not replaced.
+        purge_all(&bed);
+    }
+    bed.run(&format!("USE released; {NEXT_EVENTS}"));
     stored.assert_goes_on();
 }
 
 #[test]
 fn the_state_of_mysql_opens_and_goes_on() {
-    with_binlog(
-        Binlog::Gtids,
-        "RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '85677f91-ffdd-11f1-9add-02fc00000001:1-18'",
-    );
+    for (release, gtids) in [
+        (FIRST, "85677f91-ffdd-11f1-9add-02fc00000001:1-18"),
+        (SECOND, "51f75cd9-0161-11f2-8b4b-02fc00000001:1-10"),
+    ] {
+        let restore = format!("RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '{gtids}'");
+        with_binlog(release, Binlog::Gtids, &restore);
+    }
 }
 
 #[test]
 fn the_state_of_mariadb_opens_and_goes_on() {
-    with_binlog(Binlog::Mariadb, "RESET MASTER; SET GLOBAL gtid_binlog_state = '0-1-15'");
+    for (release, gtid) in [(FIRST, "0-1-15"), (SECOND, "0-1-3")] {
+        let restore = format!("RESET MASTER; SET GLOBAL gtid_binlog_state = '{gtid}'");
+        with_binlog(release, Binlog::Mariadb, &restore);
+    }
 }
 
 /// No server can take the sample's system identifier. So this creates a slot, writes the next events, and replaces the
@@ -246,8 +260,12 @@ fn move_to_postgres(stored: &Stored<'_>, bed: &TestBed) -> impl Fn(&str) -> Stri
 
 #[test]
 fn the_state_of_postgres_opens_and_goes_on() {
+    RELEASES.into_iter().for_each(with_postgres);
+}
+
+fn with_postgres(release: Release) {
     let bed = TestBed::new();
-    let mut stored = Stored::copy("postgres", &bed, &bed.fill("<dsn>"));
+    let mut stored = Stored::copy(release, "postgres", &bed, &bed.fill("<dsn>"));
     stored.assert_opens();
     let moved = move_to_postgres(&stored, &bed);
     fs::write(
@@ -260,8 +278,12 @@ fn the_state_of_postgres_opens_and_goes_on() {
 
 #[test]
 fn the_state_in_kafka_opens_and_goes_on() {
+    RELEASES.into_iter().for_each(with_kafka);
+}
+
+fn with_kafka(release: Release) {
     let bed = TestBed::new();
-    let mut stored = Stored::copy("kafka", &bed, &bed.fill("<dsn>"));
+    let mut stored = Stored::copy(release, "kafka", &bed, &bed.fill("<dsn>"));
     for (topic, policy) in [("checkpoints", "compact"), ("dead", "delete")] {
         // The records keep their times, whatever this machine's clock says.
         bed.kafka.create_topic(
