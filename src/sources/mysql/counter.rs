@@ -14,20 +14,20 @@ const ACTION: &str = "read a table's AUTO_INCREMENT column from information_sche
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CounterRestart {
     /// BLACKHOLE keeps no row from which it could count on.
-    EachStatement,
+    InEachStatement,
     /// MEMORY loses its rows and its counter.
-    EachServerStart,
+    WithTheServer,
     /// MyISAM and Aria count separately for each value of the columns that precede the counter in its index.
-    EachGroup,
+    ForEachGroup,
 }
 
 impl CounterRestart {
     /// Completes the words "the counter restarts".
     pub(super) fn when(self) -> &'static str {
         match self {
-            Self::EachStatement => "in each statement",
-            Self::EachServerStart => "with the server",
-            Self::EachGroup => "for each value of the earlier columns of its index",
+            Self::InEachStatement => "in each statement",
+            Self::WithTheServer => "with the server",
+            Self::ForEachGroup => "for each value of the earlier columns of its index",
         }
     }
 }
@@ -56,14 +56,14 @@ pub(super) async fn restart_of(
         engine = cells(client, "ENGINE", "TABLES", &of_table).await?.pop();
     }
     let restart = match engine.as_deref() {
-        Some("BLACKHOLE") => CounterRestart::EachStatement,
-        Some("MEMORY") => CounterRestart::EachServerStart,
+        Some("BLACKHOLE") => CounterRestart::InEachStatement,
+        Some("MEMORY") => CounterRestart::WithTheServer,
         Some("MyISAM" | "Aria") => {
             let places = cells(client, "SEQ_IN_INDEX", "STATISTICS", &of_column).await?;
             if places.iter().any(|place| place == "1") {
                 return Ok(None);
             }
-            CounterRestart::EachGroup
+            CounterRestart::ForEachGroup
         }
         _ => return Ok(None),
     };
