@@ -91,7 +91,10 @@ impl BinlogClaimant<'_> {
         let gone = runs.own.first().map(|mark| self.identity.checkpoint_gone(mark));
         let obstacle = gone.or_else(|| runs.alike.first().map(|mark| self.identity.renamed(mark)));
         let earlier = match (terms.word, resumable, obstacle) {
-            (OperatorWord::FromSlot, ..) | (_, None, None) => EarlierRun::None,
+            (_, None, None) => EarlierRun::None,
+            (OperatorWord::FromSlot, ..) => EarlierRun::Skipped {
+                gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
+            },
             (_, Some(continued), _) => continued,
             (OperatorWord::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
             (OperatorWord::Nothing, None, Some(error)) => return Err(error.into()),
