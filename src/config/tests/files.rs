@@ -8,7 +8,7 @@ fn file(folder: &Path, name: &str, pipeline: &str) -> PathBuf {
         &path,
         ours()
             .replace("order-events", pipeline)
-            .replace("orders_slot", &pipeline.replace('-', "_")),
+            .replace("orders_slot", &pipeline.to_lowercase().replace(['-', ' '], "_")),
     )
     .unwrap();
     path
