@@ -92,7 +92,7 @@ fn is_run(character: char) -> bool {
 
 /// Whether `wide` matches every text that `narrow` matches. A few rare pairs, such as `?*` and `*?`, give `false` although
 /// they are equal.
-fn includes(wide: &str, narrow: &str) -> bool {
+pub(crate) fn includes(wide: &str, narrow: &str) -> bool {
     walk(wide, narrow, |wide, narrow| match (wide, narrow) {
         (Some(wide), _) if is_run(wide) => &[(1, 0), (0, 1)],
         (Some('?'), Some(narrow)) if !is_run(narrow) => &[(1, 1)],

@@ -9,6 +9,7 @@ use globset::{GlobBuilder, GlobMatcher};
 
 use super::PatternError;
 use crate::model::row::NameCase;
+use crate::model::scope::includes;
 
 /// `globset` panics if a pattern outgrows the size limit of its regular expression.
 const LONGEST_COMPILED: usize = 1024;
@@ -46,8 +47,7 @@ impl Glob {
 
     /// Whether the pattern certainly matches every text that `other` matches.
     pub(super) fn covers(&self, other: &Self) -> bool {
-        // A `?` would match the character `*` of the other pattern, but not all that the `*` stands for.
-        self == other || ((other.literal || !self.text.contains('?')) && self.matches(&other.text))
+        includes(&self.text, &other.text)
     }
 
     /// A pattern for the texts that both patterns match; `None` if there is no such text. If no pattern can say that
