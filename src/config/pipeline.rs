@@ -54,7 +54,7 @@ use super::outbox_fields::OutboxFields;
 use super::pattern::{NamePattern, PrefixPattern};
 use super::template::Template;
 use crate::model::gtid::{GtidSet, MariadbGtids};
-use crate::model::position::Lsn;
+use crate::model::position::{BareIds, Lsn};
 use crate::model::scope::Scope;
 
 /// The configuration of one pipeline: a source, its processors and its sinks.
@@ -220,6 +220,25 @@ impl SourceConfig {
             prefixes: prefixes.iter().map(ToString::to_string).collect(),
             outboxes: self.outbox_tables().iter().map(ToString::to_string).collect(),
             tables: tables.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
+    pub fn bare_ids(&self) -> BareIds {
+        let (prefix, default_schema) = match self {
+            Self::Postgres(postgres) => (postgres.outbox.prefixes.first(), Some("public")),
+            Self::Mysql(mysql) => (None, mysql.dsn.database.as_deref()),
+        };
+        // A name without a schema matches in every schema, and only one of those tables can be the first.
+        let table = self.outbox_tables().first().filter(|table| table.names_one());
+        let table = table.and_then(|table| match table.as_str().contains('.') {
+            true => Some(table.to_string()),
+            false => Some(format!("{}.{table}", default_schema?)),
+        });
+        match prefix {
+            Some(prefix) if prefix.is_literal() => BareIds::Prefix(prefix.to_string()),
+            Some(_) => BareIds::None,
+            None => table.map_or(BareIds::None, BareIds::Table),
         }
     }
 

@@ -27,7 +27,7 @@ mod url;
 mod validate;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub(crate) use dead_letter::Revived;
 pub use dead_letter::{DeadLetterError, DeadLetters};
@@ -40,6 +40,7 @@ use crate::config::pipeline::{self, Pipeline};
 use crate::config::template::Template;
 use crate::config::{QueueTarget, SchemaRegistry, SinkPayload};
 use crate::model::event::{Change, ChangeEvent, Selection};
+use crate::model::position::BareIds;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
 use crate::stores::sequences::Sequences;
@@ -220,11 +221,11 @@ impl<'a> SinkWishes<'a> {
 
     /// Collects the sink's settings, and also asks for event metadata if the pipeline records what happens to each
     /// event.
-    fn of_pipeline(pipeline: &'a Pipeline) -> Self {
+    fn of_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
         let mut wishes = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
         wishes.has_tables = pipeline.source.selects_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
-            wishes.id_scopes = Some(IdScopes::new(&pipeline.source));
+            wishes.id_scopes = Some(IdScopes::new(&pipeline.source, bare_ids));
         }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
             wishes.about.get_or_insert(&pipeline::Ordering::Unordered);
@@ -238,7 +239,13 @@ impl<'a> SinkWishes<'a> {
 
 impl Chain {
     pub fn new(pipeline: &Pipeline) -> Self {
-        let wishes = SinkWishes::of_pipeline(pipeline);
+        Self::with_bare_ids(pipeline, Arc::default())
+    }
+
+    /// Like [`Self::new`], for a pipeline whose checkpoint says whose ids stay bare. `bare_ids` is set before the first
+    /// event, or never.
+    pub(crate) fn with_bare_ids(pipeline: &Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
+        let wishes = SinkWishes::of_pipeline(pipeline, bare_ids);
         Self::between(&pipeline.processors, &wishes, pipeline.sink.envelope())
     }
 

@@ -116,7 +116,7 @@ impl Parts for PipelineParts {
     }
 
     fn chain(&self, pipeline: &Pipeline) -> Chain {
-        let mut chain = Chain::new(pipeline);
+        let mut chain = Chain::with_bare_ids(pipeline, self.source.identity().bare_ids());
         if let Some(sequences) = &self.sequences {
             chain.keep_sequences(Arc::clone(sequences), pipeline.sink.id());
         }

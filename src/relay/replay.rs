@@ -4,7 +4,7 @@
 mod sink;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -17,8 +17,9 @@ use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
 use crate::config::pipeline::{Condition, Demand, KeptTables, Literal, Test};
 use crate::config::{ErrorPolicy, Filter, MysqlStart, Outbox, Pipeline, Processor, SourceConfig, Start};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, BinlogPlace, Position};
+use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, Position};
 use crate::model::status::{PipelineStatus, Totals};
+use crate::processors::Chain;
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
 use crate::sources::{LogChannel, PublishedSpan, SourceError, SourceOptions, TimeRange};
@@ -64,6 +65,7 @@ pub(crate) async fn replay(
     let pipeline = for_replay(pipeline, &request);
     let status = super::status_of(&pipeline);
     let (times, published) = (request.times, request.published);
+    let bare_ids = published.read_by().map(|read_by| read_by.bare_ids.clone());
     let (purpose, from, span_of_log) = match request.origin {
         // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
         ReplayOrigin::Rows { time_column } => {
@@ -77,6 +79,7 @@ pub(crate) async fn replay(
     let parts = ReplayParts {
         source: SourceMaker::new(visitor(&pipeline, "replay"), &pipeline.source, purpose),
         from,
+        bare_ids: Arc::new(bare_ids.map(OnceLock::from).unwrap_or_default()),
         span: span_of_log,
         sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
         mark: ReplayMark::new(request.to.as_deref()),
@@ -167,6 +170,8 @@ struct ReplayParts {
     source: SourceMaker,
     /// The position to start from; `None` for the start of the log that is kept.
     from: Option<Position>,
+    /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
+    bare_ids: Arc<OnceLock<BareIds>>,
     /// `None` if the events come from rows.
     span: Option<PublishedSpan>,
     /// `None` for a dry run.
@@ -181,6 +186,10 @@ impl Parts for ReplayParts {
 
     fn store(&self) -> Result<Nowhere, CheckpointError> {
         Ok(Nowhere(self.from.clone()))
+    }
+
+    fn chain(&self, pipeline: &Pipeline) -> Chain {
+        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids))
     }
 
     fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {

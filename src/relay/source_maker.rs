@@ -39,6 +39,10 @@ impl SourceMaker {
         }
     }
 
+    pub(super) fn identity(&self) -> &PipelineIdentity {
+        &self.identity
+    }
+
     /// Runs the source until its connection ends.
     pub(super) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches.unpack_layouts(self.backfill.source.outbox_fields());

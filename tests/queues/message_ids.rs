@@ -99,7 +99,7 @@ fn an_added_outbox_changes_no_id_and_a_replay_has_the_first_ids() {
     write(&bed, "t_b", "1");
     let mut relay = relay(&bed, &backfilling("tables: [t_b]"));
     relay.run_once();
-    relay.rewrite(&bed.fill(&backfilling("tables: [t_b, t_a], prefixes: [first, second]")));
+    relay.rewrite(&bed.fill(&backfilling("tables: [t_a, t_b], prefixes: [first, second]")));
     relay.run_once();
     write(&bed, "t_b", "2");
     write(&bed, "t_a", "1");
@@ -113,7 +113,7 @@ fn an_added_outbox_changes_no_id_and_a_replay_has_the_first_ids() {
     let rows = ["1 1", "2 2", "public.t_a:1 1"];
     assert_eq!(
         ids(&nats.read(&topic)),
-        expected(&bed, &[&rows[..], &["m1 m1", "second:m1 m1"]].concat())
+        expected(&bed, &[&rows[..], &["first:m1 m1", "second:m1 m1"]].concat())
     );
 
     let replayed = relay.command(&["replay"], &["--since", "1h", "--from", "rows", "--to", &again]);

@@ -17,8 +17,21 @@ pub struct ReadBy {
     pub selected: Scope,
     /// A hash of the topics and paths that the events go to. It tells a renamed pipeline from a second pipeline.
     pub destination: String,
+    /// It is chosen at the first save and then kept, so that a change of the pipeline file changes no id.
+    pub bare_ids: BareIds,
     #[serde(skip_serializing_if = "FlagUse::is_unused")]
     pub flags: FlagUse,
+}
+
+/// The one outbox whose own ids go to a queue without the outbox's name in front.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BareIds {
+    #[default]
+    None,
+    Prefix(String),
+    /// The table, as `schema.table`.
+    Table(String),
 }
 
 /// A replication slot of PostgreSQL, and what it is read with.

@@ -1,72 +1,61 @@
 //! Keeps the ids of different outboxes apart, for a target that drops a message whose id it has seen.
 //!
 //! Two outboxes can both number their events from 1, so such an id gets its outbox's name as its scope. The ids of the
-//! first outbox in the pipeline file have no scope: a pipeline with one outbox needs none, and an outbox that is added
-//! after it must not change its ids.
+//! pipeline's first outbox have no scope: a pipeline with one outbox needs none, and an outbox that is added later must not
+//! change its ids.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::OutboxChange;
 use crate::config::{NamePattern, SourceConfig};
+use crate::model::position::BareIds;
 use crate::model::row::{NameCase, Table};
 
 /// Finds the scope of an event's own id.
 #[derive(Debug, Clone)]
 pub(in crate::processors) struct IdScopes {
-    /// `None` if the first entry of `outbox.prefixes` can match several prefixes.
-    first_prefix: Option<String>,
-    /// `None` if the first entry of `outbox.tables` can match several tables.
-    first_table: Option<NamePattern>,
+    /// The choice of a pipeline that has no checkpoint.
+    of_file: BareIds,
+    /// The checkpoint's choice. The source sets it before its first event.
+    of_checkpoint: Arc<OnceLock<BareIds>>,
     /// The table of the previous row, with its scope.
     last: Option<(Arc<Table>, Option<Arc<str>>)>,
 }
 
 impl IdScopes {
-    pub(in crate::processors) fn new(source: &SourceConfig) -> Self {
-        let (prefix, default_schema) = match source {
-            SourceConfig::Postgres(source) => (source.outbox.prefixes.first(), Some("public")),
-            SourceConfig::Mysql(source) => (None, source.dsn.database.as_deref()),
-        };
-        // A name without a schema matches in every schema, and only one of those tables can be the first.
-        let table = source
-            .outbox_tables()
-            .first()
-            .and_then(|table| match table.as_str().contains('.') {
-                true => Some(table.clone()),
-                false => NamePattern::parse(&format!("{}.{table}", default_schema?)).ok(),
-            });
+    pub(in crate::processors) fn new(source: &SourceConfig, of_checkpoint: Arc<OnceLock<BareIds>>) -> Self {
         Self {
-            first_prefix: prefix.filter(|prefix| prefix.is_literal()).map(ToString::to_string),
-            first_table: table.filter(NamePattern::names_one),
+            of_file: source.bare_ids(),
+            of_checkpoint,
             last: None,
         }
     }
 
     /// `None` if the id needs no scope.
     pub(super) fn of(&mut self, change: OutboxChange<'_>, own_id: &str) -> Option<Arc<str>> {
+        let bare = self.of_checkpoint.get().unwrap_or(&self.of_file);
         let scope = match change {
             OutboxChange::Message(message) => {
-                Some(&message.prefix).filter(|prefix| self.first_prefix.as_deref() != Some(prefix))
+                Some(&message.prefix).filter(|prefix| !matches!(bare, BareIds::Prefix(bare) if **bare == ***prefix))
             }
-            OutboxChange::Insert(row) => self.of_table(&row.table),
+            OutboxChange::Insert(row) => {
+                self.last.take_if(|(last, _)| !Arc::ptr_eq(last, &row.table));
+                let described = || (Arc::clone(&row.table), scope_of(&row.table, bare));
+                self.last.get_or_insert_with(described).1.as_ref()
+            }
         };
         scope.filter(|_| !is_unique_everywhere(own_id)).cloned()
     }
+}
 
-    fn of_table(&mut self, table: &Arc<Table>) -> Option<&Arc<str>> {
-        self.last.take_if(|(last, _)| !Arc::ptr_eq(last, table));
-        let (_, scope) = self.last.get_or_insert_with(|| {
-            let first = self.first_table.as_ref();
-            let is_first = first.is_some_and(|first| first.matches_in(table.name_case, &table.schema, &table.name));
-            let name = format!("{}.{}", table.schema, table.name);
-            let name = match table.name_case {
-                NameCase::Sensitive => name,
-                NameCase::Insensitive => name.to_lowercase(),
-            };
-            (Arc::clone(table), (!is_first).then(|| name.into()))
-        });
-        scope.as_ref()
-    }
+fn scope_of(table: &Table, bare: &BareIds) -> Option<Arc<str>> {
+    let is_table = |name: NamePattern| name.matches_in(table.name_case, &table.schema, &table.name);
+    let is_bare = matches!(bare, BareIds::Table(name) if NamePattern::parse(name).is_ok_and(is_table));
+    let name = format!("{}.{}", table.schema, table.name);
+    (!is_bare).then(|| match table.name_case {
+        NameCase::Sensitive => name.into(),
+        NameCase::Insensitive => name.to_lowercase().into(),
+    })
 }
 
 /// Whether the id contains a UUID, or is a UUID without dashes or a ULID. Targets remember the ids, so this rule must

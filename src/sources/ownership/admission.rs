@@ -1,11 +1,11 @@
 //! Compares a pipeline with the one that saved its checkpoint.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::flag::FlagHistory;
-use super::{Home, OwnershipError, PipelineIdentity};
+use super::{OwnershipError, PipelineIdentity};
 use crate::model::finding::Finding;
-use crate::model::position::{Position, ReadBy, SlotIdentity};
+use crate::model::position::{BareIds, Position, ReadBy, SlotIdentity};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
@@ -46,6 +46,7 @@ pub(in crate::sources) struct Admission {
     left_out: Scope,
     /// The command that confirms `left_out` while the pipeline runs.
     to_confirm: String,
+    bare_ids: Arc<OnceLock<BareIds>>,
 }
 
 impl PipelineIdentity {
@@ -65,6 +66,7 @@ impl PipelineIdentity {
                 read_by: None,
                 left_out: Scope::default(),
                 to_confirm: String::new(),
+                bare_ids: self.bare_ids(),
             });
         };
         let saved = earlier.and_then(Evidence::read_by);
@@ -81,16 +83,19 @@ impl PipelineIdentity {
             self.refuse_foreign(slot, earlier, saved, &to_confirm)?;
             left_out = saved.selected.beyond(&self.scope);
         }
+        let own = home.read_by();
         let read_by = ReadBy {
             slot: slot.cloned(),
+            bare_ids: saved.unwrap_or(&own).bare_ids.clone(),
             flags,
-            ..Home::read_by(home)
+            ..own
         };
         Ok(Admission {
             word,
             read_by: Some(read_by),
             left_out,
             to_confirm,
+            bare_ids: self.bare_ids(),
         })
     }
 
@@ -160,6 +165,7 @@ impl Admission {
         }
         let read_by = self.read_by.map(|read_by| ReadBy {
             selected: read_by.selected.with(&self.left_out),
+            bare_ids: self.bare_ids.get_or_init(|| read_by.bare_ids).clone(),
             ..read_by
         });
         (read_by.map(Arc::new), self.left_out)

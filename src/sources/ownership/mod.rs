@@ -9,7 +9,7 @@ mod first_start;
 mod flag;
 
 use std::path::PathBuf;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::{LogChannel, OperatorWord, SourceError};
 use crate::config::SourceConfig;
 use crate::model::error_text::error_chain;
-use crate::model::position::{Position, ReadBy, RecoveryFlag};
+use crate::model::position::{BareIds, Position, ReadBy, RecoveryFlag};
 use crate::model::scope::Scope;
 use crate::stores::marks::{MarkSearch, Marks};
 use flag::FlagHistory;
@@ -40,6 +40,8 @@ pub struct PipelineIdentity {
     home: Option<Home>,
     /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
     glanced: OnceLock<bool>,
+    /// Set by the first connection that may read.
+    bare_ids: Arc<OnceLock<BareIds>>,
     /// The number with which the command line's flag would take effect; `None` unless the flag was ignored.
     next_use: Mutex<Option<u32>>,
 }
@@ -109,8 +111,14 @@ impl PipelineIdentity {
             scope: source.scope(),
             home: None,
             glanced: OnceLock::new(),
+            bare_ids: Arc::default(),
             next_use: Mutex::default(),
         }
+    }
+
+    /// The checkpoint's choice of the outbox with bare ids, which the processors get through this cell.
+    pub(crate) fn bare_ids(&self) -> Arc<OnceLock<BareIds>> {
+        Arc::clone(&self.bare_ids)
     }
 
     pub(super) fn name(&self) -> &str {
@@ -208,6 +216,7 @@ impl Home {
         ReadBy {
             selected: self.marks.pipeline.source.scope(),
             destination: self.marks.pipeline.destination_hash(),
+            bare_ids: self.marks.pipeline.source.bare_ids(),
             ..ReadBy::default()
         }
     }
