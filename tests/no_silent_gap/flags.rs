@@ -1,7 +1,7 @@
 //! A recovery flag that stays on the command line takes effect once.
 
 use super::remedies::drop_slot;
-use super::{IN_KAFKA, assert_arrived, at_latest, deliver, lose_state, run_once_with, write};
+use super::{IN_KAFKA, assert_arrived, at_latest, deliver, lose_state, renamed, run_once_with, write};
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
 #[test]
@@ -51,4 +51,9 @@ fn a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart(db: Db) {
     write(&bed, "outbox", 4..=4);
     run_once_with(&mut relay, "--accept-gap=3");
     assert_arrived(&bed, 1..=4);
+
+    // A new name does not make the flag new.
+    relay.rewrite(&bed.fill(&renamed(&at_latest(&bed, ANY_OUTBOX))));
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_halted(&["position import", "give --accept-gap=4 "]);
 }

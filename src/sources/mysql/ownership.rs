@@ -13,7 +13,7 @@ use super::setup::plan;
 use crate::config::MysqlStart;
 use crate::model::position::{LogPosition, MysqlPosition, Position};
 use crate::sources::OperatorWord;
-use crate::sources::ownership::{Admission, Badge, Evidence, Holder, PipelineIdentity};
+use crate::sources::ownership::{Admission, Badge, EarlierRuns, Holder, PipelineIdentity};
 use crate::stores::marks::Mark;
 
 /// A pipeline that wants to read one server's binlog.
@@ -49,7 +49,7 @@ impl BinlogClaimant<'_> {
         saved: Position,
         word: OperatorWord,
     ) -> Result<(), MysqlError> {
-        let terms = self.identity.admit(None, Some(Evidence::Checkpoint(&saved)), word)?;
+        let terms = self.identity.admit(None, Some(&saved), &EarlierRuns::default(), word)?;
         let (LogPosition::Mysql(saved), OperatorWord::Nothing) = (saved.in_log(), terms.word) else {
             return Ok(());
         };
@@ -79,8 +79,7 @@ impl BinlogClaimant<'_> {
             runs.alike = self.not_running(alike, &mut client).await?;
             client.close().await;
         }
-        let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
-        let terms = self.identity.admit(None, evidence, word)?;
+        let terms = self.identity.admit(None, from, &runs, word)?;
         let resumable = runs.own.iter().find_map(|mark| {
             let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
             Some(EarlierRun::Continued {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::flag::FlagHistory;
-use super::{OwnershipError, PipelineIdentity};
+use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::finding::Finding;
 use crate::model::position::{BareIds, Position, ReadBy, SlotIdentity};
 use crate::model::scope::Scope;
@@ -50,14 +50,16 @@ pub(in crate::sources) struct Admission {
 }
 
 impl PipelineIdentity {
-    /// Checks that this pipeline may continue where `earlier` ended. `slot` is the slot that it would read.
+    /// Checks that this pipeline may continue from its `checkpoint`, or else after its earlier `runs`. `slot` is the slot
+    /// that it would read.
     ///
     /// # Errors
     /// The earlier reader had another database or slot, or selected none of this pipeline's events.
     pub(in crate::sources) fn admit(
         &self,
         slot: Option<&SlotIdentity>,
-        earlier: Option<Evidence<'_>>,
+        checkpoint: Option<&Position>,
+        runs: &EarlierRuns,
         word: OperatorWord,
     ) -> Result<Admission, Box<OwnershipError>> {
         let Some(home) = &self.home else {
@@ -69,9 +71,12 @@ impl PipelineIdentity {
                 bare_ids: self.bare_ids(),
             });
         };
+        let earlier = checkpoint.map(Evidence::Checkpoint).or(runs.evidence());
         let saved = earlier.and_then(Evidence::read_by);
+        // A flag that stays on the command line is still used up after a rename.
+        let before_rename = runs.alike.iter().find_map(|mark| mark.read_by.as_deref());
         let history = FlagHistory {
-            in_checkpoint: saved.map(|saved| saved.flags).unwrap_or_default(),
+            in_checkpoint: saved.or(before_rename).map(|saved| saved.flags).unwrap_or_default(),
             ..home.flags
         };
         home.note_missing_flag(history);

@@ -56,7 +56,7 @@ impl SlotClaimant<'_> {
             _ => EarlierRuns::default(),
         };
         let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
-        let terms = self.identity.admit(Some(&own), evidence, word)?;
+        let terms = self.identity.admit(Some(&own), from, &runs, word)?;
         let mut admission = SlotAdmission {
             has_run: runs.own.first().map(|mark| mark.place.to_string()),
             gap: None,
