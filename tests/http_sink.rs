@@ -300,8 +300,8 @@ fn one_bad_event(status: u16, reason: &str, tries: usize) {
         };
         app.emit(&event(&(number % 3).to_string(), &payload));
     }
-    eventually(DEADLINE, "all are in flight", || {
-        relay.metric("tailpost_in_flight_events", &[]) == 10.0
+    eventually(DEADLINE, "the sink has all records", || {
+        relay.metric("tailpost_in_flight_records", &[]) == 10.0
     });
     target.let_go();
     relay.wait_settled(10);

@@ -101,6 +101,10 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     async fn step(&mut self, given: &mut mpsc::UnboundedReceiver<DispatchCommand>) -> Result<(), DispatchEnd> {
+        // Take all queued messages before a request starts, so that the events that are ready can share it.
+        while let Ok(next) = given.try_recv() {
+            self.take(next);
+        }
         let held_until = self.hold.end(Instant::now());
         match held_until {
             None => self.start(),
@@ -115,13 +119,7 @@ impl<C: TargetClient> Dispatcher<C> {
             _ => held_until.or(first),
         };
         tokio::select! {
-            first = given.recv() => {
-                self.take(first.ok_or(DispatchEnd)?);
-                // Take all queued messages now, so that events that arrived together can share a request.
-                while let Ok(next) = given.try_recv() {
-                    self.take(next);
-                }
-            }
+            first = given.recv() => self.take(first.ok_or(DispatchEnd)?),
             Some(ended) = self.under_way.join_next() => match ended {
                 Ok((job, Verdicts::All(verdict))) => self.settle(job, verdict)?,
                 Ok((job, Verdicts::Each(verdicts))) => self.settle_each(job, verdicts)?,
