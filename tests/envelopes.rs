@@ -38,18 +38,15 @@ fn relayed(bed: &Bed, envelope: &str, raw: bool, write: impl FnOnce(&mut App), c
     let filled = bed.fill(&pipeline);
     let slot = format!("slot: {}_slot", bed.name);
     let mut relays = [slot.clone(), format!("{slot}_2")].map(|own| bed.relay(&filled.replace(&slot, &own)));
-    let mut catch_up = |flags: &[&str]| {
-        for relay in &mut relays {
-            relay.start_with(flags);
-            let code = relay.wait_exit(DEADLINE);
-            assert_eq!(code, 0, "{}", relay.log());
-        }
-    };
+    let [first, second] = &mut relays;
     // Create the slots before there is anything to read. Without the flag, the second relay would take the first one's slot
     // for its own earlier one.
-    catch_up(&["--once", "--accept-gap"]);
+    first.run_once();
+    second.start_with(&["--once", "--accept-gap"]);
+    assert_eq!(second.wait_exit(DEADLINE), 0, "{}", second.log());
     write(&mut bed.app());
-    catch_up(&["--once"]);
+    first.run_once();
+    second.run_once();
     let mut reader = bed.reader(&["events"]);
     let mut records = reader.exactly(count * 2).to_vec();
     for record in &mut records {
