@@ -1,7 +1,6 @@
 //! A recovery flag that stays on the command line takes effect once.
 
-use super::remedies::drop_slot;
-use super::{IN_KAFKA, assert_arrived, at_latest, deliver, lose_state, renamed, run_once_with, write};
+use super::{IN_KAFKA, assert_arrived, at_latest, deliver, drop_slot, lose_state, renamed, run_once_with, write};
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
 #[test]

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, Db, Event};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually};
 
 /// Added to a pipeline: the checkpoint is in the bed's topic `positions`.
 const IN_KAFKA: &str = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
@@ -78,7 +78,7 @@ fn assert_arrived(bed: &Bed, numbers: impl IntoIterator<Item = u64>) {
 /// Runs the pipeline to the end of the log with a flag.
 fn run_once_with(relay: &mut Relay, flag: &str) {
     relay.start_with(&["--once", flag]);
-    assert_eq!(relay.wait_exit(crate::support::DEADLINE), 0, "{}", relay.log());
+    assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
 }
 
 /// Checks that `check` fails and that a start halts, both with these texts. Returns the line of the halt.
@@ -91,3 +91,49 @@ fn assert_halts(relay: &mut Relay, texts: &[&str]) -> String {
 fn lose_state(relay: &Relay) {
     std::fs::remove_dir_all(relay.state_dir()).unwrap();
 }
+
+/// A pipeline for the table `outbox` that [`make_table`] creates.
+fn for_table() -> String {
+    ANY_OUTBOX.replace("<outbox>", "tables: [<schema>.outbox]")
+}
+
+fn make_table(bed: &Bed) {
+    bed.app().run(
+        "DROP TABLE IF EXISTS outbox; \
+         CREATE TABLE outbox (id int PRIMARY KEY, payload text, created_at timestamp DEFAULT CURRENT_TIMESTAMP)",
+    );
+}
+
+fn insert(bed: &Bed, number: u64) {
+    bed.app().run(&format!(
+        "INSERT INTO outbox (id, payload) VALUES ({number}, '{number}')"
+    ));
+}
+
+fn as_admin(bed: &Bed, statement: &str) {
+    let Bed::Postgres(postgres) = bed else {
+        panic!("another database")
+    };
+    // A slot is free only a moment after its reader has ended.
+    eventually(DEADLINE, statement, || {
+        postgres.admin().batch_execute(&bed.fill(statement)).is_ok()
+    });
+}
+
+fn drop_slot(bed: &Bed) {
+    as_admin(
+        bed,
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '<slot>'",
+    );
+}
+
+/// The pipeline with this PostgreSQL publication.
+fn with_publication(pipeline: &str, name: &str) -> String {
+    pipeline.replace(
+        "<source>",
+        &format!("id: src1, dsn: '<dsn>', slot: <slot>, publication: {name}"),
+    )
+}
+
+const CREATE_SLOT: &str = "SELECT pg_create_logical_replication_slot('<slot>', 'pgoutput')";
+const ADVANCE_SLOT: &str = "SELECT pg_replication_slot_advance('<slot>', pg_current_wal_lsn())";

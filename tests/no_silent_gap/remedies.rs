@@ -2,46 +2,14 @@
 
 use std::fs;
 
-use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, run_once_with, write};
+use super::{
+    IN_KAFKA, as_admin, assert_arrived, assert_halts, at_latest, deliver, drop_slot, for_table, insert, make_table,
+    run_once_with, write,
+};
 use crate::support::positions::Positions;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, binlog, eventually, over_each, remedy};
-
-/// A pipeline for the table `outbox` that [`make_table`] creates.
-fn for_table() -> String {
-    ANY_OUTBOX.replace("<outbox>", "tables: [<schema>.outbox]")
-}
-
-fn make_table(bed: &Bed) {
-    bed.app().run(
-        "DROP TABLE IF EXISTS outbox; \
-         CREATE TABLE outbox (id int PRIMARY KEY, payload text, created_at timestamp DEFAULT CURRENT_TIMESTAMP)",
-    );
-}
-
-fn insert(bed: &Bed, number: u64) {
-    bed.app().run(&format!(
-        "INSERT INTO outbox (id, payload) VALUES ({number}, '{number}')"
-    ));
-}
-
-fn as_admin(bed: &Bed, statement: &str) {
-    let Bed::Postgres(postgres) = bed else {
-        panic!("another database")
-    };
-    // A slot is free only a moment after its reader has ended.
-    eventually(DEADLINE, statement, || {
-        postgres.admin().batch_execute(&bed.fill(statement)).is_ok()
-    });
-}
-
-pub(super) fn drop_slot(bed: &Bed) {
-    as_admin(
-        bed,
-        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '<slot>'",
-    );
-}
 
 /// Checks that the line names `first` before it names a flag.
 fn assert_comes_first(line: &str, first: &str) {

@@ -1,5 +1,6 @@
 //! A log that was put back to a copy is not taken for the one that was read.
 
+use super::{ADVANCE_SLOT, CREATE_SLOT, as_admin, drop_slot, for_table, insert, make_table, with_publication};
 use super::{IN_KAFKA, assert_arrived, assert_halts, deliver, lose_state, run_once_with, write};
 use crate::support::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
@@ -97,7 +98,7 @@ fn a_slot_that_a_crash_has_set_back_is_no_alarm_and_repeats_nothing() {
 }
 
 #[test]
-fn a_pipeline_that_began_at_its_slot_follows_the_slot_back() {
+fn a_pipeline_that_began_at_its_slot_notices_a_restore() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -109,6 +110,75 @@ fn a_pipeline_that_began_at_its_slot_follows_the_slot_back() {
     snapshot.restore(&server);
     write(&bed, "outbox", 101..=105);
     bed.app().write_elsewhere(1);
-    relay.run_once();
+    assert_halts(&mut relay, &["which tailpost has not read"]);
+    run_once_with(&mut relay, "--accept-gap");
     assert_arrived(&bed, (1..=20).chain(101..=105));
+}
+
+#[test]
+fn a_restore_is_noticed_although_the_file_names_another_publication() {
+    let server = OwnServer::postgres("");
+    let bed = Bed::on(Db::Postgres, &server);
+    as_admin(&bed, "CREATE PUBLICATION another");
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    let snapshot = DiskCopy::snapshot(&server);
+    deliver(&bed, &mut relay, 2..=20);
+    snapshot.restore(&server);
+    write(&bed, "outbox", 101..=105);
+    bed.app().write_elsewhere(1);
+    relay.rewrite(&bed.fill(&with_publication(ANY_OUTBOX, "another")));
+    assert_halts(&mut relay, &["is not the one that the position"]);
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, (1..=20).chain(101..=105));
+}
+
+/// Puts the slot back to where it was before `work`, as a crash of the server does.
+fn set_slot_back_after(bed: &Bed, work: impl FnOnce()) {
+    as_admin(
+        bed,
+        "SELECT pg_copy_logical_replication_slot('<slot>', '<slot>_before')",
+    );
+    work();
+    drop_slot(bed);
+    as_admin(
+        bed,
+        "SELECT pg_copy_logical_replication_slot('<slot>_before', '<slot>')",
+    );
+}
+
+#[test]
+fn a_slot_that_goes_back_does_not_repeat_the_events_of_its_earlier_reader() {
+    let bed = Bed::new(Db::Postgres);
+    as_admin(&bed, "CREATE PUBLICATION <publication>");
+    as_admin(&bed, CREATE_SLOT);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    set_slot_back_after(&bed, || {
+        write(&bed, "outbox", 1..=3);
+        as_admin(&bed, ADVANCE_SLOT);
+        relay.run_once();
+    });
+    relay.checked(0, &[]);
+    deliver(&bed, &mut relay, 4..=4);
+    assert_arrived(&bed, [4]);
+}
+
+#[test]
+fn a_slot_that_goes_back_to_before_the_publication_is_no_alarm() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    set_slot_back_after(&bed, || {
+        insert(&bed, 1);
+        as_admin(&bed, "CREATE PUBLICATION another FOR TABLE outbox");
+        relay.run_once();
+        relay.rewrite(&bed.fill(&with_publication(&for_table(), "another")));
+        insert(&bed, 2);
+        relay.run_once();
+    });
+    insert(&bed, 3);
+    relay.checked(0, &[]);
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
 }

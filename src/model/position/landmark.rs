@@ -17,8 +17,9 @@ pub enum Landmark {
     Transaction { commit: Lsn, xid: u32, time_us: i64 },
     /// A message outside a transaction. `checksum` is 0 if the message was too large to read.
     Message { end: Lsn, checksum: u32 },
-    /// Nothing was read since the pipeline began at this position of its slot.
-    SlotStart(Lsn),
+    /// Nothing was read since the pipeline began at this position of its slot. Each transaction before the position was
+    /// committed by `time_us` of the server's clock.
+    SlotStart { at: Lsn, time_us: i64 },
     /// Nothing was read since the pipeline began here, and the log before is not wanted.
     ChosenStart(Lsn),
 }
@@ -28,7 +29,7 @@ impl Landmark {
         match self {
             Self::Transaction { commit: lsn, .. }
             | Self::Message { end: lsn, .. }
-            | Self::SlotStart(lsn)
+            | Self::SlotStart { at: lsn, .. }
             | Self::ChosenStart(lsn) => lsn,
         }
     }
@@ -38,7 +39,7 @@ impl Landmark {
         match self {
             Self::Transaction { commit, .. } => commit >= lsn,
             Self::Message { end, .. } => end > lsn,
-            Self::SlotStart(_) | Self::ChosenStart(_) => false,
+            Self::SlotStart { .. } | Self::ChosenStart(_) => false,
         }
     }
 
@@ -68,7 +69,7 @@ impl fmt::Display for Landmark {
                 }
             }
             Self::Message { end, .. } => write!(f, "the message at {end}"),
-            Self::SlotStart(lsn) | Self::ChosenStart(lsn) => write!(f, "the start at {lsn}"),
+            Self::SlotStart { at: lsn, .. } | Self::ChosenStart(lsn) => write!(f, "the start at {lsn}"),
         }
     }
 }

@@ -65,8 +65,6 @@ pub(super) struct PgoutputAssembler {
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
     mistakes: MessageMistakes,
     position: PostgresPosition,
-    /// The base at which the stream began.
-    start: Lsn,
     /// The comparison with the log before the position; `None` once that log is recognised.
     recognition: Option<Recognition>,
     unit: Option<Unit>,
@@ -128,7 +126,6 @@ impl PgoutputAssembler {
             deferred: None,
             prefixes: HashMap::new(),
             mistakes: MessageMistakes::default(),
-            start: position.base,
             position,
             recognition: None,
             unit: None,

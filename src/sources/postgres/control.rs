@@ -56,6 +56,8 @@ pub(super) struct SlotFacts {
     pub(super) synced: bool,
     /// The age, in transactions, of the slot's `catalog_xmin`. Younger catalog rows may be invisible to the slot.
     pub(super) catalog_xmin_age: Option<i32>,
+    /// When these facts were read, in microseconds since 1970 by the server's clock.
+    pub(super) seen_us: i64,
 }
 
 impl SlotFacts {
@@ -281,7 +283,8 @@ impl Control {
         };
         let sql = format!(
             "SELECT plugin::text, database::text, active_pid, confirmed_flush_lsn::text, wal_status, two_phase, temporary, \
-             age(catalog_xmin), {since_17}, restart_lsn::text FROM pg_replication_slots WHERE slot_name = $1"
+             age(catalog_xmin), {since_17}, restart_lsn::text, (extract(epoch FROM clock_timestamp()) * 1e6)::int8 \
+             FROM pg_replication_slots WHERE slot_name = $1"
         );
         let rows = self.rows(ACTION, &sql, &[&name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
@@ -300,6 +303,7 @@ impl Control {
             invalidation_reason: column(row, 8, ACTION)?,
             failover: column(row, 9, ACTION)?,
             synced: column(row, 10, ACTION)?,
+            seen_us: column(row, 12, ACTION)?,
         }))
     }
 

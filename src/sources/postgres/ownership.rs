@@ -13,7 +13,7 @@ use super::publication::readers;
 use super::setup::{ClusterFacts, check_same_server};
 use crate::config::{self, Start};
 use crate::model::error_text::error_chain;
-use crate::model::position::{Landmark, LogPosition, Position, PostgresPosition, SlotIdentity};
+use crate::model::position::{Landmark, LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
 use crate::sources::OperatorWord;
 use crate::sources::ownership::{
     Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
@@ -81,11 +81,14 @@ impl SlotClaimant<'_> {
         Ok(admission)
     }
 
-    /// The position's landmark, unless it was read with another publication, which may have other transactions.
-    pub(super) fn usable_landmark(self, position: &PostgresPosition) -> Option<Landmark> {
-        let slot = position.read_by.as_ref()?.slot.as_ref()?;
-        let is_same_stream = slot.publication == self.config.publication && !self.identity.is_visitor();
-        position.landmark.filter(|_| is_same_stream)
+    /// The position's landmark. Another publication may have other transactions, so a change of the publication ends the
+    /// landmark, unless it is needed now: a slot that is behind the position may be a restored one.
+    pub(super) fn usable_landmark(self, position: &PostgresPosition, slot: Option<&SlotFacts>) -> Option<Landmark> {
+        let is_same_stream = position.read_by.as_ref()?.slot.as_ref()?.publication == self.config.publication;
+        let is_behind = slot.is_some_and(|slot| slot.confirmed < Some(position.base));
+        position
+            .landmark
+            .filter(|_| (is_same_stream || is_behind) && !self.identity.is_visitor())
     }
 
     /// Where a pipeline without a checkpoint begins in an existing slot. The slot may hold its events, so `start` does not
@@ -104,7 +107,7 @@ impl SlotClaimant<'_> {
             // A slot that is older than the publication cannot be read, and no pipeline has read it.
             Start::Latest => {
                 has_run
-                    || too_young(self.control, connect.await?, self.config, slot)
+                    || too_young(self.control, connect.await?, self.config, Lsn::ZERO)
                         .await?
                         .is_none()
             }

@@ -1,7 +1,7 @@
 //! Checks that the log before a position is the log that was read. This module does no I/O.
 //!
 //! A slot can be behind the position: after a crash of tailpost or of the server, or because the server was put back to a
-//! copy of its disk. So the stream starts at the slot. The position's [`Landmark`] must come again, and nothing else may come
+//! copy of its disk. So the stream starts earlier. The position's [`Landmark`] must come again, and nothing else may come
 //! between the landmark and the position. Only then is that part of the log skipped.
 
 use super::error::PostgresError;
@@ -41,11 +41,13 @@ impl Recognition {
         })
     }
 
-    /// The LSN at which the stream must start; [`Lsn::ZERO`] for the slot's position.
+    /// The LSN at which the stream must start; [`Lsn::ZERO`] for the slot's position. The log before the landmark
+    /// proves nothing, and cannot be read if it is older than the publication.
     pub(super) fn stream_start(&self) -> Lsn {
         match self.landmark {
             Landmark::ChosenStart(start) => start,
-            _ => Lsn::ZERO,
+            Landmark::Transaction { commit, .. } => commit.min(self.base),
+            Landmark::Message { .. } | Landmark::SlotStart { .. } => Lsn::ZERO,
         }
     }
 
@@ -67,10 +69,23 @@ impl Recognition {
             self.is_expected = false;
         } else if self.is_expected && (is_new || found.order() >= self.landmark.order()) {
             return Err(self.missing());
-        } else if !is_new && found.order() > self.landmark.order() {
+        } else if !is_new && !self.was_before_landmark(found) {
             return Err(self.other_log(format!("it has {found}, which tailpost has not read")));
         }
         Ok(if is_new { Recognised::Yes } else { Recognised::NotYet })
+    }
+
+    /// A slot can go back behind the position at which the pipeline found it. After a restart of the server, the
+    /// transactions there are an earlier reader's. After a restore they are new, and only their time shows that.
+    fn was_before_landmark(&self, found: Landmark) -> bool {
+        let is_old = match (self.landmark, found) {
+            (Landmark::SlotStart { time_us: began_us, .. }, Landmark::Transaction { time_us, .. }) => {
+                time_us <= began_us
+            }
+            (Landmark::SlotStart { .. }, _) => false,
+            _ => true,
+        };
+        is_old && found.order() <= self.landmark.order()
     }
 
     /// Notes that the server has sent everything up to `end`.
@@ -129,7 +144,8 @@ mod tests {
         let Some(mut recognition) = Recognition::new(&position, Lsn(confirmed)) else {
             return true;
         };
-        for unit in log.iter().filter(|unit| unit.is_after(Lsn(confirmed))) {
+        let start = recognition.stream_start().max(Lsn(confirmed));
+        for unit in log.iter().filter(|unit| unit.is_after(start)) {
             match recognition.found(*unit) {
                 Ok(Recognised::NotYet) => {}
                 answer => return answer.is_ok(),

@@ -197,7 +197,7 @@ impl Opening<'_> {
         let reads_rows = self.config.copy_of.is_some() && from.as_ref().and_then(Position::backfill).is_some();
         let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
         if let Some(from) = &mut from {
-            from.landmark = claimant.usable_landmark(from);
+            from.landmark = claimant.usable_landmark(from, reached.slot.as_ref());
             // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
             if let (true, Some(slot)) = (reads_rows, &reached.slot) {
                 from.base = from.base.max(slot.confirmed.unwrap_or_default());
@@ -313,7 +313,8 @@ impl Opening<'_> {
         let made = create_new_slot(control, &mut client, config).await?;
         let base = made.max(from);
         let position = PostgresPosition {
-            landmark: Some(start_landmark(base, made)),
+            // A new slot has no earlier transaction.
+            landmark: Some(start_landmark(base, made, 0)),
             ..PostgresPosition::at(starter.server.system_identifier, starter.server.timeline, base)
         };
         tracing::info!(slot = config.slot, position = %position, "replication slot created");

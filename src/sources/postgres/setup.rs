@@ -111,7 +111,7 @@ pub(super) fn plan(
     }
     let confirmed = slot.confirmed.unwrap_or(Lsn::ZERO);
     let at = |base| PostgresPosition {
-        landmark: Some(start_landmark(base, confirmed)),
+        landmark: Some(start_landmark(base, confirmed, slot.seen_us)),
         ..PostgresPosition::at(server.system_identifier, server.timeline, base)
     };
     let refused = wanted.refused.filter(|_| wanted.word == OperatorWord::AcceptGap);
@@ -128,9 +128,6 @@ pub(super) fn plan(
                 gap = unless_accepted(error)?;
                 at(confirmed)
             }
-            // The slot has gone back behind the position at which this pipeline found it. Nothing shows that the log in
-            // between is the same, so it is read.
-            (Ok(()), Some(Landmark::SlotStart(start))) if confirmed < start => at(confirmed),
             (Ok(()), Some(_)) => carried,
             (Ok(()), None) => PostgresPosition {
                 landmark: Some(Landmark::ChosenStart(carried.base)),
@@ -141,10 +138,10 @@ pub(super) fn plan(
     Ok(PostgresStartPlan::Resume { position, gap })
 }
 
-/// The landmark of a stream that begins at `base`, in a slot whose position is `confirmed`.
-pub(super) fn start_landmark(base: Lsn, confirmed: Lsn) -> Landmark {
+/// The landmark of a stream that begins at `base`, in a slot whose position was `confirmed` at `time_us`.
+pub(super) fn start_landmark(base: Lsn, confirmed: Lsn, time_us: i64) -> Landmark {
     match base == confirmed {
-        true => Landmark::SlotStart(base),
+        true => Landmark::SlotStart { at: base, time_us },
         false => Landmark::ChosenStart(base),
     }
 }

@@ -110,7 +110,10 @@ pub(super) fn carry_over(saved: &PostgresPosition, server: &ClusterFacts) -> Res
         // log there is unread.
         base,
         landmark: match saved.landmark {
-            Some(Landmark::SlotStart(start)) => Some(Landmark::SlotStart(start.min(base))),
+            Some(Landmark::SlotStart { at, time_us }) => Some(Landmark::SlotStart {
+                at: at.min(base),
+                time_us,
+            }),
             // The new primary never had a transaction after the switch point.
             landmark => landmark.filter(|landmark| landmark.order() <= (switch_point, false)),
         },

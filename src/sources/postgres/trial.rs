@@ -17,11 +17,13 @@ use crate::model::position::{Landmark, Lsn};
 
 const TRIAL_TIME: Duration = Duration::from_secs(10);
 
-/// Runs the query that `select` makes of a table of changes, whose column `data` has pgoutput's messages. `limits` are the
-/// SQL values for the last LSN and the number of changes. The server drops the copy after an error or a disconnect.
+/// Runs the query that `select` makes of a table of changes, whose column `data` has pgoutput's messages. The changes
+/// begin at `from` or at the slot's position. `limits` are the SQL values for the last LSN and the number of changes.
+/// The server drops the copy after an error or a disconnect.
 pub(super) async fn decode_a_copy(
     client: &mut ReplicationClient,
     config: &config::Postgres,
+    from: Lsn,
     limits: &str,
     select: impl FnOnce(&str) -> String,
 ) -> Result<Vec<PostgresTextRow>, PostgresError> {
@@ -32,7 +34,9 @@ pub(super) async fn decode_a_copy(
         quote_literal(&quote_identifier(&config.publication))
     );
     let statements = format!(
-        "SET statement_timeout = {}; SELECT FROM pg_copy_logical_replication_slot({}, {COPY}, true); {}; \
+        "SET statement_timeout = {}; SELECT FROM pg_copy_logical_replication_slot({}, {COPY}, true); \
+         SELECT FROM (SELECT pg_replication_slot_advance(slot_name, '{from}') FROM pg_replication_slots \
+         WHERE slot_name = {COPY} AND confirmed_flush_lsn < '{from}') AS advanced; {}; \
          SELECT FROM pg_drop_replication_slot({COPY})",
         TRIAL_TIME.as_millis(),
         quote_literal(&config.slot),
@@ -53,17 +57,18 @@ pub(super) async fn recognise(
     config: &config::Postgres,
     mut recognition: Recognition,
 ) -> Result<(), PostgresError> {
-    let end = recognition.end();
-    // The start of each transaction that is not empty, and each message outside a transaction. With SQL_ASCII the server
-    // converts no text, as in the stream.
+    let (start, end) = (recognition.stream_start(), recognition.end());
+    // The start of each transaction that is not empty, and each message outside a transaction. A replication origin is no
+    // change. With SQL_ASCII the server converts no text, as in the stream.
     let landmarks = |changes: &str| {
         format!(
             "SET LOCAL client_encoding = 'SQL_ASCII'; \
-             SELECT data FROM (SELECT data, lead(get_byte(data, 0)) OVER () AS next FROM {changes}) AS changes \
+             SELECT data FROM (SELECT data, lead(get_byte(data, 0)) OVER () AS next FROM {changes} \
+             WHERE get_byte(data, 0) <> ascii('O')) AS changes \
              WHERE get_byte(data, 0) = ascii('B') AND next <> ascii('C') OR substring(data FOR 2) = decode('4d00', 'hex')"
         )
     };
-    for row in decode_a_copy(client, config, &format!("'{end}', NULL"), landmarks).await? {
+    for row in decode_a_copy(client, config, start, &format!("'{end}', NULL"), landmarks).await? {
         let cell = row.into_iter().flatten().next().unwrap_or_default();
         let Some(found) = bytea::parse(cell.into()).ok().as_ref().and_then(landmark) else {
             return Err(PostgresError::Unexpected {

@@ -18,7 +18,7 @@ use super::super::relation::RelationName;
 use super::rows::{RowOutcome, RowParts};
 use super::{PgoutputAssembler, unexpected};
 use crate::model::event::{Change, Operation, Origin, Selection};
-use crate::model::position::{Landmark, Lsn, PostgresPosition};
+use crate::model::position::{Lsn, PostgresPosition};
 use crate::model::row::{Table, Value};
 
 /// The memory limit for changes that wait for the copy of a new table, summed over all tables.
@@ -134,11 +134,10 @@ impl PgoutputAssembler {
             .map_or(self.base(), |reread| reread.min(self.base()))
     }
 
-    /// Whether a saved position lies on this stream's way. A position from before a promotion, or from before the stream
-    /// followed its slot back, can be ahead of events that are not delivered yet.
+    /// Whether a saved position lies on this stream's way. A position from before a promotion can be ahead of events that
+    /// are not delivered yet.
     pub(crate) fn has_passed(&self, saved: &PostgresPosition) -> bool {
-        let is_given_up = matches!(saved.landmark, Some(Landmark::SlotStart(start)) if start > self.start);
-        self.is_recognised() && saved.timeline == self.position.timeline && !is_given_up
+        self.is_recognised() && saved.timeline == self.position.timeline
     }
 
     /// The furthest position that may be confirmed when the checkpoint is at `saved`.

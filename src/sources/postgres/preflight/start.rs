@@ -12,7 +12,7 @@ use super::super::trial;
 use crate::config::Start;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::model::position::{LogPosition, Position, PostgresPosition};
+use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition};
 use crate::sources::{Beginning, OperatorWord, Recovery};
 
 /// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
@@ -71,19 +71,21 @@ pub(super) async fn look(
         findings.extend(claimant.identity.lasting_finding(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.
+    let mut unread_from = Lsn::ZERO;
     if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::in_log)) {
+        unread_from = saved.base;
         findings.extend(compare(claimant, &mut client, saved, slot, wanted).await?);
     }
     findings.push(state(slot, wanted)?);
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
     // were too new.
-    if let (None, Some(slot)) = (reader, slot)
-        && let Some(error) = too_young(control, client, config, slot).await?
+    if reader.is_none()
+        && let Some(error) = too_young(control, client, config, unread_from).await?
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
-        findings.push(match wanted.start {
-            Start::Earliest => Finding::bad("publication", error.to_string()),
-            Start::Latest | Start::Lsn(_) => Finding::warning("publication", error.to_string()),
+        findings.push(match from.is_some() || wanted.start == Start::Earliest {
+            true => Finding::bad("publication", error.to_string()),
+            false => Finding::warning("publication", error.to_string()),
         });
     }
     Ok(())
@@ -98,7 +100,7 @@ async fn compare(
     wanted: StartSettings<'_>,
 ) -> Result<Option<Finding>, PostgresError> {
     let saved = PostgresPosition {
-        landmark: claimant.usable_landmark(saved),
+        landmark: claimant.usable_landmark(saved, slot),
         ..saved.clone()
     };
     let confirmed = slot.and_then(|slot| slot.confirmed).unwrap_or_default();

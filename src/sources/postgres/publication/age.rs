@@ -5,34 +5,37 @@
 //! a publication look new. So the start of the slot's log is decoded on a temporary copy of the slot.
 
 use super::super::client::ReplicationClient;
-use super::super::control::{Control, SlotFacts};
+use super::super::control::Control;
 use super::super::error::PostgresError;
 use super::super::trial::decode_a_copy;
 use super::catalog::PublicationFacts;
 use crate::config;
 use crate::model::error_text::error_chain;
+use crate::model::position::Lsn;
 
 /// The number of changes that the trial decodes. Rows older than the publication come first, so a short trial is
 /// enough.
 const TRIAL_CHANGES: u32 = 10_000;
 
-/// Returns the error that the stream would hit if the publication is newer than the slot's rows. Also returns `None` if
-/// this cannot be tested, as when no slot is free.
+/// Returns the error that a stream at `from` would hit if the publication is newer than the slot's rows. Also returns
+/// `None` if this cannot be tested, as when no slot is free.
 pub(crate) async fn too_young(
     control: &Control,
     mut client: ReplicationClient,
     config: &config::Postgres,
-    slot: &SlotFacts,
+    from: Lsn,
 ) -> Result<Option<PostgresError>, PostgresError> {
     let publication = PublicationFacts::read(control, &config.publication).await?;
+    // Ages grow with each transaction. The slot is read last, so that it cannot look too young.
+    let slot = control.slot(&config.slot).await?;
     let ages = publication
         .map(|publication| publication.age)
-        .zip(slot.catalog_xmin_age);
+        .zip(slot.and_then(|slot| slot.catalog_xmin_age));
     if !ages.is_some_and(|(publication, slot)| looks_younger(publication, slot)) {
         return Ok(None);
     }
     let count = |changes: &str| format!("SELECT count(*) FROM {changes}");
-    let tried = decode_a_copy(&mut client, config, &format!("NULL, {TRIAL_CHANGES}"), count).await;
+    let tried = decode_a_copy(&mut client, config, from, &format!("NULL, {TRIAL_CHANGES}"), count).await;
     Ok(match tried {
         Err(PostgresError::Server { source, .. }) if source.is_missing_publication() => {
             Some(PostgresError::PublicationTooYoung {
@@ -51,5 +54,5 @@ pub(crate) async fn too_young(
 
 /// Both ages count transactions back from now. The age of a row that is over 2^31 transactions old wraps around to below zero.
 fn looks_younger(publication_age: i32, slot_age: i32) -> bool {
-    (0..slot_age).contains(&publication_age)
+    (0..=slot_age).contains(&publication_age)
 }

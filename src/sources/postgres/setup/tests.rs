@@ -16,6 +16,7 @@ fn slot() -> SlotFacts {
         failover: false,
         synced: false,
         catalog_xmin_age: Some(1),
+        seen_us: 0,
     }
 }
 
