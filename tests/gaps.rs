@@ -186,7 +186,12 @@ fn rows_older_than_their_publication_halt_with_what_happened_and_the_way_out() {
         .batch_execute(&format!("CREATE PUBLICATION {} FOR TABLE o", bed.publication))
         .unwrap();
     let mut relay = bed.relay(&OUTBOX.replace("prefixes: [outbox]", "tables: [o]"));
-    let cause = [&bed.publication, &bed.slot, "did not exist yet", "--from-slot"];
+    let cause = [
+        &bed.publication,
+        &bed.slot,
+        "did not exist yet",
+        "pg_replication_slot_advance",
+    ];
     relay.checked(1, &cause);
     relay.start();
     relay.wait_halted(&cause);

@@ -91,7 +91,7 @@ fn a_slot_that_is_ahead_of_a_restored_state_folder_is_read_with_the_newer_folder
 }
 
 #[test]
-fn a_changed_publication_is_changed_back_and_a_dropped_one_needs_a_backfill() {
+fn a_changed_publication_is_changed_back_and_a_dropped_one_costs_only_the_time_without_it() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     // Only its owner can add a table to a publication.
@@ -109,14 +109,20 @@ fn a_changed_publication_is_changed_back_and_a_dropped_one_needs_a_backfill() {
     relay.run_once();
     assert_arrived(&bed, [1]);
 
-    as_admin(&bed, "DROP PUBLICATION <publication>");
     insert(&bed, 2);
-    as_admin(&bed, "CREATE PUBLICATION <publication> FOR TABLE outbox");
-    assert_halts(&mut relay, &["did not exist yet", "--from-slot", "backfill: true"]);
-    drop_slot(&bed);
-    relay.rewrite(&bed.fill(&for_table().replace("<source>", "<source>, start: {backfill: true}")));
-    run_once_with(&mut relay, "--from-slot");
-    assert_arrived(&bed, 1..=2);
+    as_admin(&bed, "DROP PUBLICATION <publication>");
+    insert(&bed, 3);
+    let line = assert_halts(&mut relay, &["does not exist"]);
+    as_admin(&bed, &remedy::between(&line, "dropped, run ", ", note").unwrap());
+    let noted = postgres
+        .admin()
+        .query_one("SELECT quote_literal(pg_current_wal_lsn())", &[]);
+    insert(&bed, 4);
+    let line = assert_halts(&mut relay, &["did not exist yet", "--accept-gap"]);
+    let advance = remedy::between(&line, "Otherwise run ", ", or better").unwrap();
+    as_admin(&bed, &advance.replace("pg_current_wal_lsn()", noted.unwrap().get(0)));
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, [1, 2, 4]);
 }
 
 over_each!(a_damaged_checkpoint_file_or_a_changed_source_id_goes_on_from_the_copy: postgres + mysql, mariadb);

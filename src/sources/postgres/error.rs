@@ -118,15 +118,18 @@ pub enum PostgresError {
     PublicationMissing { publication: String, remedy: String },
     #[error(
         "publication `{publication}` does not exist, although this pipeline has run before: events may be missing. \
-         Remedy: if `publication` was changed in the file, change it back. If it was dropped, run {remedy} and start \
-         once with --accept-gap; rows that were written in between cannot be read from the log"
+         Remedy: if `publication` was changed in the file, change it back. If it was dropped, run {remedy}, note the \
+         answer of SELECT pg_current_wal_lsn(), and start again. The pipeline then publishes the events up to the \
+         drop, and halts if it cannot read the log after it"
     )]
     PublicationLost { publication: String, remedy: String },
     #[error(
         "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
          a publication must be created before its slot. Remedy: if the database has an older publication with these \
-         tables, name it in `publication`. Otherwise drop the slot and start with --from-slot to continue from now; \
-         the skipped events are lost, unless `start: {{backfill: true}}` finds their rows"
+         tables, name it in `publication`. Otherwise run SELECT pg_replication_slot_advance('{slot}', \
+         pg_current_wal_lsn()), or better with a position that you noted just after the publication's creation, and \
+         start once with --accept-gap. The events before that position are lost, but `tailpost replay` can send the \
+         rows that an outbox table still has"
     )]
     PublicationTooYoung {
         publication: String,

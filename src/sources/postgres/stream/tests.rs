@@ -355,7 +355,7 @@ async fn a_publication_that_is_too_young_halts_with_the_way_out() {
     for bytes in [frame(b'E', missing), frame(b'N', skipped)] {
         let error = start(4).error_after(&bytes).await;
         assert!(matches!(error, PostgresError::PublicationTooYoung { .. }), "{error}");
-        assert!(error.to_string().contains("--from-slot"), "{error}");
+        assert!(error.to_string().contains("--accept-gap"), "{error}");
     }
 }
 
