@@ -26,7 +26,7 @@ pub use mysql::{
 };
 pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
-pub use read_by::{BareIds, FlagUse, ReadBy, RecoveryFlag, SlotIdentity};
+pub use read_by::{BareIds, FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity};
 
 /// The position at which a source resumes reading. Everything before it is processed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

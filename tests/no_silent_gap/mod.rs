@@ -3,6 +3,7 @@
 mod flags;
 mod lost_checkpoint;
 mod ownership;
+mod publication;
 mod remedies;
 mod restored_log;
 mod selection;

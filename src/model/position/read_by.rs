@@ -42,6 +42,22 @@ pub struct SlotIdentity {
     /// The database's OID, which survives a rename.
     pub database_id: u32,
     pub publication: String,
+    /// The publication's state when the connection began; `None` if the pipeline selects no table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<PublicationRevision>,
+}
+
+/// A summary of a publication's rows in the catalog. It shows later that the publication was changed and put back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicationRevision {
+    /// The publication's OID.
+    pub id: u32,
+    /// The transaction that set the publication's options; `None` if tailpost is about to set them itself.
+    pub set_by: Option<u32>,
+    /// The number of the publication's entries for tables and schemas.
+    pub entries: usize,
+    /// The highest OID among those entries.
+    pub newest_entry: u32,
 }
 
 impl SlotIdentity {

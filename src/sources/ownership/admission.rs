@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::finding::Finding;
-use crate::model::position::{BareIds, Position, ReadBy, SlotIdentity};
+use crate::model::position::{BareIds, Position, PublicationRevision, ReadBy, SlotIdentity};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
@@ -153,6 +153,14 @@ impl PipelineIdentity {
 }
 
 impl Admission {
+    /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
+    pub(in crate::sources) fn with_revision(mut self, revision: Option<PublicationRevision>) -> Self {
+        if let Some(slot) = self.read_by.as_mut().and_then(|read_by| read_by.slot.as_mut()) {
+            slot.revision = revision;
+        }
+        self
+    }
+
     /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
     /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
     /// then does not also confirm the file.

@@ -187,6 +187,10 @@ impl PostgresSource {
             selector: selector.clone(),
             view: log.view.clone(),
             report: self.report.clone(),
+            revision: position
+                .read_by
+                .as_ref()
+                .and_then(|read_by| read_by.slot.as_ref()?.revision),
             stream,
         };
         let stop_monitor = CancellationToken::new();

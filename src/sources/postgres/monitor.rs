@@ -13,7 +13,7 @@ use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
 use crate::model::error_text::error_chain;
-use crate::model::position::{LogPlace, Lsn};
+use crate::model::position::{LogPlace, Lsn, PublicationRevision};
 use crate::model::status::{RetainedLog, SourceView};
 use crate::sources::CaptureReport;
 
@@ -80,6 +80,8 @@ pub(super) struct PostgresMonitor {
     pub(super) selector: Selector,
     pub(super) view: SourceView,
     pub(super) report: CaptureReport,
+    /// The publication's state when the stream started.
+    pub(super) revision: Option<PublicationRevision>,
     pub(super) stream: watch::Receiver<StreamState>,
 }
 
@@ -95,12 +97,15 @@ impl PostgresMonitor {
         let Starter {
             config, endpoint, tls, ..
         } = &self.starter;
-        let (mut tables, adopting) = TableWatch::new(Adopter {
-            starter: &self.starter,
-            selector: &self.selector,
-            report: &self.report,
-            view: &self.view,
-        });
+        let (mut tables, adopting) = TableWatch::new(
+            self.revision,
+            Adopter {
+                starter: &self.starter,
+                selector: &self.selector,
+                report: &self.report,
+                view: &self.view,
+            },
+        );
         let watching = async {
             let mut control = Some(control);
             let mut asked = OpenLookups { requests, open: None };

@@ -13,7 +13,9 @@ use super::publication::readers;
 use super::setup::{ClusterFacts, check_same_server};
 use crate::config::{self, Start};
 use crate::model::error_text::error_chain;
-use crate::model::position::{Landmark, LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
+use crate::model::position::{
+    Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
+};
 use crate::sources::OperatorWord;
 use crate::sources::ownership::{
     Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
@@ -37,6 +39,8 @@ pub(super) struct SlotAdmission {
     pub(super) has_run: Option<String>,
     /// A description of the gap that the operator accepted, if any.
     pub(super) gap: Option<String>,
+    /// The publication's state when the pipeline last connected.
+    pub(super) revision: Option<PublicationRevision>,
 }
 
 impl SlotClaimant<'_> {
@@ -57,12 +61,15 @@ impl SlotClaimant<'_> {
         };
         let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
         let terms = self.identity.admit(Some(&own), from, &runs, word)?;
+        let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
         let mut admission = SlotAdmission {
             has_run: runs.own.first().map(|mark| mark.place.to_string()),
             gap: None,
+            revision: earlier_slot
+                .and_then(|slot| slot.revision)
+                .filter(|_| !self.identity.is_visitor()),
             terms,
         };
-        let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
         if admission.terms.word == OperatorWord::FromSlot {
             if let Some(earlier) = earlier_slot.filter(|earlier| earlier.name != own.name) {
                 self.warn_of_abandoned(earlier).await?;
@@ -129,6 +136,7 @@ impl SlotClaimant<'_> {
             database: first(&rows, ACTION)?,
             database_id: rows.first().map_or(Ok(0), |row| column(row, 1, ACTION))?,
             publication: self.config.publication.clone(),
+            revision: None,
         })
     }
 

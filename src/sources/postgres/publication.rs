@@ -9,6 +9,7 @@ pub(super) mod age;
 pub(super) mod catalog;
 pub(super) mod journal;
 pub(super) mod readers;
+mod revision;
 mod statements;
 mod survey;
 

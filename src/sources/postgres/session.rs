@@ -266,8 +266,12 @@ impl Opening<'_> {
                  position, so the last events can arrive again"
             );
         }
+        if let Some(doubt) = survey.doubt_since(admission.revision) {
+            tracing::warn!("{doubt}");
+        }
+        let terms = admission.terms.with_revision(survey.revision());
         let left_out;
-        (position.read_by, left_out) = admission.terms.conclude(gap.is_some(), &self.view);
+        (position.read_by, left_out) = terms.conclude(gap.is_some(), &self.view);
         self.leave_marks(reached, &survey, &position).await;
         if from.is_none() {
             self.source.report.note_first_start();

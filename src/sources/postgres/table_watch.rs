@@ -10,6 +10,7 @@ use super::error::PostgresError;
 use super::publication::adoption::Adopter;
 use super::publication::{Survey, fingerprint};
 use crate::model::error_text::error_chain;
+use crate::model::position::PublicationRevision;
 
 /// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
 /// a renamed column.
@@ -21,11 +22,13 @@ pub(super) struct TableWatch<'a> {
     obstacles: watch::Receiver<Vec<String>>,
     /// The catalog's fingerprint at the last comparison that left nothing to do, and its time.
     settled: Option<(String, Instant)>,
+    /// The publication's state at the last comparison.
+    revision: Option<PublicationRevision>,
 }
 
 impl<'a> TableWatch<'a> {
     /// Returns the watcher, and the future that adds new tables to the publication.
-    pub(super) fn new(adopter: Adopter<'a>) -> (Self, impl Future<Output = ()>) {
+    pub(super) fn new(revision: Option<PublicationRevision>, adopter: Adopter<'a>) -> (Self, impl Future<Output = ()>) {
         let (wake_adopter, mut woken) = mpsc::channel(1);
         let (sender, obstacles) = watch::channel(Vec::new());
         let adopting = async move {
@@ -45,6 +48,7 @@ impl<'a> TableWatch<'a> {
                 wake_adopter,
                 obstacles,
                 settled: None,
+                revision,
             },
             adopting,
         )
@@ -69,6 +73,9 @@ impl<'a> TableWatch<'a> {
             return Ok(());
         }
         let survey = Survey::read(control, &starter.config, selector).await?;
+        if let Some(doubt) = survey.doubt_since(std::mem::replace(&mut self.revision, survey.revision())) {
+            tracing::warn!("{doubt}");
+        }
         let mut comparison = survey.comparison();
         let needs_adoption = survey.needs_adoption();
         if needs_adoption {

@@ -4,8 +4,8 @@ use super::super::client::ReplicationClient;
 use super::super::control::SlotFacts;
 use super::super::error::PostgresError;
 use super::super::ownership::SlotClaimant;
+use super::super::publication::Survey;
 use super::super::publication::age::too_young;
-use super::super::publication::catalog::PublicationFacts;
 use super::super::recognition::Recognition;
 use super::super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
 use super::super::trial;
@@ -13,6 +13,7 @@ use crate::config::Start;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
 use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition};
+use crate::sources::select::Selector;
 use crate::sources::{Beginning, OperatorWord, Recovery};
 
 /// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
@@ -50,9 +51,13 @@ pub(super) async fn look(
             _ => {}
         }
     }
+    let selector = Selector::of_postgres(config);
+    let survey = Survey::read(control, config, &selector).await?;
     if let Some(beginning) = beginning {
         let admission = claimant.admit(from, beginning.marks.found.clone(), wanted.word).await?;
         findings.extend(admission.terms.finding());
+        let doubt = survey.doubt_since(admission.revision);
+        findings.extend(doubt.map(|text| Finding::warning("publication", text)));
         findings.extend(admission.has_run.iter().map(|place| {
             let text = format!("none, but {place} shows an earlier run: the pipeline continues at its slot's position");
             Finding::warning("checkpoint", text)
@@ -66,8 +71,7 @@ pub(super) async fn look(
             }));
         }
     }
-    let publication = PublicationFacts::read(control, &config.publication).await?;
-    if config.start == Start::Latest && publication.is_some_and(|found| !(config.create && found.is_ours)) {
+    if config.start == Start::Latest && !survey.can_keep_marks() {
         findings.extend(claimant.identity.lasting_finding(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.

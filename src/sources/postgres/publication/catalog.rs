@@ -12,7 +12,7 @@ use super::super::relation::RelationName;
 use super::journal::AdoptionJournal;
 
 /// From this version on a publication can leave out rows and columns, and have the tables of a schema.
-const PARTS_OF_TABLES: u32 = 150_000;
+pub(super) const PARTS_OF_TABLES: u32 = 150_000;
 /// From this version on a publication can have stored generated columns.
 pub(super) const GENERATED_COLUMNS: u32 = 180_000;
 

@@ -5,6 +5,7 @@ use super::super::control::Control;
 use super::super::error::PostgresError;
 use super::super::relation::RelationName;
 use super::catalog::{MatchedRelations, PublicationFacts, Published, PublishedTables, TableFacts, UNLOGGED};
+use super::revision::PublicationRows;
 use super::statements::names;
 use crate::config::{self, NamePattern, OutboxTable};
 use crate::model::event::Selection;
@@ -22,6 +23,8 @@ pub(crate) struct Survey<'a> {
     pub(super) publication: Option<PublicationFacts>,
     pub(super) catalog: MatchedRelations,
     pub(super) published: PublishedTables,
+    /// `None` if the publication is missing, or the pipeline selects no table.
+    pub(super) rows: Option<PublicationRows>,
 }
 
 /// A table pattern for which no rows can arrive at present.
@@ -62,6 +65,10 @@ impl<'a> Survey<'a> {
                 false => PublishedTables::new(),
             },
             publication: PublicationFacts::read(control, &config.publication).await?,
+            rows: match selector.has_tables() {
+                true => PublicationRows::read(control, &config.publication).await?,
+                false => None,
+            },
         })
     }
 
@@ -130,6 +137,11 @@ impl<'a> Survey<'a> {
     /// Whether tailpost may alter the publication and its comment.
     pub(in crate::sources::postgres) fn is_ours(&self) -> bool {
         self.config.create && self.publication.as_ref().is_some_and(|found| found.is_ours)
+    }
+
+    /// Whether the publication's comment can name the slot's reader, now or once tailpost has created the publication.
+    pub(in crate::sources::postgres) fn can_keep_marks(&self) -> bool {
+        self.is_ours() || self.publication.is_none()
     }
 
     fn is_outbox(&self, table: &RelationName) -> bool {

@@ -1,0 +1,99 @@
+//! Notices that a publication was changed between two looks at it.
+//!
+//! The server decodes each row with the publication as it was at that time, and says nothing about the rows that it leaves
+//! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
+
+use super::super::control::{Control, column};
+use super::super::error::PostgresError;
+use super::catalog::PARTS_OF_TABLES;
+use super::statements::names;
+use super::survey::Survey;
+use crate::model::position::PublicationRevision;
+
+/// A publication's row in the catalog, and its entries.
+#[derive(Debug)]
+pub(super) struct PublicationRows {
+    id: u32,
+    set_by: u32,
+    entries: Vec<PublicationEntry>,
+}
+
+#[derive(Debug)]
+struct PublicationEntry {
+    id: u32,
+    /// The OID of the table or schema.
+    member: u32,
+    /// `None` for a table.
+    schema: Option<String>,
+}
+
+impl PublicationRows {
+    /// `None` if the publication does not exist.
+    pub(super) async fn read(control: &Control, publication: &str) -> Result<Option<Self>, PostgresError> {
+        const ACTION: &str = "read the publication's entries";
+        let schemas = match control.version() >= PARTS_OF_TABLES {
+            true => {
+                "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text FROM pg_publication_namespace s \
+                 JOIN pg_namespace n ON n.oid = pnnspid"
+            }
+            false => "",
+        };
+        let sql = format!(
+            "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema FROM pg_publication p LEFT JOIN \
+             (SELECT prpubid, oid, prrelid, NULL::text AS schema FROM pg_publication_rel {schemas}) e \
+             ON e.prpubid = p.oid WHERE pubname = $1"
+        );
+        let rows = control.rows(ACTION, &sql, &[&publication]).await?;
+        let Some(first) = rows.first() else { return Ok(None) };
+        let mut entries = Vec::new();
+        for row in &rows {
+            if let Some(id) = column(row, 2, ACTION)? {
+                let (member, schema) = (column(row, 3, ACTION)?, column(row, 4, ACTION)?);
+                entries.push(PublicationEntry { id, member, schema });
+            }
+        }
+        let (id, set_by) = (column(first, 0, ACTION)?, column(first, 1, ACTION)?);
+        Ok(Some(Self { id, set_by, entries }))
+    }
+}
+
+impl Survey<'_> {
+    /// `None` if the publication is missing, or the pipeline selects no table.
+    pub(crate) fn revision(&self) -> Option<PublicationRevision> {
+        let rows = self.rows.as_ref()?;
+        Some(PublicationRevision {
+            id: rows.id,
+            set_by: (!self.needs_adoption()).then_some(rows.set_by),
+            entries: rows.entries.len(),
+            newest_entry: rows.entries.iter().map(|entry| entry.id).max().unwrap_or(0),
+        })
+    }
+
+    /// A warning if the publication may have left out selected rows since it was as `before`.
+    pub(crate) fn doubt_since(&self, before: Option<PublicationRevision>) -> Option<String> {
+        let (before, rows) = before.zip(self.rows.as_ref())?;
+        let (new, kept): (Vec<_>, Vec<_>) = rows.entries.iter().partition(|entry| entry.id > before.newest_entry);
+        let mut returned = self.listed();
+        returned.retain(|table| {
+            let mut of_old_members = new.iter().filter(|entry| entry.member < before.newest_entry);
+            of_old_members.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+        });
+        // tailpost sets an option itself after it has added a table.
+        let has_added = !new.is_empty() && self.is_ours();
+        let change = if rows.id != before.id {
+            "has replaced the publication that was read before".to_owned()
+        } else if kept.len() < before.entries && !returned.is_empty() {
+            format!("has been given {} anew", names(&returned))
+        } else if before.set_by.is_some_and(|set_by| set_by != rows.set_by) && !has_added {
+            "has been altered".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!(
+            "publication `{}` {change}, so events may be missing: the server sends no row that was written while the \
+             publication lacked its table or its operation. If there was such a time, send its rows with `tailpost \
+             replay --from rows`",
+            self.config.publication
+        ))
+    }
+}

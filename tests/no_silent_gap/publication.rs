@@ -1,0 +1,62 @@
+//! A publication that is changed and put back leaves no trace in the log, so tailpost tells of it.
+
+use super::{as_admin, assert_arrived, for_table, insert, make_table, with_publication};
+use crate::support::{Bed, Db};
+
+const DOUBT: &str = "so events may be missing";
+
+#[test]
+fn a_publication_that_was_changed_and_put_back_is_told_once_and_the_remedy_sends_the_rows() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    as_admin(
+        &bed,
+        "CREATE PUBLICATION <publication> FOR TABLE outbox; CREATE PUBLICATION another",
+    );
+    as_admin(&bed, "GRANT SELECT ON outbox TO PUBLIC");
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    for (number, publication, away, back) in [
+        (1, "<publication>", "DROP TABLE outbox", "ADD TABLE outbox"),
+        (
+            2,
+            "<publication>",
+            "SET (publish = 'update')",
+            "SET (publish = 'insert')",
+        ),
+        (3, "another", "SET (publish = 'insert')", "ADD TABLE outbox"),
+    ] {
+        as_admin(&bed, &format!("ALTER PUBLICATION {publication} {away}"));
+        insert(&bed, number);
+        as_admin(&bed, &format!("ALTER PUBLICATION {publication} {back}"));
+        relay.rewrite(&bed.fill(&with_publication(&for_table(), publication)));
+        relay.checked(0, &[DOUBT]);
+        for warnings in [1, 0] {
+            relay.run_once();
+            assert_eq!(relay.count_log(DOUBT), warnings, "{away}");
+        }
+    }
+    let replayed = relay.command(&["replay"], &["--from", "rows", "--since", "1h"]);
+    assert_eq!(replayed.code, 0, "{replayed:?}");
+    assert_arrived(&bed, 1..=3);
+}
+
+#[test]
+fn a_running_pipeline_tells_of_a_table_that_came_back_but_not_of_a_table_that_it_added() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    let mut relay = bed.relay(&for_table().replace(".outbox]", ".outbox*]"));
+    relay.start_ready();
+    bed.app()
+        .run("CREATE TABLE outbox2 (LIKE outbox); INSERT INTO outbox2 VALUES (1, '1')");
+    relay.wait_published(1);
+    relay.stop();
+    relay.start_ready();
+    assert_eq!(relay.count_lines(|line| line.contains(DOUBT)), 0);
+    as_admin(
+        &bed,
+        "ALTER PUBLICATION <publication> DROP TABLE outbox; INSERT INTO outbox VALUES (2, '2'); \
+         ALTER PUBLICATION <publication> ADD TABLE outbox",
+    );
+    assert!(relay.wait_log(DOUBT).contains("outbox"));
+}
