@@ -135,12 +135,14 @@ impl Pipeline {
         constants.map(ToString::to_string).chain(defaults).collect()
     }
 
-    /// A short hash of the topics, URLs and files that the events go to. The servers of Kafka and of the queues are no part
-    /// of it, because their addresses change.
-    pub fn destination_hash(&self) -> String {
+    /// Short hashes of the topics, URLs and files that the events go to. The servers of Kafka and of the queues are no part
+    /// of them, because their addresses change.
+    pub fn destination_hashes(&self) -> BTreeSet<String> {
         let outboxes = self.processors.iter().filter_map(Processor::outbox);
-        let topics = outboxes.filter_map(|outbox| Some(outbox.topic.as_ref()?.template()?.to_string()));
-        let sinks = self.sinks().map(|sink| {
+        let topics = outboxes.filter_map(|outbox| outbox.topic.as_ref()?.template());
+        let topics: Vec<&Template> = topics.collect();
+        let mut places = Vec::new();
+        for sink in self.sinks() {
             let place = match sink {
                 SinkConfig::Kafka(_) => "kafka".to_owned(),
                 SinkConfig::Http(http) => http.url.to_string(),
@@ -148,10 +150,12 @@ impl Pipeline {
                 SinkConfig::File(file) => file.path.display().to_string(),
                 SinkConfig::Stdout(_) => "stdout".to_owned(),
             };
-            format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default())
-        });
-        let parts: Vec<String> = topics.chain(sinks).collect();
-        format!("{:08x}", crc32fast::hash(parts.join("\n").as_bytes()))
+            let place = format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default());
+            places.extend(topics.iter().map(|topic| format!("{place} {topic}")));
+            places.extend(topics.is_empty().then_some(place));
+        }
+        let hash = |place: &String| format!("{:08x}", crc32fast::hash(place.as_bytes()));
+        places.iter().map(hash).collect()
     }
 
     /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
@@ -221,6 +225,15 @@ impl SourceConfig {
             outboxes: self.outbox_tables().iter().map(ToString::to_string).collect(),
             tables: tables.iter().map(ToString::to_string).collect(),
         }
+    }
+
+    /// The database of a MySQL DSN, if a pattern names no database. Two files with such a pattern are equal in all else,
+    /// although their authors mean different tables.
+    pub fn implied_database(&self) -> Option<String> {
+        let Self::Mysql(mysql) = self else { return None };
+        let mut patterns = mysql.outbox.iter().chain(&mysql.tables);
+        let is_implied = patterns.any(|pattern| !pattern.as_str().contains('.'));
+        mysql.dsn.database.clone().filter(|_| is_implied)
     }
 
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.

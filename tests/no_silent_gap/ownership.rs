@@ -202,3 +202,75 @@ fn a_second_pipeline_for_the_same_events_and_another_topic_is_a_first_start(db: 
     relay.checked(0, &[]);
     relay.run_once();
 }
+
+over_each!(staging_that_differs_only_in_the_database_of_its_dsn_halts: mariadb, mysql);
+fn staging_that_differs_only_in_the_database_of_its_dsn_halts(db: Db) {
+    let (production, staging) = (Bed::new(db), Bed::new(db));
+    let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}")
+        .replace("<source>", "id: src1, dsn: '<dsn><name>', start: latest")
+        .replace("<outbox>", &format!("tables: [{}_outbox]", production.name));
+    production.relay(&pipeline).run_once();
+    let mut second = under_the_same_name(&production, &staging, &pipeline);
+    assert_halts(
+        &mut second,
+        &["whose DSN names database", &production.name, &staging.name],
+    );
+}
+
+over_each!(wildcards_with_nothing_in_common_do_not_stand_by_for_each_other: postgres + mysql, mariadb);
+fn wildcards_with_nothing_in_common_do_not_stand_by_for_each_other(db: Db) {
+    let bed = bed_with_more_outboxes(db);
+    let [mut first, mut second] = ["out*", "pay*"].map(|pattern| bed.relay(&selecting(&bed, &[pattern])));
+    first.start_ready();
+    second.start();
+    match db {
+        Db::Postgres => second.wait_halted(&["the same name and other events"]),
+        Db::Mysql | Db::Mariadb => second.wait_log("give one of them another `metadata.name`"),
+    };
+    assert_eq!(second.count_log("standing by"), 0);
+}
+
+over_each!(a_file_with_another_topic_is_warned_before_it_takes_the_checkpoint_over);
+fn a_file_with_another_topic_is_warned_before_it_takes_the_checkpoint_over(db: Db) {
+    const WARNING: &str = "has sent its events to other topics";
+    let bed = Bed::new(db);
+    let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}");
+    let (mut first, mut second) = (
+        bed.relay(&pipeline),
+        bed.relay(&pipeline.replace("<topic>", "<topic>2")),
+    );
+    first.run_once();
+    first.start_ready();
+    second.checked(0, &[WARNING]);
+    second.start();
+    second.wait_log(WARNING);
+    first.stop();
+    second.stop();
+    second.run_once();
+    first.run_once();
+    assert_eq!(first.count_lines(|line| line.contains(WARNING)), 1);
+}
+
+#[test]
+fn a_rename_is_noticed_although_a_sink_was_added_too() {
+    let bed = Bed::new(Db::Mysql);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.run_once();
+    let second_sink = "    - {type: stdout, config: {id: lines}}\n";
+    relay.rewrite(&bed.fill(&(renamed(ANY_OUTBOX) + second_sink)));
+    assert_halts(&mut relay, &["has sent the same events", "position import"]);
+}
+
+#[test]
+fn from_slot_after_a_rename_does_not_confirm_a_narrower_file() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&selecting(&bed, &["outbox", "payments"]));
+    relay.run_once();
+    relay.rewrite(&bed.fill(&renamed(ANY_OUTBOX)));
+    run_once_with(&mut relay, "--from-slot");
+    relay.run_once();
+    assert_eq!(
+        relay.count_lines(|line| line.contains("leaves out prefix `payments`")),
+        2
+    );
+}

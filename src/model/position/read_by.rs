@@ -1,5 +1,6 @@
 //! Whose position this is. A position says nothing about events that another slot or another selection has.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -13,14 +14,33 @@ pub struct ReadBy {
     /// `None` for MySQL and MariaDB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot: Option<SlotIdentity>,
+    /// The DSN's database on MySQL and MariaDB; `None` if each pattern names a database itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
     /// The patterns of the pipeline file, and earlier patterns whose removal nobody has confirmed.
     pub selected: Scope,
-    /// A hash of the topics and paths that the events go to. It tells a renamed pipeline from a second pipeline.
-    pub destination: String,
+    /// Hashes of the topics and paths that the events go to. They tell a renamed pipeline from a second pipeline.
+    pub destinations: BTreeSet<String>,
     /// It is chosen at the first save and then kept, so that a change of the pipeline file changes no id.
     pub bare_ids: BareIds,
     #[serde(skip_serializing_if = "FlagUse::is_unused")]
     pub flags: FlagUse,
+}
+
+impl ReadBy {
+    /// The MySQL databases of both readers; `None` unless they differ.
+    pub fn differing_databases<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
+        let both = self.database.as_deref().zip(other.database.as_deref());
+        both.filter(|(own, other)| !own.eq_ignore_ascii_case(other))
+    }
+
+    pub fn shares_events(&self, other: &Self) -> bool {
+        self.differing_databases(other).is_none() && self.selected.overlaps(&other.selected)
+    }
+
+    pub fn shares_destination(&self, other: &Self) -> bool {
+        !self.destinations.is_disjoint(&other.destinations)
+    }
 }
 
 /// The one outbox whose own ids go to a queue without the outbox's name in front.

@@ -122,8 +122,8 @@ pub enum MysqlError {
     InUse { connection: String },
     #[error(
         "connection {connection} of the server holds the pipeline's lock, and may be an older tailpost or another \
-         pipeline with this name: waiting until the lock is free. If it is another pipeline, give one of them another \
-         `metadata.name`"
+         pipeline with this name, or have another version of the file: waiting until the lock is free. If it is another \
+         pipeline, give one of them another `metadata.name`"
     )]
     LockBusy { connection: String },
     #[error(transparent)]

@@ -136,7 +136,8 @@ impl Lock {
         }
         Ok(found.map(|(connection, holder)| match holder {
             Holder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
-            Holder::SamePipeline | Holder::Unknown => MysqlError::InUse { connection },
+            Holder::Similar if !identity.shares_checkpoint() => MysqlError::LockBusy { connection },
+            Holder::SamePipeline | Holder::Similar | Holder::Unknown => MysqlError::InUse { connection },
             Holder::OtherName | Holder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
                 name: identity.name().to_owned(),
                 own: identity.scope().clone(),

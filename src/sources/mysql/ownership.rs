@@ -13,7 +13,7 @@ use super::setup::plan;
 use crate::config::MysqlStart;
 use crate::model::position::{LogPosition, MysqlPosition, Position};
 use crate::sources::OperatorWord;
-use crate::sources::ownership::{Admission, Badge, EarlierRuns, Holder, PipelineIdentity};
+use crate::sources::ownership::{Admission, Badge, EarlierRuns, PipelineIdentity};
 use crate::stores::marks::Mark;
 
 /// A pipeline that wants to read one server's binlog.
@@ -129,7 +129,7 @@ impl BinlogClaimant<'_> {
         for mark in marks {
             let lock = Lock::new(&mark.pipeline, Badge::new(&mark.pipeline, self.identity.scope()));
             let holder = lock.holder(client).await?;
-            let is_running = matches!(holder, Some((_, Holder::SamePipeline | Holder::Unknown)));
+            let is_running = holder.is_some_and(|(_, holder)| !holder.is_other_pipeline());
             kept.extend((!is_running).then_some(mark));
         }
         Ok(kept)

@@ -1,5 +1,6 @@
 //! Compares a pipeline with the one that saved its checkpoint.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::flag::FlagHistory;
@@ -10,6 +11,10 @@ use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
 use crate::stores::marks::Mark;
+
+const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics or targets so far, and those get no event \
+                                 while this file runs. If this file is a second pipeline, stop it, and give it its own \
+                                 `metadata.name` and, on PostgreSQL, its own `slot`";
 
 /// A record of who has read the log before.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +51,8 @@ pub(in crate::sources) struct Admission {
     left_out: Scope,
     /// The command that confirms `left_out` while the pipeline runs.
     to_confirm: String,
+    /// Whether the earlier run had none of this file's destinations.
+    is_redirected: bool,
     bare_ids: Arc<OnceLock<BareIds>>,
 }
 
@@ -68,6 +75,7 @@ impl PipelineIdentity {
                 read_by: None,
                 left_out: Scope::default(),
                 to_confirm: String::new(),
+                is_redirected: false,
                 bare_ids: self.bare_ids(),
             });
         };
@@ -83,15 +91,26 @@ impl PipelineIdentity {
         let (applies, flags) = history.judge(home.flag);
         let word = self.unless_used(word, applies, history);
         let to_confirm = format!("run `{} --selection --accept-gap`", home.command("position set"));
-        let mut left_out = Scope::default();
-        if let Some((earlier, saved)) = earlier.zip(saved).filter(|_| word != OperatorWord::FromSlot) {
-            self.refuse_foreign(slot, earlier, saved, &to_confirm)?;
-            left_out = saved.selected.beyond(&self.scope);
-        }
-        let own = home.read_by();
-        let read_by = ReadBy {
+        let own = ReadBy {
             slot: slot.cloned(),
-            bare_ids: saved.unwrap_or(&own).bare_ids.clone(),
+            ..home.read_by()
+        };
+        if let Some((earlier, saved)) = earlier.zip(saved).filter(|_| word != OperatorWord::FromSlot) {
+            refuse_foreign(&own, earlier, saved, &to_confirm)?;
+        }
+        // `--from-slot` sets the position aside, but it does not confirm a narrower file.
+        let continued = saved.or(before_rename.filter(|_| word == OperatorWord::FromSlot));
+        let continued = continued.filter(|earlier| earlier.shares_events(&own)).unwrap_or(&own);
+        let (left_out, is_redirected) = (
+            continued.selected.beyond(&self.scope),
+            !continued.shares_destination(&own),
+        );
+        let is_told = self.has_told_destination.swap(is_redirected, Ordering::Relaxed);
+        if is_redirected && !is_told && !home.only_checks {
+            tracing::warn!("{OTHER_DESTINATION}");
+        }
+        let read_by = ReadBy {
+            bare_ids: continued.bare_ids.clone(),
             flags,
             ..own
         };
@@ -100,6 +119,7 @@ impl PipelineIdentity {
             read_by: Some(read_by),
             left_out,
             to_confirm,
+            is_redirected,
             bare_ids: self.bare_ids(),
         })
     }
@@ -121,35 +141,38 @@ impl PipelineIdentity {
         }
         OperatorWord::Nothing
     }
+}
 
-    fn refuse_foreign(
-        &self,
-        slot: Option<&SlotIdentity>,
-        earlier: Evidence<'_>,
-        saved: &ReadBy,
-        to_confirm: &str,
-    ) -> Result<(), Box<OwnershipError>> {
-        let place = earlier.place();
-        Err(Box::new(match saved.slot.clone().zip(slot.cloned()) {
-            Some((saved, own)) if !saved.is_same_database(&own) => OwnershipError::OtherDatabase { place, saved, own },
-            Some((saved, own)) if !saved.is_same(&own) => OwnershipError::OtherSlot {
-                place,
-                saved,
-                own: own.name,
-            },
-            None if saved.slot.is_some() || slot.is_some() => OwnershipError::OtherKind { place },
-            _ if saved.selected.overlaps(&self.scope) => return Ok(()),
-            _ => OwnershipError::OtherScope {
-                place,
-                saved: saved.selected.clone(),
-                own: self.scope.clone(),
-                to_confirm: match earlier {
-                    Evidence::Checkpoint(_) => to_confirm.to_owned(),
-                    Evidence::Mark(_) => "start once with --from-slot".to_owned(),
-                },
-            },
-        }))
+fn refuse_foreign(
+    own: &ReadBy,
+    earlier: Evidence<'_>,
+    saved: &ReadBy,
+    to_confirm: &str,
+) -> Result<(), Box<OwnershipError>> {
+    let place = earlier.place();
+    if let Some((saved, own)) = saved.differing_databases(own) {
+        let (saved, own) = (saved.to_owned(), own.to_owned());
+        return Err(Box::new(OwnershipError::OtherDsnDatabase { place, saved, own }));
     }
+    Err(Box::new(match saved.slot.clone().zip(own.slot.clone()) {
+        Some((saved, own)) if !saved.is_same_database(&own) => OwnershipError::OtherDatabase { place, saved, own },
+        Some((saved, own)) if !saved.is_same(&own) => OwnershipError::OtherSlot {
+            place,
+            saved,
+            own: own.name,
+        },
+        None if saved.slot.is_some() || own.slot.is_some() => OwnershipError::OtherKind { place },
+        _ if saved.selected.overlaps(&own.selected) => return Ok(()),
+        _ => OwnershipError::OtherScope {
+            place,
+            saved: saved.selected.clone(),
+            own: own.selected.clone(),
+            to_confirm: match earlier {
+                Evidence::Checkpoint(_) => to_confirm.to_owned(),
+                Evidence::Mark(_) => "start once with --from-slot".to_owned(),
+            },
+        },
+    }))
 }
 
 impl Admission {
@@ -184,9 +207,13 @@ impl Admission {
         (read_by.map(Arc::new), self.left_out)
     }
 
-    /// The line of `tailpost check`; `None` if the pipeline file leaves nothing out.
-    pub(in crate::sources) fn finding(&self) -> Option<Finding> {
-        self.warning().map(|text| Finding::warning("selection", text))
+    /// The lines of `tailpost check` about the ways in which the pipeline file has changed.
+    pub(in crate::sources) fn findings(&self) -> impl Iterator<Item = Finding> {
+        let selection = self.warning().map(|text| Finding::warning("selection", text));
+        let destination = self
+            .is_redirected
+            .then(|| Finding::warning("destination", OTHER_DESTINATION));
+        selection.into_iter().chain(destination)
     }
 
     fn warning(&self) -> Option<String> {

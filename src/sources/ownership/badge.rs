@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
+use crate::model::position::ReadBy;
 use crate::model::scope::Scope;
 
 /// The locks of a connection that is closing vanish one by one. So a foreign reader is believed only if it is still there
@@ -31,12 +32,16 @@ pub(in crate::sources) struct Badge {
     patterns: BTreeSet<i64>,
     /// A reader whose patterns may overlap ours holds at least one of these locks.
     fitting: BTreeSet<i64>,
+    /// The locks for the patterns as they are written, and for the destinations. The same pipeline holds one of each set.
+    details: [BTreeSet<i64>; 2],
 }
 
 /// Who reads the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::sources) enum Holder {
     SamePipeline,
+    /// A pipeline with the same name whose patterns may overlap ours, but whose file has other patterns or destinations.
+    Similar,
     OtherName,
     /// A pipeline with the same name that selects other events.
     OtherScope,
@@ -88,21 +93,40 @@ impl Badge {
             name: number(&[name]),
             patterns: numbers(|part| [part, ANY]),
             fitting: numbers(|part| if part == WILDCARD { [ANY; 2] } else { [part, WILDCARD] }),
+            details: Default::default(),
         }
+    }
+
+    /// Adds the locks that tell the same pipeline from a similar one.
+    pub(in crate::sources) fn with_details(self, name: &str, file: &ReadBy) -> Self {
+        let (scope, database) = (&file.selected, file.database.as_deref().unwrap_or_default());
+        let patterns = scope.prefixes.iter().chain(&scope.outboxes).chain(&scope.tables);
+        let details: [BTreeSet<i64>; 2] = [
+            patterns
+                .map(|pattern| number(&[name, "pattern", database, pattern]))
+                .collect(),
+            file.destinations
+                .iter()
+                .map(|hash| number(&[name, "destination", hash]))
+                .collect(),
+        ];
+        // The lowest numbers of two long lists are mostly the same if the lists are.
+        let details = details.map(|numbers| numbers.into_iter().take(MOST_PATTERNS).collect());
+        Self { details, ..self }
     }
 
     /// The locks that this pipeline's reader holds.
     pub(in crate::sources) fn shown(&self) -> impl Iterator<Item = i64> {
         [self.product, self.name]
             .into_iter()
-            .chain(self.patterns.iter().copied())
+            .chain(self.patterns.iter().chain(self.details.iter().flatten()).copied())
     }
 
     /// The locks that [`Self::holder`] must know of.
     pub(in crate::sources) fn sought(&self) -> impl Iterator<Item = i64> {
         [self.product, self.name]
             .into_iter()
-            .chain(self.fitting.iter().copied())
+            .chain(self.fitting.iter().chain(self.details.iter().flatten()).copied())
     }
 
     /// Identifies the reader that holds these locks.
@@ -111,6 +135,7 @@ impl Badge {
             (false, _) => Holder::Unknown,
             (true, false) => Holder::OtherName,
             (true, true) if held.is_disjoint(&self.fitting) => Holder::OtherScope,
+            (true, true) if self.details.iter().any(|numbers| held.is_disjoint(numbers)) => Holder::Similar,
             (true, true) => Holder::SamePipeline,
         }
     }
@@ -143,8 +168,17 @@ mod tests {
 
     #[test]
     fn another_name_or_other_tables_are_another_pipeline() {
-        let production = Badge::new("orders", &tables(&["shop.outbox"]));
-        let holder = |name, pattern| seen(&production, &Badge::new(name, &tables(&[pattern])));
+        let badge = |name, pattern| {
+            let file = ReadBy {
+                selected: tables(&[pattern]),
+                destinations: ["topic".to_owned()].into(),
+                ..ReadBy::default()
+            };
+            Badge::new(name, &file.selected).with_details(name, &file)
+        };
+        let production = badge("orders", "shop.outbox");
+        let holder = |name, pattern| seen(&production, &badge(name, pattern));
+        assert_eq!(holder("orders", "staging_*.outbox"), Holder::Similar);
         assert_eq!(holder("orders", "shop.outbox"), Holder::SamePipeline);
         assert_eq!(holder("orders2", "shop.outbox"), Holder::OtherName);
         assert_eq!(holder("orders", "staging.outbox"), Holder::OtherScope);
@@ -174,7 +208,7 @@ mod tests {
         ) {
             let (one, other) = (tables(&one), tables(&other));
             let holder = seen(&Badge::new("orders", &one), &Badge::new("orders", &other));
-            prop_assert!(!one.overlaps(&other) || holder == Holder::SamePipeline);
+            prop_assert!(!one.overlaps(&other) || !holder.is_other_pipeline());
         }
     }
 }

@@ -23,6 +23,12 @@ pub enum OwnershipError {
         own: SlotIdentity,
     },
     #[error(
+        "{place} belongs to a pipeline whose DSN names database `{saved}`, but this DSN names `{own}`. Remedy: correct \
+         the DSN, or give this pipeline another `metadata.name` if it is a second pipeline. A table's name without a \
+         database selects that table in every database: write `{own}.TABLE` for this one, or `*.TABLE` to go on with all"
+    )]
+    OtherDsnDatabase { place: String, saved: String, own: String },
+    #[error(
         "{place} belongs to {saved}, but the pipeline file names slot `{own}`. Remedy: set `slot` to `{old}` again, or \
          give this pipeline another `metadata.name` if it is a second pipeline. To change the slot without a loss, run \
          SELECT pg_copy_logical_replication_slot('{old}', '{own}'), start once with --from-slot, and then drop slot \

@@ -34,13 +34,12 @@ impl PipelineIdentity {
             let slots = read_by.slot.as_ref().zip(slot);
             slots.map(|(saved, own)| is_same(saved, own))
         };
-        let fits = |read_by: &ReadBy| {
-            has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.selected.overlaps(&own.selected)
-        };
+        let fits =
+            |read_by: &ReadBy| has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.shares_events(&own);
         let is_alike = |read_by: &ReadBy| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
-                && read_by.selected.overlaps(&own.selected)
-                && read_by.destination == own.destination
+                && read_by.shares_events(&own)
+                && read_by.shares_destination(&own)
         };
         marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_place)));
         for mark in marks {

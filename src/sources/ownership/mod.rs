@@ -9,6 +9,7 @@ mod first_start;
 mod flag;
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct PipelineIdentity {
     bare_ids: Arc<OnceLock<BareIds>>,
     /// The number with which the command line's flag would take effect; `None` unless the flag was ignored.
     next_use: Mutex<Option<u32>>,
+    /// Whether the log has said that the last checkpoint had other destinations.
+    has_told_destination: AtomicBool,
 }
 
 /// Where a pipeline is kept, and how it was started.
@@ -113,6 +116,7 @@ impl PipelineIdentity {
             glanced: OnceLock::new(),
             bare_ids: Arc::default(),
             next_use: Mutex::default(),
+            has_told_destination: AtomicBool::new(false),
         }
     }
 
@@ -134,7 +138,11 @@ impl PipelineIdentity {
     }
 
     pub(super) fn badge(&self) -> Badge {
-        Badge::new(&self.name, &self.scope)
+        let badge = Badge::new(&self.name, &self.scope);
+        match &self.home {
+            Some(home) => badge.with_details(&self.name, &home.read_by()),
+            None => badge,
+        }
     }
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
@@ -160,9 +168,14 @@ impl PipelineIdentity {
         Ok(())
     }
 
+    /// Whether the pipeline has a checkpoint on a server, and has found it to be its own.
+    pub(super) fn shares_checkpoint(&self) -> bool {
+        self.glanced.get() == Some(&true)
+    }
+
     /// Whether the pipeline is known to have a checkpoint.
     pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
-        log.batches.last().is_some() || self.glanced.get() == Some(&true)
+        log.batches.last().is_some() || self.shares_checkpoint()
     }
 
     /// Gets the start position as [`LogChannel::begin`] does. Without one, searches for marks of earlier runs.
@@ -215,7 +228,8 @@ impl Home {
     fn read_by(&self) -> ReadBy {
         ReadBy {
             selected: self.marks.pipeline.source.scope(),
-            destination: self.marks.pipeline.destination_hash(),
+            database: self.marks.pipeline.source.implied_database(),
+            destinations: self.marks.pipeline.destination_hashes(),
             bare_ids: self.marks.pipeline.source.bare_ids(),
             ..ReadBy::default()
         }

@@ -229,22 +229,32 @@ impl SlotClaimant<'_> {
             (holder, _) = self.holder(pid).await?;
         }
         let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));
+        let last_reader = match holder {
+            Holder::Similar | Holder::OtherName => readers::all(self.control).await?,
+            _ => Vec::new(),
+        };
+        let last_reader = last_reader.into_iter().find(|reader| reader.slot() == slot);
+        // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
+        let is_apart = |reader: &readers::SlotReader| !reader.read_by.selected.overlaps(self.identity.scope());
+        if holder == Holder::Similar && last_reader.as_ref().is_some_and(is_apart) {
+            holder = Holder::OtherScope;
+        }
+        let is_vouched_for = match holder {
+            Holder::Similar => self.identity.shares_checkpoint(),
+            _ => is_older_self,
+        };
         let other = match (holder, application) {
-            (Holder::Unknown, Some(application)) if !is_older_self => {
+            (Holder::Similar | Holder::Unknown, Some(application)) if !is_vouched_for => {
                 return Ok(PostgresError::SlotBusy { slot, pid, application });
             }
-            (Holder::SamePipeline | Holder::Unknown, _) => return Ok(PostgresError::SlotActive { slot, pid }),
-            (Holder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
-            (Holder::OtherName, _) => {
-                let readers = readers::all(self.control).await?;
-                let is_it =
-                    |reader: &&readers::SlotReader| reader.slot() == slot && reader.pipeline != self.identity.name();
-                let name = readers
-                    .iter()
-                    .find(is_it)
-                    .map(|reader| format!("pipeline `{}`", reader.pipeline));
-                name.unwrap_or_else(|| "a pipeline with another name".to_owned())
+            (Holder::SamePipeline | Holder::Similar | Holder::Unknown, _) => {
+                return Ok(PostgresError::SlotActive { slot, pid });
             }
+            (Holder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
+            (Holder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != self.identity.name()) {
+                Some(reader) => format!("pipeline `{}`", reader.pipeline),
+                None => "a pipeline with another name".to_owned(),
+            },
         };
         let own = self.identity.name().to_owned();
         Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())

@@ -27,7 +27,7 @@ pub(super) async fn look(
     let BinlogClaimant { identity, endpoint } = claimant;
     let (mut from, word) = (beginning.from.as_ref(), OperatorWord::Nothing);
     let admission = claimant.admit(from, beginning.marks.found.clone(), word).await?;
-    findings.extend(admission.terms.finding());
+    findings.extend(admission.terms.findings());
     // A server that refuses locks has its own finding.
     if let Ok(Some(error)) = Lock::of(identity).busy(client, identity, from.is_some()).await {
         match error.recovery() {

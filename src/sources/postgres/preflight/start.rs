@@ -55,7 +55,7 @@ pub(super) async fn look(
     let survey = Survey::read(control, config, &selector).await?;
     if let Some(beginning) = beginning {
         let admission = claimant.admit(from, beginning.marks.found.clone(), wanted.word).await?;
-        findings.extend(admission.terms.finding());
+        findings.extend(admission.terms.findings());
         let doubt = survey.doubt_since(admission.revision);
         findings.extend(doubt.map(|text| Finding::warning("publication", text)));
         findings.extend(admission.has_run.iter().map(|place| {

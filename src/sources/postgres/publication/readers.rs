@@ -24,7 +24,7 @@ pub(in crate::sources::postgres) struct SlotReader {
     pub(in crate::sources::postgres) system_identifier: u64,
     /// When the line was written, in microseconds since 1970 by the server's clock.
     since_us: i64,
-    read_by: Arc<ReadBy>,
+    pub(in crate::sources::postgres) read_by: Arc<ReadBy>,
 }
 
 impl SlotReader {
