@@ -20,7 +20,7 @@ use crate::config::SourceConfig;
 use crate::model::error_text::error_chain;
 use crate::model::position::{BareIds, Position, ReadBy, RecoveryFlag};
 use crate::model::scope::Scope;
-use crate::stores::marks::{MarkSearch, Marks};
+use crate::stores::marks::{MarkSearch, Marks, NoteKind};
 use flag::FlagHistory;
 
 pub(super) use admission::{Admission, Evidence};
@@ -73,7 +73,11 @@ impl PipelineIdentity {
     pub(crate) fn running(marks: MarkSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
         let flags = FlagHistory {
             here: marks.flags_used_here(),
-            removed: marks.flags_removed(),
+            removed: marks
+                .note(removal_note())
+                .read()
+                .and_then(|count| count.parse().ok())
+                .unwrap_or(0),
             ..FlagHistory::default()
         };
         let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline.source);
@@ -215,7 +219,9 @@ impl PipelineIdentity {
 impl Home {
     fn note_missing_flag(&self, history: FlagHistory) {
         if self.flag.is_none() && !self.only_checks && history.has_flag_left() {
-            self.marks.note_flags_removed(history.count());
+            for kind in [NoteKind::FlagsRemoved, removal_note()] {
+                self.marks.note(kind).write(&history.count().to_string());
+            }
         }
     }
 
@@ -233,6 +239,18 @@ impl Home {
             bare_ids: self.marks.pipeline.source.bare_ids(),
             ..ReadBy::default()
         }
+    }
+}
+
+/// The note by which this start knows that a used flag was removed. An operator who tries a start by hand has not removed
+/// the flag from the unit or the container, so those have a note of their own.
+fn removal_note() -> NoteKind {
+    let is_service = std::process::id() == 1
+        || std::env::var_os("NOTIFY_SOCKET").is_some()
+        || std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string());
+    match is_service {
+        true => NoteKind::FlagsRemovedInService,
+        false => NoteKind::FlagsRemoved,
     }
 }
 

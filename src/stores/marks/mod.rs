@@ -3,6 +3,7 @@
 mod copy;
 mod folder;
 mod lasting;
+mod notes;
 mod servers;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use crate::model::position::{FlagUse, Position, ReadBy};
 use crate::stores::checkpoints::{self, CheckpointError, Document, Heading};
 
 pub(crate) use copy::WithCopy;
+pub(crate) use notes::{NoteKind, StateNote};
 
 /// A trace that a pipeline has left.
 #[derive(Debug, Clone)]
@@ -124,19 +126,8 @@ impl MarkSearch {
         read_by.map(|read_by| read_by.flags).unwrap_or_default()
     }
 
-    /// The number of uses of a recovery flag after which a start without a flag has followed here.
-    pub(crate) fn flags_removed(&self) -> u32 {
-        let text = std::fs::read_to_string(self.removal_path()).unwrap_or_default();
-        text.trim().parse().unwrap_or(0)
-    }
-
-    /// Notes a start without a flag, after `count` uses. The checkpoint cannot note it if that start halts.
-    pub(crate) fn note_flags_removed(&self, count: u32) {
-        let written = std::fs::create_dir_all(&self.state_dir)
-            .and_then(|()| std::fs::write(self.removal_path(), format!("{count}\n")));
-        if let Err(error) = written {
-            tracing::debug!(%error, "cannot note in the state folder that this start has no recovery flag");
-        }
+    pub(crate) fn note(&self, kind: NoteKind) -> StateNote {
+        StateNote::new(&self.state_dir, &self.pipeline.name, kind)
     }
 
     /// Why the state folder may not outlast this machine or container; `None` if nothing suggests that.
@@ -150,10 +141,6 @@ impl MarkSearch {
 
     fn copy_path(&self) -> PathBuf {
         copy_path(&self.state_dir, &self.pipeline.name)
-    }
-
-    fn removal_path(&self) -> PathBuf {
-        self.state_dir.join(format!("{}.flags", self.pipeline.name))
     }
 }
 

@@ -1,0 +1,49 @@
+//! Small facts that a run leaves in the state folder for the next start. A run that halts or waits saves no checkpoint, so
+//! the checkpoint cannot keep them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum NoteKind {
+    /// The number of uses of a recovery flag after which a start without a flag has followed.
+    FlagsRemoved,
+    /// The same number, for the starts that systemd or a container made.
+    FlagsRemovedInService,
+}
+
+impl NoteKind {
+    pub(super) fn ending(self) -> &'static str {
+        match self {
+            Self::FlagsRemoved => "flags",
+            Self::FlagsRemovedInService => "service-flags",
+        }
+    }
+}
+
+/// A file with one line. A failure to write it does not stop the pipeline.
+#[derive(Debug)]
+pub(crate) struct StateNote {
+    pub(crate) path: PathBuf,
+}
+
+impl StateNote {
+    pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: NoteKind) -> Self {
+        let path = state_dir.join(format!("{pipeline}.{}", kind.ending()));
+        Self { path }
+    }
+
+    pub(crate) fn read(&self) -> Option<String> {
+        Some(fs::read_to_string(&self.path).ok()?.trim().to_owned())
+    }
+
+    pub(crate) fn write(&self, line: &str) {
+        if self.read().as_deref() == Some(line) {
+            return;
+        }
+        let created = self.path.parent().map_or(Ok(()), fs::create_dir_all);
+        if let Err(error) = created.and_then(|()| fs::write(&self.path, format!("{line}\n"))) {
+            tracing::debug!(%error, file = %self.path.display(), "cannot leave a note for the next start");
+        }
+    }
+}
