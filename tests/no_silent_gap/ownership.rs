@@ -3,9 +3,11 @@
 use sha2::{Digest, Sha256};
 
 use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, renamed, run_once_with};
-use super::{selecting, write};
+use super::{as_admin, at_latest, selecting, write};
 use crate::support::cli::tailpost;
 use crate::support::mysql::Script;
+use crate::support::queues::nats::Nats;
+use crate::support::queues::{self, QUICK, Queue};
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, TestBed, eventually, over_each};
 
@@ -207,7 +209,7 @@ over_each!(staging_that_differs_only_in_the_database_of_its_dsn_halts: mariadb, 
 fn staging_that_differs_only_in_the_database_of_its_dsn_halts(db: Db) {
     let (production, staging) = (Bed::new(db), Bed::new(db));
     let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}")
-        .replace("<source>", "id: src1, dsn: '<dsn><name>', start: latest")
+        .replace("<source>", "id: src1, dsn: '<dsn>', start: latest")
         .replace("<outbox>", &format!("tables: [{}_outbox]", production.name));
     production.relay(&pipeline).run_once();
     let mut second = under_the_same_name(&production, &staging, &pipeline);
@@ -273,4 +275,61 @@ fn from_slot_after_a_rename_does_not_confirm_a_narrower_file() {
         relay.count_lines(|line| line.contains("leaves out prefix `payments`")),
         2
     );
+}
+
+#[test]
+fn with_an_administrators_publication_a_table_or_bucket_shows_whose_slot_it_is() {
+    let nats = Nats::start("");
+    let in_table = format!("{ANY_OUTBOX}  checkpoint: {{type: postgres, config: {{dsn: '<dsn>'}}}}\n");
+    let in_bucket = queues::pipeline(
+        nats.sink(),
+        &nats.create("orders"),
+        QUICK,
+        "  checkpoint: {type: nats}\n",
+    );
+    for pipeline in [in_table, in_bucket] {
+        let bed = Bed::new(Db::Postgres);
+        as_admin(
+            &bed,
+            "CREATE PUBLICATION <publication>; GRANT CREATE ON SCHEMA public TO PUBLIC",
+        );
+        bed.relay(&pipeline).run_once();
+        let mut copy = bed.relay(&renamed(&pipeline.replace("<outbox>", "prefixes: [invoices]")));
+        assert_halts(&mut copy, &["belongs to pipeline"]);
+    }
+}
+
+#[test]
+fn with_an_administrators_publication_the_halt_of_a_copy_holds_when_the_owner_stops() {
+    let bed = Bed::new(Db::Postgres);
+    as_admin(&bed, "CREATE PUBLICATION <publication>");
+    let (mut owner, mut copy) = (
+        bed.relay(ANY_OUTBOX),
+        bed.relay(&renamed(&selecting(&bed, &["invoices"]))),
+    );
+    owner.start_ready();
+    assert_halts(&mut copy, &["is being read by"]);
+    owner.stop();
+    write(&bed, "outbox", 1..=2);
+    assert_halts(&mut copy, &["at an earlier start", "its own `slot`"]);
+    owner.run_once();
+    assert_arrived(&bed, 1..=2);
+}
+
+over_each!(a_stand_by_without_the_checkpoint_does_not_take_over_at_the_end_of_the_binlog: mariadb, mysql);
+fn a_stand_by_without_the_checkpoint_does_not_take_over_at_the_end_of_the_binlog(db: Db) {
+    let bed = Bed::new(db);
+    let [mut active, mut other] = [(); 2].map(|()| bed.relay(&at_latest(&bed, ANY_OUTBOX)));
+    active.run_once();
+    active.start_ready();
+    other.checked(0, &["another instance of this pipeline is running"]);
+    other.start();
+    other.wait_log("standing by");
+    active.sigkill();
+    write(&bed, "outbox", 1..=2);
+    other.wait_halted(&["has run before"]);
+    assert_halts(&mut other, &["has run before", "restore the checkpoint"]);
+    std::fs::copy(active.checkpoint_file(), other.checkpoint_file()).unwrap();
+    other.run_once();
+    assert_arrived(&bed, 1..=2);
 }

@@ -11,6 +11,7 @@ use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition};
 use crate::model::row::NameCase;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceOptions};
+use crate::stores::marks::NoteKind;
 
 use super::assemble::GtidSwitch;
 use super::client::{MysqlClient, StartedDump};
@@ -78,10 +79,14 @@ pub(super) async fn lock(
     identity
         .glance(log, move |saved| claimant.refuse_foreign(asking, saved, word))
         .await?;
-    let held = Lock::of(identity)
-        .take(client, identity, identity.has_checkpoint(log))
-        .await?;
-    Ok(Locked { held, endpoint })
+    let has_checkpoint = identity.has_checkpoint(log);
+    let held = Lock::of(identity).take(client, identity, has_checkpoint).await;
+    // The other instance keeps its checkpoint in a file of its own, so a take-over would skip to the end of the binlog.
+    let would_skip = log.is_claimed() && !has_checkpoint && config.start == MysqlStart::Latest;
+    if would_skip && matches!(held, Err(MysqlError::InUse { .. })) {
+        identity.remember(NoteKind::StoodBy, "another instance of this pipeline has run");
+    }
+    Ok(Locked { held: held?, endpoint })
 }
 
 /// Decides the start position and starts the binlog stream.

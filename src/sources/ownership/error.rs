@@ -53,8 +53,9 @@ pub enum OwnershipError {
     },
     #[error(
         "replication slot `{slot}` belongs to pipeline `{other}`, which selects {selected}, as {place} shows. Pipeline \
-         `{own}` would confirm past that pipeline's events. Remedy: give this pipeline its own `slot`. If it is that \
-         pipeline with a changed file, start once with --from-slot to continue at the slot's position"
+         `{own}` would confirm past that pipeline's events. Remedy: if this is a second pipeline, give it its own \
+         `slot`. If it is that pipeline with a changed file, start once with --from-slot to continue at the slot's \
+         position"
     )]
     SlotOfOther {
         slot: String,
@@ -73,6 +74,12 @@ pub enum OwnershipError {
         other: String,
         pid: i32,
     },
+    #[error(
+        "another pipeline was reading replication slot `{slot}` at an earlier start, as {place} shows. Remedy: if this \
+         is a second pipeline, give it its own `slot`. If it replaces that pipeline, start once with --from-slot to \
+         continue at the slot's position"
+    )]
+    SlotSeenInUse { slot: String, place: String },
     #[error(
         "another pipeline is also named `{name}` and reads this server (connection {connection}), but it selects none of \
          {own}. The two would share a lock. Remedy: give one of them another `metadata.name`"

@@ -6,7 +6,7 @@ use super::{Evidence, OwnershipError, PipelineIdentity};
 use crate::config::Checkpoint;
 use crate::model::finding::Finding;
 use crate::model::position::{Position, ReadBy, SlotIdentity};
-use crate::stores::marks::{Mark, MarkPlace};
+use crate::stores::marks::{Mark, MarkPlace, NoteKind};
 
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
@@ -60,6 +60,21 @@ impl PipelineIdentity {
     /// Whether the mark has this pipeline's name and lies in its state folder. Such a mark counts like the checkpoint.
     pub(in crate::sources) fn is_in_own_folder(&self, mark: &Mark) -> bool {
         mark.pipeline == self.name && matches!(mark.place, MarkPlace::File(_))
+    }
+
+    /// Leaves a note for later starts, unless this is only a check or a visit.
+    pub(in crate::sources) fn remember(&self, kind: NoteKind, line: &str) {
+        if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
+            home.marks.note(kind).write(line);
+        }
+    }
+
+    /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
+    pub(in crate::sources) fn slot_seen_in_use(&self, slot: &str) -> Option<Box<OwnershipError>> {
+        let note = self.home.as_ref()?.marks.note(NoteKind::ForeignSlot);
+        let slot = note.read().filter(|seen| seen == slot)?;
+        let place = MarkPlace::File(note.path).to_string();
+        Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
     }
 
     /// The error for a mark of this pipeline from which it cannot continue by itself.

@@ -20,7 +20,7 @@ use crate::sources::OperatorWord;
 use crate::sources::ownership::{
     Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
 };
-use crate::stores::marks::Mark;
+use crate::stores::marks::{Mark, NoteKind};
 
 /// A pipeline that wants to read its slot on one server.
 #[derive(Clone, Copy)]
@@ -78,7 +78,12 @@ impl SlotClaimant<'_> {
             check_same_server(saved, self.server)?;
         } else if let Some(error) = self.obstacle(&runs).await? {
             match (admission.terms.word, &error) {
-                (_, PostgresError::Ownership(other)) if matches!(**other, OwnershipError::SlotOfOther { .. }) => {
+                (_, PostgresError::Ownership(other))
+                    if matches!(
+                        **other,
+                        OwnershipError::SlotOfOther { .. } | OwnershipError::SlotSeenInUse { .. }
+                    ) =>
+                {
                     return Err(error);
                 }
                 (OperatorWord::AcceptGap, _) => admission.gap = Some(error.to_string()),
@@ -164,9 +169,6 @@ impl SlotClaimant<'_> {
 
     /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
     async fn obstacle(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
-        if runs.own.is_empty() && runs.alike.is_empty() {
-            return Ok(None);
-        }
         // Read the slot after the marks: another instance creates the slot first, and then its marks.
         let name = &self.config.slot;
         let slot = self.control.slot(name).await?;
@@ -201,7 +203,8 @@ impl SlotClaimant<'_> {
                 return Ok(Some(Box::new(error).into()));
             }
         }
-        Ok(renamed)
+        let seen = slot.and_then(|_| self.identity.slot_seen_in_use(name));
+        Ok(seen.map(PostgresError::from).or(renamed))
     }
 
     async fn warn_of_abandoned(self, earlier: &SlotIdentity) -> Result<(), PostgresError> {
@@ -256,6 +259,9 @@ impl SlotClaimant<'_> {
                 None => "a pipeline with another name".to_owned(),
             },
         };
+        if !has_checkpoint {
+            self.identity.remember(NoteKind::ForeignSlot, &slot);
+        }
         let own = self.identity.name().to_owned();
         Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())
     }

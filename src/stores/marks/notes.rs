@@ -10,6 +10,10 @@ pub(crate) enum NoteKind {
     FlagsRemoved,
     /// The same number, for the starts that systemd or a container made.
     FlagsRemovedInService,
+    /// The pipeline has stood by for an instance whose checkpoint it cannot read.
+    StoodBy,
+    /// The name of the slot that another pipeline was seen reading.
+    ForeignSlot,
 }
 
 impl NoteKind {
@@ -17,6 +21,8 @@ impl NoteKind {
         match self {
             Self::FlagsRemoved => "flags",
             Self::FlagsRemovedInService => "service-flags",
+            Self::StoodBy => "stood-by",
+            Self::ForeignSlot => "foreign-slot",
         }
     }
 }

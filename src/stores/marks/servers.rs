@@ -25,6 +25,8 @@ enum SearchedStore {
     Shared(Arc<SharedPlace>),
     /// The table with the default name in the source's database, which the source's user may have no right to read.
     SourceTable(Arc<SharedPlace>),
+    /// The pipeline's own store, in which it may have had another name.
+    Own(Arc<SharedPlace>),
     DeadLetters,
 }
 
@@ -78,6 +80,9 @@ fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
             shared.push(place.as_ref().clone());
         }
     }
+    if let Checkpoint::Shared(own) = &pipeline.checkpoint {
+        stores.push(SearchedStore::Own(Arc::clone(own)));
+    }
     let is_other = |place: &SharedPlace| !matches!(&pipeline.checkpoint, Checkpoint::Shared(own) if **own == *place);
     let others = shared.into_iter().filter(is_other);
     stores.extend(others.map(|place| SearchedStore::Shared(Arc::new(place))));
@@ -104,7 +109,7 @@ impl SearchedStore {
     fn place(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkPlace {
         MarkPlace::Server(match self {
             Self::Topic(_, topic) => format!("Kafka topic `{topic}`"),
-            Self::Shared(place) | Self::SourceTable(place) => place.to_string(),
+            Self::Shared(place) | Self::SourceTable(place) | Self::Own(place) => place.to_string(),
             Self::DeadLetters => match pipeline.dead_letter.as_ref().map(|config| &config.place) {
                 Some(DeadLetterPlace::File(file)) => return MarkPlace::File(file.in_folder(state_dir).path),
                 _ => "the store of dead letters".to_owned(),
@@ -125,6 +130,11 @@ impl SearchedStore {
                     .map_err(|error| error.text)?
                     .map(|text| Document::read(text.as_bytes()));
                 Vec::from_iter(document.transpose().map_err(|error| error.to_string())?)
+            }
+            Self::Own(store) => {
+                let texts = SharedState::new(store, &pipeline.name).read_others().await;
+                let texts = texts.map_err(|error| error.text)?.into_iter();
+                texts.filter_map(|text| Document::read(text.as_bytes()).ok()).collect()
             }
             Self::DeadLetters => {
                 let has_some = has_dead_letters(pipeline, state_dir).await?;

@@ -54,6 +54,8 @@ trait StateServer {
     /// Makes `owner` the checkpoint's owner, and returns the checkpoint.
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
     async fn read(&mut self) -> Result<Option<String>, DeliveryError>;
+    /// The checkpoints of the other pipelines in the same table or bucket.
+    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError>;
     /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
     /// Adds or replaces documents durably.
@@ -142,6 +144,7 @@ impl SharedState {
 
     operation!(claim(owner: &str) -> Option<String>);
     operation!(read() -> Option<String>);
+    operation!(read_others() -> Vec<String>);
     operation!(save(owner: &str, document: &str) -> bool);
     operation!(put(shelf: Shelf, documents: &[(i64, String)]) -> ());
     operation!(document(shelf: Shelf, id: i64) -> Option<String>);

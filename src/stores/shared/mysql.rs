@@ -92,6 +92,11 @@ impl StateServer for MysqlState {
         self.select("checkpoint", 0).await
     }
 
+    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+        let sql = "SELECT document FROM <table> WHERE document IS NOT NULL AND pipeline <> ? AND kind = ?";
+        column(self.query(sql, &[], "checkpoint").await?)
+    }
+
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let sql = "UPDATE <table> SET document = ? WHERE id = 0 AND owner = ? AND pipeline = ? AND kind = ?";
         let rows = self.query(sql, &[document.into(), owner.into()], "checkpoint").await?;

@@ -122,8 +122,8 @@ impl NatsState {
     }
 
     /// The checkpoint and its revision, which is 0 for a key that never existed.
-    async fn entry(&self, keys: &kv::Store) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
-        Ok(match keys.entry(&self.key).await.map_err(failure)? {
+    async fn entry(keys: &kv::Store, key: &str) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
+        Ok(match keys.entry(key).await.map_err(failure)? {
             None => (OwnedCheckpoint::default(), 0),
             Some(entry) if entry.operation != Operation::Put => (OwnedCheckpoint::default(), entry.revision),
             Some(entry) => {
@@ -151,7 +151,7 @@ impl NatsState {
             return Ok(None);
         };
         for _ in 0..TRIES {
-            let (old, revision) = self.entry(&keys).await?;
+            let (old, revision) = Self::entry(&keys, &self.key).await?;
             let Some(new) = change(old) else { return Ok(None) };
             let value = serde_json::to_vec(&new).map_err(failure)?;
             match keys.update(&self.key, value.into(), revision).await {
@@ -185,7 +185,27 @@ impl StateServer for NatsState {
             let Some(keys) = self.keys(false).await? else {
                 return Ok(None);
             };
-            Ok(self.entry(&keys).await?.0.document)
+            Ok(Self::entry(&keys, &self.key).await?.0.document)
+        })
+        .await
+    }
+
+    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+        self.watched(async {
+            let mut documents = Vec::new();
+            if let Some(keys) = self.keys(false).await? {
+                let names: Vec<String> = keys
+                    .keys()
+                    .await
+                    .map_err(failure)?
+                    .try_collect()
+                    .await
+                    .map_err(failure)?;
+                for name in names.iter().filter(|name| **name != self.key) {
+                    documents.extend(Self::entry(&keys, name).await?.0.document);
+                }
+            }
+            Ok(documents)
         })
         .await
     }

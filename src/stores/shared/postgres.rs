@@ -108,6 +108,11 @@ impl StateServer for PostgresState {
         self.select("checkpoint", 0).await
     }
 
+    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+        let sql = "SELECT document FROM <table> WHERE pipeline <> $1 AND kind = $2 AND document IS NOT NULL";
+        column(self.query(sql, "checkpoint", &[]).await?)
+    }
+
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let sql =
             "UPDATE <table> SET document = $4 WHERE pipeline = $1 AND kind = $2 AND id = 0 AND owner = $3 RETURNING id";

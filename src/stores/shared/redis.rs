@@ -156,6 +156,11 @@ impl StateServer for RedisState {
         Ok(text_of(&self.run("HGET", "checkpoint", "document").await?))
     }
 
+    /// Finds none: Redis can find keys only by scanning all of them, and the server may be the application's.
+    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+        Ok(Vec::new())
+    }
+
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let checkpoint = &self.checkpoint;
         let connection = connection_for(&mut self.connections, &self.nodes, &checkpoint.key).await?;
