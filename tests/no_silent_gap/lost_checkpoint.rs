@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use super::{ADVANCE_SLOT, CREATE_SLOT, as_admin, insert, make_table, selecting};
 use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, lose_state, renamed, run_once_with, write};
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
@@ -19,7 +20,10 @@ fn with_start_latest_a_lost_state_folder_still_reads_the_slot() {
     write(&bed, "outbox", 2..=4);
     relay.checked(
         0,
-        &["shows an earlier run", "the events that the slot holds are published"],
+        &[
+            "shows that it has run before",
+            "the events that the slot holds are published",
+        ],
     );
     relay.run_once();
     relay.wait_log("`start` is `latest`, but its slot holds events");
@@ -37,7 +41,7 @@ fn a_halt_for_a_lost_slot_holds_although_the_state_folder_is_lost_too() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
-    super::remedies::drop_slot(&bed);
+    super::drop_slot(&bed);
     write(&bed, "outbox", 90..=90);
     lose_state(&relay);
     assert_halts(
@@ -205,4 +209,67 @@ fn a_store_that_cannot_be_read_only_warns_at_a_first_start() {
             .wait_log("could show an earlier start cannot be read")
             .contains("Redis")
     );
+}
+
+#[test]
+fn a_halt_for_an_advanced_slot_holds_although_the_checkpoint_is_deleted() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "outbox", 2..=2);
+    as_admin(&bed, ADVANCE_SLOT);
+    write(&bed, "outbox", 3..=3);
+    std::fs::remove_file(relay.checkpoint_file()).unwrap();
+    assert_halts(&mut relay, &["the slot was recreated or advanced"]);
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, [1, 3]);
+
+    // After a kill the copy can be old, so the start only names the range.
+    relay.start_ready();
+    write(&bed, "outbox", 4..=4);
+    bed.wait_done_to_the_end(&relay);
+    relay.sigkill();
+    write(&bed, "outbox", 5..=5);
+    as_admin(&bed, ADVANCE_SLOT);
+    std::fs::remove_file(relay.checkpoint_file()).unwrap();
+    relay.run_once();
+    relay.wait_log("If somebody else has moved the slot, the events from");
+}
+
+#[test]
+fn a_start_in_a_slot_without_marks_says_what_it_cannot_know() {
+    let bed = Bed::new(Db::Postgres);
+    as_admin(&bed, "CREATE PUBLICATION <publication>");
+    let mut relay = bed.relay(ANY_OUTBOX);
+    for warning in ["this is a first start", "Nothing shows whose slot that is"] {
+        relay.checked(0, &[warning]);
+        relay.run_once();
+        assert!(relay.wait_log(warning).contains("WARN"));
+        lose_state(&relay);
+    }
+}
+
+#[test]
+fn start_latest_says_that_it_skips_a_slot_that_is_older_than_the_publication() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    as_admin(&bed, CREATE_SLOT);
+    insert(&bed, 90);
+    let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
+    deliver(&bed, &mut relay, 1..=1);
+    relay.wait_log("`start: latest` skips its events from");
+}
+
+#[test]
+fn confirming_a_narrower_file_skips_no_event_that_is_still_selected() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&at_latest(&bed, &selecting(&bed, &["outbox", "payments"])));
+    relay.run_once();
+    lose_state(&relay);
+    write(&bed, "outbox", 1..=2);
+    relay.rewrite(&bed.fill(&at_latest(&bed, ANY_OUTBOX)));
+    run_once_with(&mut relay, "--accept-gap");
+    deliver(&bed, &mut relay, 3..=3);
+    assert_eq!(relay.count_log("selects less"), 0);
+    assert_arrived(&bed, 1..=3);
 }

@@ -216,8 +216,13 @@ impl Admission {
         selection.into_iter().chain(destination)
     }
 
+    /// Whether the pipeline file selects less than before.
+    pub(in crate::sources) fn leaves_out(&self) -> bool {
+        !self.left_out.is_empty()
+    }
+
     fn warning(&self) -> Option<String> {
-        (!self.left_out.is_empty()).then(|| {
+        self.leaves_out().then(|| {
             format!(
                 "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
                  them again. To give them up, start once with --accept-gap, or {}",

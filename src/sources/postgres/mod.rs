@@ -5,7 +5,7 @@
 //! | `endpoint`, `login`, `scram`, `backend`, `handover` | any connection: its socket, log-in and messages |
 //! | `client`, `starter` | the replication connection up to START_REPLICATION |
 //! | `choice`, `session`, `control`, `publication`, `setup`, `slot_creation`, `timeline` | the checks before the stream starts, and the creation of publication and slot |
-//! | `ownership` | whose slot and checkpoint these are, and whether a start is the first |
+//! | `ownership`, `start_notice` | whose slot and checkpoint these are, and whether a start is the first |
 //! | `recognition`, `trial` | whether the log before the position is the one that was read; `trial` reads a copy of the slot |
 //! | `pooler` | a pooler between us and the server |
 //! | `wal_level`, `managed` | whether the log can be decoded, and the remedies of managed services |
@@ -57,6 +57,7 @@ mod scram;
 mod session;
 mod setup;
 mod slot_creation;
+mod start_notice;
 mod starter;
 mod stored;
 mod stream;

@@ -37,10 +37,20 @@ pub(super) struct SlotAdmission {
     pub(super) terms: Admission,
     /// The place that shows an earlier run of a pipeline without a checkpoint.
     pub(super) has_run: Option<String>,
+    /// The furthest position that this earlier run is known to have reached.
+    pub(super) reached: Option<Lsn>,
     /// A description of the gap that the operator accepted, if any.
     pub(super) gap: Option<String>,
     /// The publication's state when the pipeline last connected.
     pub(super) revision: Option<PublicationRevision>,
+}
+
+/// The position of a mark.
+#[derive(Debug, Clone, Copy)]
+struct KnownPosition {
+    position: Lsn,
+    /// Whether the run ended there. Otherwise it may have moved the slot further.
+    is_final: bool,
 }
 
 impl SlotClaimant<'_> {
@@ -64,6 +74,7 @@ impl SlotClaimant<'_> {
         let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
         let mut admission = SlotAdmission {
             has_run: runs.own.first().map(|mark| mark.place.to_string()),
+            reached: self.last_known(&runs).map(|last| last.position),
             gap: None,
             revision: earlier_slot
                 .and_then(|slot| slot.revision)
@@ -115,8 +126,11 @@ impl SlotClaimant<'_> {
         let follows_slot = match self.config.start {
             _ if self.identity.is_visitor() => false,
             Start::Lsn(start) => has_run && Some(start) < slot.confirmed,
-            Start::Latest if admission.terms.word == OperatorWord::AcceptGap => false,
-            // A slot that is older than the publication cannot be read, and no pipeline has read it.
+            // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
+            Start::Latest if admission.terms.word == OperatorWord::AcceptGap => {
+                has_run && (admission.gap.is_some() || admission.terms.leaves_out())
+            }
+            // A slot that is older than the publication cannot be read.
             Start::Latest => {
                 has_run
                     || too_young(self.control, connect.await?, self.config, Lsn::ZERO)
@@ -158,13 +172,30 @@ impl SlotClaimant<'_> {
             reader.system_identifier == self.server.system_identifier || reader.pipeline == self.identity.name()
         });
         if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
-            return Ok(self.identity.sort(vec![last.mark()], Some(own)));
+            let mut runs = self.identity.sort(vec![last.mark()], Some(own));
+            // The server's mark has no position.
+            if !runs.own.is_empty() {
+                runs.own.extend(self.identity.sort(marks, Some(own)).own);
+            }
+            return Ok(runs);
         }
         marks.extend(readers.iter().map(readers::SlotReader::mark));
         let mut runs = self.identity.sort(marks, Some(own));
         // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
         runs.alike.retain(|mark| mark.read_by.is_some());
         Ok(runs)
+    }
+
+    /// The furthest position that the pipeline's own marks have in this log.
+    fn last_known(self, runs: &EarlierRuns) -> Option<KnownPosition> {
+        let mut checkpoints = runs.own.iter().filter_map(|mark| mark.checkpoint.as_ref());
+        checkpoints.find_map(|checkpoint| match checkpoint.position.in_log() {
+            LogPosition::Postgres(saved) if check_same_server(saved, self.server).is_ok() => Some(KnownPosition {
+                position: saved.base,
+                is_final: checkpoint.is_final,
+            }),
+            _ => None,
+        })
     }
 
     /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
@@ -178,7 +209,14 @@ impl SlotClaimant<'_> {
             place: mark.place.to_string(),
         };
         if let Some(mark) = runs.own.first() {
-            return Ok(slot.is_none().then(|| gone(mark)));
+            let Some(slot) = slot else { return Ok(Some(gone(mark))) };
+            let (confirmed, last) = (slot.confirmed.unwrap_or_default(), self.last_known(runs));
+            let passed = last.filter(|last| last.is_final && last.position < confirmed);
+            return Ok(passed.map(|last| PostgresError::SlotAhead {
+                slot: name.clone(),
+                confirmed,
+                saved: last.position,
+            }));
         }
         let mut renamed = None;
         for mark in &runs.alike {

@@ -22,7 +22,7 @@ use super::recognition::Recognition;
 use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan, start_landmark};
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::starter::Starter;
-use super::{PostgresSource, hold, publication, replay_slot};
+use super::{PostgresSource, hold, publication, replay_slot, start_notice};
 use crate::sources::select::Selector;
 
 /// A started replication stream, with its control connection.
@@ -251,7 +251,7 @@ impl Opening<'_> {
             }
         };
         let is_skipping = from.is_none() && slot.is_some() && wanted.start == Start::Latest;
-        let gap = gap.or(admission.gap).or_else(|| match word {
+        let gap = gap.or(admission.gap.clone()).or_else(|| match word {
             OperatorWord::FromSlot => {
                 Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
             }
@@ -260,14 +260,15 @@ impl Opening<'_> {
             }
             OperatorWord::Nothing => None,
         });
-        if let (None, Some(place)) = (&gap, &admission.has_run) {
-            tracing::warn!(
-                "the pipeline has no checkpoint, but {place} shows that it has run before: it continues at its slot's \
-                 position, so the last events can arrive again"
-            );
-        }
-        if let Some(doubt) = survey.doubt_since(admission.revision) {
-            tracing::warn!("{doubt}");
+        let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_visitor();
+        let notice = is_unexplained
+            .then(|| start_notice::without_checkpoint(config, &survey, &admission, slot.as_ref(), wanted.start));
+        for warning in notice
+            .flatten()
+            .into_iter()
+            .chain(survey.doubt_since(admission.revision))
+        {
+            tracing::warn!("{warning}");
         }
         let terms = admission.terms.with_revision(survey.revision());
         let left_out;

@@ -18,6 +18,9 @@ pub struct Document {
     /// clears this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub gap_accepted: bool,
+    /// Set only in the copy of a checkpoint, when its session has ended. That session has confirmed no later position.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_final: bool,
     /// The patterns of the outbox tables whose rows before the position may be deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) cleaned_tables: Vec<String>,
@@ -54,6 +57,7 @@ impl Document {
             source: source.to_owned(),
             position: position.clone(),
             gap_accepted: false,
+            is_final: false,
             cleaned_tables: Vec::new(),
         }
     }

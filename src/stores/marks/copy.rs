@@ -20,10 +20,10 @@ pub(crate) struct WithCopy<S> {
     folder: PathBuf,
     path: PathBuf,
     heading: Heading,
-    /// The position that was last written or tried, and when.
+    /// The position that this session has last written or tried, and when.
     written: Option<(Position, Instant)>,
-    /// A later position that is not in the copy yet.
-    unwritten: Option<Position>,
+    /// The last position of this session.
+    latest: Option<Position>,
     has_failed: bool,
 }
 
@@ -35,7 +35,7 @@ impl<S> WithCopy<S> {
             path: super::copy_path(state_dir, &pipeline.name),
             heading: Heading::of(pipeline),
             written: None,
-            unwritten: None,
+            latest: None,
             has_failed: false,
         }
     }
@@ -48,8 +48,9 @@ impl<S> WithCopy<S> {
         })
     }
 
-    async fn write(&mut self, position: Position) {
-        let (folder, path, document) = (self.folder.clone(), self.path.clone(), self.heading.document(&position));
+    async fn write(&mut self, position: Position, is_final: bool) {
+        let (folder, path, mut document) = (self.folder.clone(), self.path.clone(), self.heading.document(&position));
+        document.is_final = is_final;
         let writing = tokio::task::spawn_blocking(move || {
             std::fs::create_dir_all(&folder)?;
             file::write(&folder, &path, &document.to_text()?)
@@ -66,7 +67,7 @@ impl<S> WithCopy<S> {
             );
         }
         self.has_failed = result.is_err();
-        self.written = Some((position, Instant::now()));
+        self.written = (!is_final).then(|| (position, Instant::now()));
     }
 }
 
@@ -80,16 +81,16 @@ impl<S: CheckpointStore> CheckpointStore for WithCopy<S> {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        self.unwritten = Some(position.clone());
+        self.latest = Some(position.clone());
         if self.is_due(position) {
-            self.flush().await;
+            self.write(position.clone(), false).await;
         }
         self.store.save(position).await
     }
 
     async fn flush(&mut self) {
-        if let Some(position) = self.unwritten.take() {
-            self.write(position).await;
+        if let Some(position) = self.latest.take() {
+            self.write(position, true).await;
         }
     }
 

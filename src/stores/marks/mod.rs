@@ -34,6 +34,8 @@ pub(crate) struct MarkedCheckpoint {
     pub(crate) position: Position,
     /// Whether the pipeline may continue from here by itself. The position can be old, so events may be sent again.
     pub(crate) can_resume: bool,
+    /// Whether the run that left the mark ended at this position.
+    pub(crate) is_final: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -64,6 +66,7 @@ impl Mark {
                 source: document.source,
                 position: document.position,
                 can_resume,
+                is_final: document.is_final,
             }),
         }
     }

@@ -8,7 +8,7 @@ use super::super::publication::Survey;
 use super::super::publication::age::too_young;
 use super::super::recognition::Recognition;
 use super::super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
-use super::super::trial;
+use super::super::{start_notice, trial};
 use crate::config::Start;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
@@ -58,17 +58,17 @@ pub(super) async fn look(
         findings.extend(admission.terms.findings());
         let doubt = survey.doubt_since(admission.revision);
         findings.extend(doubt.map(|text| Finding::warning("publication", text)));
-        findings.extend(admission.has_run.iter().map(|place| {
-            let text = format!("none, but {place} shows an earlier run: the pipeline continues at its slot's position");
-            Finding::warning("checkpoint", text)
-        }));
         if let (None, Some(slot)) = (from, slot) {
             wanted.start = claimant.start_in(slot, &admission, connect).await?;
             findings.extend((config.start == Start::Latest && wanted.start != Start::Latest).then(|| {
                 let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
-                            published, unless the start has --accept-gap";
+                            published, unless the start has --accept-gap or the slot is older than the publication";
                 Finding::warning("start", text)
             }));
+        }
+        if from.is_none() && reader.is_none() {
+            let notice = start_notice::without_checkpoint(config, &survey, &admission, slot, wanted.start);
+            findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }
     if config.start == Start::Latest && !survey.can_keep_marks() {
