@@ -95,6 +95,8 @@ pub(crate) struct StatusFields {
     pub(crate) not_captured: Vec<String>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
     pub(crate) left_out: Option<String>,
+    /// Whether the checkpoint says that such events were skipped.
+    has_left_out: bool,
     last_error: Option<(String, SystemTime)>,
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
@@ -209,6 +211,7 @@ impl PipelineStatus {
                 source_trouble: None,
                 not_captured: Vec::new(),
                 left_out: None,
+                has_left_out: false,
                 last_error: None,
                 retry: None,
                 attempts: 0,

@@ -53,6 +53,9 @@ pub struct PipelineReport {
     /// an operator has confirmed it. Older versions omit this field.
     #[serde(default)]
     pub left_out: Option<String>,
+    /// Whether such events were skipped before the present connection. Older versions omit this field.
+    #[serde(default)]
+    pub left_out_earlier: bool,
     /// Whether an operator has paused the pipeline, regardless of its state.
     pub paused: bool,
     /// Whether the pipeline is paused and all sent records are settled, so that nothing more is delivered.
@@ -288,8 +291,13 @@ impl PipelineReport {
     /// confirmed the file.
     pub(super) fn left_out_events(&self) -> Option<String> {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());
-        let (count, cause) = count.filter(|count| **count > 0).zip(self.left_out.as_ref())?;
-        Some(format!("{count} events were skipped, because {cause}"))
+        let cause = self.left_out.as_ref()?;
+        match count.filter(|count| **count > 0) {
+            Some(count) => Some(format!("{count} events were skipped, because {cause}")),
+            None => self
+                .left_out_earlier
+                .then(|| format!("an earlier run skipped events, because {cause}")),
+        }
     }
 
     fn of(status: &PipelineStatus, bounds: &ReadyBounds) -> Self {
@@ -310,6 +318,7 @@ impl PipelineReport {
             not_ready,
             not_captured: s.not_captured,
             left_out: s.left_out,
+            left_out_earlier: s.left_out_earlier,
             paused: s.paused,
             at_rest: s.paused && s.rests && s.sinks.iter().all(|sink| sink.in_flight_records == 0),
             last_error_at: s.last_error_at.map(unix_seconds),

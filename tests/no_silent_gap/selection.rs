@@ -25,10 +25,10 @@ fn a_narrower_file_is_told_counted_and_alerted_until_it_is_confirmed(db: Db) {
 
     relay.rewrite(&bed.fill(&selecting(&bed, &["outbox"])));
     relay.checked(0, &[LESS, "payments`"]);
-    for _ in 0..2 {
+    for has_skipped in [false, true] {
         relay.start_ready();
         assert!(relay.wait_log(LESS).contains("payments`"));
-        assert!(!has_alert(&relay));
+        assert_eq!(has_alert(&relay), has_skipped);
         write(&bed, "invoices", 90..=90);
         match &bed {
             Bed::Postgres(_) => write(&bed, "payments", 91..=93),

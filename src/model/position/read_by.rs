@@ -19,6 +19,9 @@ pub struct ReadBy {
     pub database: Option<String>,
     /// The patterns of the pipeline file, and earlier patterns whose removal nobody has confirmed.
     pub selected: Scope,
+    /// Whether an event of those earlier patterns has been skipped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_left_out: bool,
     /// Hashes of the topics and paths that the events go to. They tell a renamed pipeline from a second pipeline.
     pub destinations: BTreeSet<String>,
     /// It is chosen at the first save and then kept, so that a change of the pipeline file changes no id.

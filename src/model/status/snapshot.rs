@@ -26,6 +26,8 @@ pub struct Snapshot {
     pub not_captured: Vec<String>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
     pub left_out: Option<String>,
+    /// Whether such events were skipped before the present connection.
+    pub left_out_earlier: bool,
     pub paused: bool,
     /// Whether all relays have stopped sending, because they are paused or have ended.
     pub rests: bool,
@@ -234,6 +236,7 @@ impl PipelineStatus {
             ready: state::ready(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),
             left_out: inner.left_out.clone(),
+            left_out_earlier: inner.has_left_out,
             state,
             since,
             not_ready,

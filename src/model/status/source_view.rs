@@ -80,9 +80,11 @@ impl SourceView {
     }
 
     /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
-    /// changed.
-    pub fn left_out(&self, warning: Option<String>) -> bool {
-        std::mem::replace(&mut self.0.inner().left_out, warning.clone()) != warning
+    /// changed. `has_left_out` says whether an earlier connection has skipped such events.
+    pub fn left_out(&self, warning: Option<String>, has_left_out: bool) -> bool {
+        let mut inner = self.0.inner();
+        inner.has_left_out = has_left_out;
+        std::mem::replace(&mut inner.left_out, warning.clone()) != warning
     }
 
     /// Records the position that was confirmed to the database.

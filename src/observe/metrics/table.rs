@@ -297,11 +297,11 @@ pub const METRICS: &[Metric] = &[
         name: "left_out_events",
         unit: "events",
         labels: &[],
-        help: "Events that were skipped because the pipeline file selects less than the checkpoint did; 0 once an operator \
-               has confirmed that change",
+        help: "Events that were skipped because the pipeline file selects less than the checkpoint did; at least 1 if an \
+               earlier run skipped some; 0 once an operator has confirmed that change",
         reading: MetricReading::Gauge(|s| {
             let count = s.left_out.as_ref().map(|_| s.totals.skipped.of(SkipReason::LeftOut));
-            Some(count.unwrap_or(0) as f64)
+            Some(count.unwrap_or(0).max(s.left_out_earlier.into()) as f64)
         }),
     },
     Metric {

@@ -110,6 +110,7 @@ impl PipelineIdentity {
             tracing::warn!("{OTHER_DESTINATION}");
         }
         let read_by = ReadBy {
+            has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),
             flags,
             ..own
@@ -196,11 +197,13 @@ impl Admission {
             view.gap_accepted();
         }
         let warning = self.warning();
-        if let (true, Some(warning)) = (view.left_out(warning.clone()), warning) {
+        let has_left_out = self.leaves_out() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
+        if let (true, Some(warning)) = (view.left_out(warning.clone(), has_left_out), warning) {
             tracing::warn!("{warning}");
         }
         let read_by = self.read_by.map(|read_by| ReadBy {
             selected: read_by.selected.with(&self.left_out),
+            has_left_out,
             bare_ids: self.bare_ids.get_or_init(|| read_by.bare_ids).clone(),
             ..read_by
         });
@@ -225,7 +228,8 @@ impl Admission {
         self.leaves_out().then(|| {
             format!(
                 "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
-                 them again. To give them up, start once with --accept-gap, or {}",
+                 them again, and send the skipped ones with `tailpost replay`. To give them up, start once with \
+                 --accept-gap, or {}",
                 self.left_out, self.to_confirm
             )
         })
