@@ -102,6 +102,8 @@ pub(crate) struct StatusFields {
     retry: Option<RestartWait>,
     attempts: u32,
     overlap: Overlap,
+    /// The position after which the last run sent nothing; `None` if unknown, or once a session has begun.
+    drained_at: Option<String>,
     totals: Totals,
     published: Rate,
     /// Counts recent dead letters; `None` unless a readiness limit needs the count.
@@ -216,6 +218,7 @@ impl PipelineStatus {
                 retry: None,
                 attempts: 0,
                 overlap: Overlap::Open,
+                drained_at: None,
                 totals: Totals::default(),
                 published: Rate::new(Instant::now()),
                 recent_dead_letters: None,
@@ -512,9 +515,19 @@ impl PipelineStatus {
     /// Notes that a session starts, from the checkpoint `from` if there is one.
     pub fn begins(&self, from: Option<&Position>) {
         self.log().begin(from);
-        for status in self.all() {
-            status.inner().overlap = Overlap::of_checkpoint(from);
-        }
+        let drained_at = self.inner().drained_at.take();
+        self.overlaps(Overlap::of_checkpoint(
+            from.filter(|from| Some(from.to_string()) != drained_at),
+        ));
+    }
+
+    /// Notes the text of the position after which the last run sent nothing.
+    pub fn drained_at(&self, position: Option<String>) {
+        self.inner().drained_at = position;
+    }
+
+    fn overlaps(&self, overlap: Overlap) {
+        self.all().for_each(|status| status.inner().overlap = overlap);
     }
 
     /// Whether no earlier session can have sent the record with this timestamp.

@@ -15,6 +15,7 @@
 
 mod census;
 mod claim;
+mod clean_stop;
 mod committing;
 mod connect;
 mod errors;

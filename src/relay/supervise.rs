@@ -23,6 +23,7 @@ use crate::stores::audit::Journal;
 use crate::stores::checkpoints::CheckpointStore;
 use crate::stores::dead_letters::notifier::Notifier;
 
+use super::clean_stop::CleanStop;
 use super::connect::{report_restart, stand_by};
 use super::parts::{Parts, PipelineParts};
 use super::pipeline_sink::PipelineSink;
@@ -65,6 +66,7 @@ pub async fn run(
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
     let mut upkeep = (!options.once).then(|| span.in_scope(|| upkeep::start(&pipeline, &status)));
+    let clean_stop = CleanStop::begin(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all(&pipeline, &status);
     let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone());
     let journal_ended = journal.ended();
@@ -91,6 +93,9 @@ pub async fn run(
     let _entered = span.enter();
     match &result {
         Ok(()) => {
+            if let Some(clean_stop) = clean_stop {
+                clean_stop.end(&status);
+            }
             status.enter(State::Stopped);
             tracing::info!("pipeline stopped");
         }

@@ -182,3 +182,22 @@ fn dropped_repeats_are_counted_and_only_a_first_sending_gets_a_warning() {
     );
     assert_eq!(ids(&nats.read(&topic)), ["1 1", "other:1 1"]);
 }
+
+#[test]
+fn an_id_that_is_used_again_after_a_clean_stop_or_an_accepted_gap_gets_the_warning() {
+    let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
+    let mut relay = relay(
+        &bed,
+        &selecting(&nats, &nats.create("orders"), "tables: [public.t_a]", ""),
+    );
+    relay.run_once();
+    write(&bed, "t_a", "1");
+    relay.run_once();
+    for flags in [&[][..], &["--from-slot"]] {
+        bed.app().run("TRUNCATE t_a");
+        write(&bed, "t_a", "1");
+        relay.start_with(flags);
+        relay.wait_log("dropped an event as a repeat at its first sending");
+        relay.sigkill();
+    }
+}

@@ -7,7 +7,7 @@ use crate::model::position::Position;
 /// The events of this session that an earlier session may have sent after its last checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overlap {
-    /// There is no checkpoint, so there was no earlier session.
+    /// There was no earlier session, it stopped cleanly, or a gap lies between it and this session.
     None,
     /// The session has a checkpoint, and does not stream yet. Another instance may still be sending.
     Open,

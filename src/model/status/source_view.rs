@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::position::{LogPlace, ShownPlace};
 
-use super::{PipelineStatus, State};
+use super::{Overlap, PipelineStatus, State};
 
 /// How much log the database server retains, as last observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,5 +107,7 @@ impl SourceView {
     /// Counts a gap in the log that an operator has accepted.
     pub fn gap_accepted(&self) {
         self.0.count(|totals| totals.accepted_gaps += 1);
+        // A restored database gives its new events the numbers of lost ones.
+        self.0.overlaps(Overlap::None);
     }
 }

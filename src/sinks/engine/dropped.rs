@@ -22,8 +22,13 @@ impl DroppedRepeats {
             return;
         }
         let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
-        let is_new = |record: &&Record| !is_replay(record) && status.is_first_delivery(record.timestamp_ms);
-        for record in job.records().filter(is_new) {
+        for record in job.records().filter(|record| !is_replay(record)) {
+            if !status.is_first_delivery(record.timestamp_ms) {
+                if self.warnings.due("maybe sent", Instant::now()).is_some() {
+                    tracing::info!("the target drops events whose ids it has seen; an earlier run may have sent them");
+                }
+                continue;
+            }
             let Some(spared) = self.warnings.due("dropped", Instant::now()) else {
                 continue;
             };
@@ -32,8 +37,9 @@ impl DroppedRepeats {
                 event_id = record.about.as_ref().map(|about| shown_text(about.event_id.as_bytes())),
                 spared = (spared > 0).then_some(spared),
                 "the target dropped an event as a repeat at its first sending, because another message has its id; if \
-                 another pipeline uses the same ids, set `id_prefix` of the sink; if the application does, set \
-                 `columns.event_id` to a unique field or to null; then send the event again with `tailpost replay`"
+                 another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, set a new \
+                 `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a unique field or to \
+                 null; then send the event again with `tailpost replay`"
             );
         }
     }

@@ -241,7 +241,8 @@ pub enum PostgresError {
     #[error(
         "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was restored, \
          rewound or replaced, so published events may be missing from its database. Remedy: point the DSN at the right \
-         server, or start once with --accept-gap to publish all events that this server's slot holds"
+         server, or start once with --accept-gap to publish all events that this server's slot holds, some perhaps for \
+         the second time. A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`"
     )]
     OtherLog { saved: Lsn, evidence: String },
     #[error(

@@ -14,6 +14,8 @@ pub(crate) enum NoteKind {
     StoodBy,
     /// The name of the slot that another pipeline was seen reading.
     ForeignSlot,
+    /// The position at which a run ended with no event in flight.
+    Drained,
 }
 
 impl NoteKind {
@@ -23,6 +25,7 @@ impl NoteKind {
             Self::FlagsRemovedInService => "service-flags",
             Self::StoodBy => "stood-by",
             Self::ForeignSlot => "foreign-slot",
+            Self::Drained => "drained",
         }
     }
 }
@@ -41,6 +44,11 @@ impl StateNote {
 
     pub(crate) fn read(&self) -> Option<String> {
         Some(fs::read_to_string(&self.path).ok()?.trim().to_owned())
+    }
+
+    /// Reads the note and removes it. `None` if it stays, because it would then be out of date at a later start.
+    pub(crate) fn take(&self) -> Option<String> {
+        self.read().filter(|_| fs::remove_file(&self.path).is_ok())
     }
 
     pub(crate) fn write(&self, line: &str) {
