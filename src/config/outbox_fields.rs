@@ -239,9 +239,13 @@ impl WantedField {
             ""
         };
         let column = similar.map_or_else(|| "another column".to_owned(), |similar| format!("`{similar}`"));
+        let condition = match setting.as_str() {
+            "columns.event_id" => ", if it differs for each event",
+            _ => "",
+        };
         Some(MissingColumn {
             text: format!(
-                "outbox `{}.{}` {found}{effect}: name {column} in `{setting}` of the outbox processor",
+                "outbox `{}.{}` {found}{effect}: name {column} in `{setting}` of the outbox processor{condition}",
                 table.schema, table.name
             ),
             breaks_order: self.is_key && is_meant,

@@ -76,7 +76,10 @@ impl fmt::Display for Scope {
         let prefixes = self.prefixes.iter().map(|pattern| format!("prefix `{pattern}`"));
         let tables = self.outboxes.union(&self.tables);
         let all: Vec<String> = prefixes
-            .chain(tables.map(|pattern| format!("table `{pattern}`")))
+            .chain(tables.map(|pattern| match pattern.contains('.') {
+                true => format!("table `{pattern}`"),
+                false => format!("table `*.{pattern}`"),
+            }))
             .collect();
         f.write_str(&all.join(", "))
     }

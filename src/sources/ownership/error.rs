@@ -32,7 +32,7 @@ pub enum OwnershipError {
         "{place} belongs to {saved}, but the pipeline file names slot `{own}`. Remedy: set `slot` to `{old}` again, or \
          give this pipeline another `metadata.name` if it is a second pipeline. To change the slot without a loss, run \
          SELECT pg_copy_logical_replication_slot('{old}', '{own}'), start once with --from-slot, and then drop slot \
-         `{old}`",
+         `{old}`. The copy lacks the option `failover`: `tailpost check` says how to set it",
         old = saved.name
     )]
     OtherSlot {

@@ -130,7 +130,8 @@ pub enum CheckpointError {
     Audit(#[from] AuditLogError),
     #[error(
         "the checkpoint was saved without a clean-up of `{table}`, so that table may have rows that were never \
-         published: start once with `cleanup.delete_unpublished: true` to give up such rows, or remove `cleanup`"
+         published: remove `cleanup`, and send such rows with `tailpost replay --from rows`. Or start once with \
+         `cleanup.delete_unpublished: true` to give them up"
     )]
     NewCleanup { table: String },
 }

@@ -9,6 +9,7 @@ use crate::sources::select::Selector;
 /// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
 /// or the log.
 const MAX_PREFIXES: usize = 100;
+const MAX_SHOWN_CHARACTERS: usize = 200;
 
 /// The mistakes that a stream has already warned about.
 #[derive(Debug, Default)]
@@ -27,7 +28,8 @@ impl MessageMistakes {
         let Some(selected) = selector.near_prefix(prefix) else {
             return;
         };
-        let prefix = shown_text(prefix.as_bytes());
+        // A space at either end can be the whole mistake.
+        let prefix: String = prefix.chars().take(MAX_SHOWN_CHARACTERS).collect();
         if self.near_prefixes.insert(prefix.clone()) {
             tracing::warn!(
                 prefix,
