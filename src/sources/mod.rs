@@ -249,6 +249,9 @@ pub enum SourceError {
     },
 }
 
+/// Ends the remedy for a log that may have been restored.
+const REUSED_IDS: &str = "A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+
 impl SourceError {
     pub fn recovery(&self) -> Recovery {
         match self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clients::tls::{TlsSetupError, is_tls_verdict};
 use crate::model::position::{BinlogPlace, MysqlPosition, ServerIdentity};
-use crate::sources::{Hosting, Recovery};
+use crate::sources::{Hosting, REUSED_IDS, Recovery};
 
 use super::binlog::BinlogError;
 use super::endpoint::TriedServer;
@@ -158,7 +158,7 @@ pub enum MysqlError {
         "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
          was restored from a backup, or is a different server. Remedy: point the DSN at the right server, or start \
          once with --accept-gap to continue with the transactions that this server has; the events in files that it \
-         has purged are lost"
+         has purged are lost. {REUSED_IDS}"
     )]
     Ahead { saved: Box<MysqlPosition>, missing: String },
     #[error(
@@ -307,7 +307,7 @@ pub enum MysqlError {
         "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was reset, \
          or the server was rebuilt, restored or replaced, so the events after that position in the old binlog are \
          missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all events \
-         that this server's binlog has; the events in files that it has purged are lost"
+         that this server's binlog has; the events in files that it has purged are lost. {REUSED_IDS}"
     )]
     OtherLog {
         saved: Box<MysqlPosition>,

@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::model::position::{Lsn, PostgresPosition};
-use crate::sources::{Hosting, OwnershipError, Recovery};
+use crate::sources::{Hosting, OwnershipError, REUSED_IDS, Recovery};
 
 use super::pgoutput::DecodeError;
 use super::relation::UnknownRelation;
@@ -242,7 +242,7 @@ pub enum PostgresError {
         "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was restored, \
          rewound or replaced, so published events may be missing from its database. Remedy: point the DSN at the right \
          server, or start once with --accept-gap to publish all events that this server's slot holds, some perhaps for \
-         the second time. A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`"
+         the second time. {REUSED_IDS}"
     )]
     OtherLog { saved: Lsn, evidence: String },
     #[error(
@@ -304,7 +304,7 @@ pub enum PostgresError {
     #[error(
         "the checkpoint at {saved} is beyond the end of the server's log at {end}: the server lost log that tailpost \
          had already read, or it is a different server. Remedy: point the DSN at the right server, or start once with \
-         --accept-gap to publish all events that this server's slot holds"
+         --accept-gap to publish all events that this server's slot holds. {REUSED_IDS}"
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
