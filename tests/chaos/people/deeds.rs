@@ -178,6 +178,9 @@ fn copy_or_restore_database(stage: &mut Stage<'_>, random: &mut StdRng) {
         stage.stop(random.random_bool(0.4));
     }
     let (copy, last_kept) = stage.snapshot.take().unwrap();
+    if stage.file.store == Store::Table {
+        stage.relay.expect_error("the checkpoint cannot be saved");
+    }
     copy.restore(server);
     stage.tell(format!("the database is back at event {last_kept}"));
     stage.ledger.undo_after(last_kept);
