@@ -49,7 +49,7 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
         word: OperatorWord::Nothing,
         again: false,
     };
-    let identity = PipelineIdentity::visiting(pipeline.name.clone(), &pipeline.source);
+    let identity = PipelineIdentity::visiting(pipeline.name.clone(), pipeline);
     PostgresSource::new(
         Arc::new(source.as_ref().clone()),
         Arc::new(identity),

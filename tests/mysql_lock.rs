@@ -58,7 +58,7 @@ impl Bench {
         let config = Arc::new(config.as_ref().clone());
         let source = MysqlSource::new(
             config,
-            Arc::new(PipelineIdentity::visiting(pipeline.name.clone(), &pipeline.source)),
+            Arc::new(PipelineIdentity::visiting(pipeline.name.clone(), &pipeline)),
             options,
             AcceptedLog::default(),
             CaptureReport::default(),

@@ -4,6 +4,7 @@
 //! optional here.
 
 mod audit;
+mod destination;
 mod envelope;
 mod filter;
 mod layout;
@@ -135,29 +136,6 @@ impl Pipeline {
         constants.map(ToString::to_string).chain(defaults).collect()
     }
 
-    /// Short hashes of the topics, URLs and files that the events go to. The servers of Kafka and of the queues are no part
-    /// of them, because their addresses change.
-    pub fn destination_hashes(&self) -> BTreeSet<String> {
-        let outboxes = self.processors.iter().filter_map(Processor::outbox);
-        let topics = outboxes.filter_map(|outbox| outbox.topic.as_ref()?.template());
-        let topics: Vec<&Template> = topics.collect();
-        let mut places = Vec::new();
-        for sink in self.sinks() {
-            let place = match sink {
-                SinkConfig::Kafka(_) => "kafka".to_owned(),
-                SinkConfig::Http(http) => http.url.to_string(),
-                SinkConfig::Queue(_) => "queue".to_owned(),
-                SinkConfig::File(file) => file.path.display().to_string(),
-                SinkConfig::Stdout(_) => "stdout".to_owned(),
-            };
-            let place = format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default());
-            places.extend(topics.iter().map(|topic| format!("{place} {topic}")));
-            places.extend(topics.is_empty().then_some(place));
-        }
-        let hash = |place: &String| format!("{:08x}", crc32fast::hash(place.as_bytes()));
-        places.iter().map(hash).collect()
-    }
-
     /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
     pub fn route_everything(&mut self) {
         let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
@@ -227,13 +205,10 @@ impl SourceConfig {
         }
     }
 
-    /// The database of a MySQL DSN, if a pattern names no database. Two files with such a pattern are equal in all else,
-    /// although their authors mean different tables.
-    pub fn implied_database(&self) -> Option<String> {
+    /// The database that the DSN of MySQL or MariaDB names.
+    pub fn mysql_database(&self) -> Option<String> {
         let Self::Mysql(mysql) = self else { return None };
-        let mut patterns = mysql.outbox.iter().chain(&mysql.tables);
-        let is_implied = patterns.any(|pattern| !pattern.as_str().contains('.'));
-        mysql.dsn.database.clone().filter(|_| is_implied)
+        mysql.dsn.database.clone()
     }
 
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.

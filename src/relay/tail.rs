@@ -51,7 +51,7 @@ pub(crate) async fn tail(
 /// An identity with a unique name, because the real pipeline may be running and holding its own lock.
 pub(super) fn visitor(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
     let name = format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>());
-    PipelineIdentity::visiting(name, &pipeline.source)
+    PipelineIdentity::visiting(name, pipeline)
 }
 
 /// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.

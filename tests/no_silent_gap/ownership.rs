@@ -212,11 +212,13 @@ fn staging_that_differs_only_in_the_database_of_its_dsn_halts(db: Db) {
         .replace("<source>", "id: src1, dsn: '<dsn>', start: latest")
         .replace("<outbox>", &format!("tables: [{}_outbox]", production.name));
     production.relay(&pipeline).run_once();
-    let mut second = under_the_same_name(&production, &staging, &pipeline);
-    assert_halts(
-        &mut second,
-        &["whose DSN names database", &production.name, &staging.name],
-    );
+    for pipeline in [pipeline.replace("tables: [", "tables: [<name>."), pipeline] {
+        let mut second = under_the_same_name(&production, &staging, &pipeline);
+        assert_halts(
+            &mut second,
+            &["whose DSN names database", &production.name, &staging.name],
+        );
+    }
 }
 
 over_each!(wildcards_with_nothing_in_common_do_not_stand_by_for_each_other: postgres + mysql, mariadb);
@@ -332,4 +334,24 @@ fn a_stand_by_without_the_checkpoint_does_not_take_over_at_the_end_of_the_binlog
     std::fs::copy(active.checkpoint_file(), other.checkpoint_file()).unwrap();
     other.run_once();
     assert_arrived(&bed, 1..=2);
+}
+
+#[test]
+fn a_file_without_an_earlier_sink_or_server_gets_a_warning_and_an_added_sink_gets_none() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.run_once();
+    let other_address = bed.fill("<brokers>").replace("127.0.0.1", "localhost");
+    for (pipeline, warnings) in [
+        (
+            format!("{ANY_OUTBOX}    - {{type: stdout, config: {{id: lines}}}}\n"),
+            0,
+        ),
+        (ANY_OUTBOX.to_owned(), 1),
+        (ANY_OUTBOX.replace("<brokers>", &other_address), 1),
+    ] {
+        relay.rewrite(&bed.fill(&pipeline));
+        relay.run_once();
+        assert_eq!(relay.count_log("has sent its events to other"), warnings, "{pipeline}");
+    }
 }

@@ -14,7 +14,7 @@ pub struct ReadBy {
     /// `None` for MySQL and MariaDB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot: Option<SlotIdentity>,
-    /// The DSN's database on MySQL and MariaDB; `None` if each pattern names a database itself.
+    /// The DSN's database on MySQL and MariaDB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
     /// The patterns of the pipeline file, and earlier patterns whose removal nobody has confirmed.
@@ -24,6 +24,8 @@ pub struct ReadBy {
     pub has_left_out: bool,
     /// Hashes of the topics and paths that the events go to. They tell a renamed pipeline from a second pipeline.
     pub destinations: BTreeSet<String>,
+    /// Hashes of the sinks' server addresses.
+    pub servers: BTreeSet<String>,
     /// It is chosen at the first save and then kept, so that a change of the pipeline file changes no id.
     pub bare_ids: BareIds,
     #[serde(skip_serializing_if = "FlagUse::is_unused")]
@@ -31,8 +33,24 @@ pub struct ReadBy {
 }
 
 impl ReadBy {
-    /// The MySQL databases of both readers; `None` unless they differ.
+    /// The DSN's database, if a pattern names no database. Two files with such a pattern look equal, although their authors
+    /// mean different tables.
+    pub fn implied_database(&self) -> Option<&str> {
+        let mut patterns = self.selected.outboxes.iter().chain(&self.selected.tables);
+        self.database
+            .as_deref()
+            .filter(|_| patterns.any(|pattern| !pattern.contains('.')))
+    }
+
+    /// Whether this reader sends to each destination of an `earlier` one, through a server that the earlier one had too.
+    pub fn reaches_all_of(&self, earlier: &Self) -> bool {
+        self.destinations.is_superset(&earlier.destinations)
+            && (earlier.servers.is_empty() || !self.servers.is_disjoint(&earlier.servers))
+    }
+
+    /// The MySQL databases of both readers; `None` unless they differ, and one of them is implied.
     pub fn differing_databases<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
+        self.implied_database().or(other.implied_database())?;
         let both = self.database.as_deref().zip(other.database.as_deref());
         both.filter(|(own, other)| !own.eq_ignore_ascii_case(other))
     }

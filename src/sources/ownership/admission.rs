@@ -12,9 +12,9 @@ use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
 use crate::stores::marks::Mark;
 
-const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics or targets so far, and those get no event \
-                                 while this file runs. If this file is a second pipeline, stop it, and give it its own \
-                                 `metadata.name` and, on PostgreSQL, its own `slot`";
+const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
+                                 those get no event while this file runs. If this file is a second pipeline, stop it, and \
+                                 give it its own `metadata.name` and, on PostgreSQL, its own `slot`";
 
 /// A record of who has read the log before.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,7 @@ pub(in crate::sources) struct Admission {
     left_out: Scope,
     /// The command that confirms `left_out` while the pipeline runs.
     to_confirm: String,
-    /// Whether the earlier run had none of this file's destinations.
+    /// Whether the earlier run had a destination that this file lacks.
     is_redirected: bool,
     bare_ids: Arc<OnceLock<BareIds>>,
 }
@@ -93,7 +93,7 @@ impl PipelineIdentity {
         let to_confirm = format!("run `{} --selection --accept-gap`", home.command("position set"));
         let own = ReadBy {
             slot: slot.cloned(),
-            ..home.read_by()
+            ..self.facts.clone()
         };
         if let Some((earlier, saved)) = earlier.zip(saved).filter(|_| word != OperatorWord::FromSlot) {
             refuse_foreign(&own, earlier, saved, &to_confirm)?;
@@ -101,10 +101,7 @@ impl PipelineIdentity {
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
         let continued = saved.or(before_rename.filter(|_| word == OperatorWord::FromSlot));
         let continued = continued.filter(|earlier| earlier.shares_events(&own)).unwrap_or(&own);
-        let (left_out, is_redirected) = (
-            continued.selected.beyond(&self.scope),
-            !continued.shares_destination(&own),
-        );
+        let (left_out, is_redirected) = (continued.selected.beyond(self.scope()), !own.reaches_all_of(continued));
         let is_told = self.has_told_destination.swap(is_redirected, Ordering::Relaxed);
         if is_redirected && !is_told && !home.only_checks {
             tracing::warn!("{OTHER_DESTINATION}");

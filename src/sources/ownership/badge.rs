@@ -99,7 +99,7 @@ impl Badge {
 
     /// Adds the locks that tell the same pipeline from a similar one.
     pub(in crate::sources) fn with_details(self, name: &str, file: &ReadBy) -> Self {
-        let (scope, database) = (&file.selected, file.database.as_deref().unwrap_or_default());
+        let (scope, database) = (&file.selected, file.implied_database().unwrap_or_default());
         let patterns = scope.prefixes.iter().chain(&scope.outboxes).chain(&scope.tables);
         let details: [BTreeSet<i64>; 2] = [
             patterns

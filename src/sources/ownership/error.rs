@@ -25,7 +25,8 @@ pub enum OwnershipError {
     #[error(
         "{place} belongs to a pipeline whose DSN names database `{saved}`, but this DSN names `{own}`. Remedy: correct \
          the DSN, or give this pipeline another `metadata.name` if it is a second pipeline. A table's name without a \
-         database selects that table in every database: write `{own}.TABLE` for this one, or `*.TABLE` to go on with all"
+         database selects that table in every database: to change the DSN's database of one pipeline, first run it once \
+         with the earlier DSN and `*.TABLE`"
     )]
     OtherDsnDatabase { place: String, saved: String, own: String },
     #[error(

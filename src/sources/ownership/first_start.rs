@@ -29,17 +29,17 @@ impl PipelineIdentity {
     pub(in crate::sources) fn sort(&self, mut marks: Vec<Mark>, slot: Option<&SlotIdentity>) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
         let Some(home) = &self.home else { return runs };
-        let (own, source) = (home.read_by(), home.marks.pipeline.source.id());
+        let (own, source) = (&self.facts, home.marks.pipeline.source.id());
         let has_slot = |read_by: &ReadBy, is_same: fn(&SlotIdentity, &SlotIdentity) -> bool| {
             let slots = read_by.slot.as_ref().zip(slot);
             slots.map(|(saved, own)| is_same(saved, own))
         };
         let fits =
-            |read_by: &ReadBy| has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.shares_events(&own);
+            |read_by: &ReadBy| has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.shares_events(own);
         let is_alike = |read_by: &ReadBy| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
-                && read_by.shares_events(&own)
-                && read_by.shares_destination(&own)
+                && read_by.shares_events(own)
+                && read_by.shares_destination(own)
         };
         marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_place)));
         for mark in marks {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{LogChannel, OperatorWord, SourceError};
-use crate::config::SourceConfig;
+use crate::config::Pipeline;
 use crate::model::error_text::error_chain;
 use crate::model::position::{BareIds, Position, ReadBy, RecoveryFlag};
 use crate::model::scope::Scope;
@@ -36,7 +36,8 @@ const GLANCE: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct PipelineIdentity {
     name: String,
-    scope: Scope,
+    /// The facts of the pipeline file, without the slot and the history.
+    facts: ReadBy,
     /// `None` for `tail` and `replay`, which own nothing.
     home: Option<Home>,
     /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
@@ -80,7 +81,7 @@ impl PipelineIdentity {
                 .unwrap_or(0),
             ..FlagHistory::default()
         };
-        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline.source);
+        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline);
         let home = Home {
             marks,
             file,
@@ -97,7 +98,7 @@ impl PipelineIdentity {
 
     /// The identity with which `tailpost check` predicts a start.
     pub(crate) fn checking(marks: MarkSearch, file: PathBuf) -> Self {
-        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline.source);
+        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline);
         let home = Home {
             marks,
             file,
@@ -112,10 +113,17 @@ impl PipelineIdentity {
     }
 
     /// The identity of a reader beside the pipeline. `name` must be unique, because it names a lock.
-    pub fn visiting(name: String, source: &SourceConfig) -> Self {
+    pub fn visiting(name: String, pipeline: &Pipeline) -> Self {
         Self {
             name,
-            scope: source.scope(),
+            facts: ReadBy {
+                selected: pipeline.source.scope(),
+                database: pipeline.source.mysql_database(),
+                destinations: pipeline.destination_hashes(),
+                servers: pipeline.server_hashes(),
+                bare_ids: pipeline.source.bare_ids(),
+                ..ReadBy::default()
+            },
             home: None,
             glanced: OnceLock::new(),
             bare_ids: Arc::default(),
@@ -134,7 +142,7 @@ impl PipelineIdentity {
     }
 
     pub(super) fn scope(&self) -> &Scope {
-        &self.scope
+        &self.facts.selected
     }
 
     pub(super) fn is_visitor(&self) -> bool {
@@ -142,11 +150,7 @@ impl PipelineIdentity {
     }
 
     pub(super) fn badge(&self) -> Badge {
-        let badge = Badge::new(&self.name, &self.scope);
-        match &self.home {
-            Some(home) => badge.with_details(&self.name, &home.read_by()),
-            None => badge,
-        }
+        Badge::new(&self.name, self.scope()).with_details(&self.name, &self.facts)
     }
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
@@ -229,16 +233,6 @@ impl Home {
     fn command(&self, words: &str) -> String {
         let (file, state_dir) = (self.file.display(), self.marks.state_dir.display());
         format!("tailpost {words} {file} --state-dir {state_dir}")
-    }
-
-    fn read_by(&self) -> ReadBy {
-        ReadBy {
-            selected: self.marks.pipeline.source.scope(),
-            database: self.marks.pipeline.source.implied_database(),
-            destinations: self.marks.pipeline.destination_hashes(),
-            bare_ids: self.marks.pipeline.source.bare_ids(),
-            ..ReadBy::default()
-        }
     }
 }
 

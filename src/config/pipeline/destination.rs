@@ -1,0 +1,66 @@
+//! Where a pipeline's events go, as short hashes. A checkpoint keeps them, and a URL can hold a secret.
+
+use std::collections::BTreeSet;
+
+use super::{Pipeline, Processor, QueueServers, QueueTarget, SinkConfig};
+
+impl Pipeline {
+    /// A hash for each topic, URL and file. The servers of Kafka and of the queues are no part of it, because their
+    /// addresses change.
+    pub fn destination_hashes(&self) -> BTreeSet<String> {
+        let outboxes = self.processors.iter().filter_map(Processor::outbox);
+        let topics: Vec<_> = outboxes
+            .filter_map(|outbox| outbox.topic.as_ref()?.template())
+            .collect();
+        let mut places = Vec::new();
+        for sink in self.sinks() {
+            let place = match sink {
+                SinkConfig::Kafka(_) => "kafka".to_owned(),
+                SinkConfig::Http(http) => http.url.to_string(),
+                SinkConfig::Queue(_) => "queue".to_owned(),
+                SinkConfig::File(file) => file.path.display().to_string(),
+                SinkConfig::Stdout(_) => "stdout".to_owned(),
+            };
+            let place = format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default());
+            places.extend(topics.iter().map(|topic| format!("{place} {topic}")));
+            places.extend(topics.is_empty().then_some(place));
+        }
+        places.into_iter().map(hash).collect()
+    }
+
+    /// A hash for each address of Kafka and of the queues, with the part of that server that the pipeline uses.
+    pub fn server_hashes(&self) -> BTreeSet<String> {
+        let brokers = self
+            .sinks()
+            .filter_map(SinkConfig::kafka)
+            .flat_map(|kafka| kafka.brokers.split(','));
+        let each = |servers: &QueueServers, part: &str| -> Vec<String> {
+            let addresses = servers.addresses.iter();
+            addresses
+                .map(|address| format!("{address}/{} {part}", servers.path))
+                .collect()
+        };
+        let queues = self
+            .sinks()
+            .filter_map(SinkConfig::queue_target)
+            .flat_map(|target| match target {
+                QueueTarget::Nats(nats) => each(&nats.servers, ""),
+                QueueTarget::Rabbitmq(rabbitmq) => each(&rabbitmq.servers, &rabbitmq.exchange.to_string()),
+                QueueTarget::Redis(redis) => each(&redis.servers, &redis.prefix),
+                QueueTarget::Aws(aws) => {
+                    let endpoint = aws.endpoint.as_ref().map(|url| url.as_str());
+                    let parts = [aws.account.as_deref(), aws.identity.region.as_deref(), endpoint];
+                    vec![parts.map(Option::unwrap_or_default).join(" ")]
+                }
+            });
+        brokers
+            .map(|broker| broker.trim().to_owned())
+            .chain(queues)
+            .map(hash)
+            .collect()
+    }
+}
+
+fn hash(text: String) -> String {
+    format!("{:08x}", crc32fast::hash(text.as_bytes()))
+}
