@@ -10,7 +10,7 @@ use super::read_ahead::{ReadAhead, ReadShare};
 use super::stored::TimeRange;
 use crate::config::OutboxFields;
 use crate::model::batch::LogBatch;
-use crate::model::position::{Position, ReadBy};
+use crate::model::position::Position;
 use crate::model::skip::SkipReason;
 use crate::model::status::PipelineStatus;
 
@@ -34,8 +34,8 @@ pub struct BatchSender {
     unpacker: Option<Unpacker>,
     /// `None` unless this is a replay from the log.
     span: Option<PublishedSpan>,
-    /// Replaces the facts in this connection's positions once an event has been left out.
-    after_left_out: Option<Arc<ReadBy>>,
+    /// Whether this connection has skipped an event that the pipeline file no longer selects.
+    has_left_out: bool,
     /// Whether the batches go to a backfill instead of the relay.
     pub(super) is_diverted: bool,
 }
@@ -51,7 +51,7 @@ impl BatchSender {
             share: ReadShare::of(ReadAhead::default()),
             unpacker: None,
             span: None,
-            after_left_out: None,
+            has_left_out: false,
             is_diverted: false,
         }
     }
@@ -85,7 +85,7 @@ impl BatchSender {
 
     /// Notes the position at which the next batch begins.
     pub(super) fn start_at(&mut self, start: &Position) {
-        self.after_left_out = None;
+        self.has_left_out = false;
         if let Some(unpacker) = &mut self.unpacker {
             unpacker.start_at(start, self.last.as_ref());
         }
@@ -121,8 +121,8 @@ impl BatchSender {
             if let Some(unpacker) = &mut self.unpacker {
                 unpacker.unpack(&mut batch);
             }
+            note_left_out(&mut self.has_left_out, &mut batch);
             self.echo.apply(&mut batch, self.last.as_ref());
-            note_left_out(&mut self.after_left_out, &mut batch);
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.
             if let Some(status) = &self.status {
@@ -148,15 +148,11 @@ impl BatchSender {
 }
 
 /// Makes the checkpoint say that the pipeline file has cost events, so that the alert outlasts this process.
-fn note_left_out(noted: &mut Option<Arc<ReadBy>>, batch: &mut LogBatch) {
-    if noted.is_none()
-        && batch.skipped.of(SkipReason::LeftOut) > 0
-        && let Some(read_by) = batch.end.read_by()
-    {
+fn note_left_out(has_left_out: &mut bool, batch: &mut LogBatch) {
+    if batch.skipped.of(SkipReason::LeftOut) > 0 && !std::mem::replace(has_left_out, true) {
         tracing::warn!("an event was skipped, because the pipeline file no longer selects it");
-        Arc::make_mut(noted.insert(Arc::clone(read_by))).has_left_out = true;
     }
-    if noted.is_some() {
-        batch.end.read_by_mut().clone_from(noted);
+    if *has_left_out && let Some(read_by) = batch.end.read_by_mut() {
+        Arc::make_mut(read_by).has_left_out = true;
     }
 }

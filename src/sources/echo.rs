@@ -38,6 +38,7 @@ fn is_small_step(from: &Position, to: &Position) -> bool {
         Position::Mysql(position) => position.partial.is_empty() && position.reread.is_none(),
         Position::Backfill(_) | Position::InRow(_) => false,
     };
+    let has_same_facts = from.read_by() == to.read_by();
     let (from, to) = (from.log_place(), to.log_place());
-    is_complete && from.file == to.file && from.offset.abs_diff(to.offset) < STEP_BYTES
+    is_complete && has_same_facts && from.file == to.file && from.offset.abs_diff(to.offset) < STEP_BYTES
 }

@@ -1,7 +1,7 @@
 //! A publication that is changed and put back leaves no trace in the log, so tailpost tells of it.
 
 use super::{as_admin, assert_arrived, for_table, insert, make_table, with_publication};
-use crate::support::{Bed, Db};
+use crate::support::{Bed, DEADLINE, Db, eventually};
 
 const DOUBT: &str = "so events may be missing";
 
@@ -50,6 +50,10 @@ fn a_running_pipeline_tells_of_a_table_that_came_back_but_not_of_a_table_that_it
     bed.app()
         .run("CREATE TABLE outbox2 (LIKE outbox); INSERT INTO outbox2 VALUES (1, '1')");
     relay.wait_published(1);
+    eventually(DEADLINE, "a checkpoint that knows both tables", || {
+        let revision = relay.saved().and_then(|saved| saved.read_by?.slot.as_ref()?.revision);
+        revision.is_some_and(|revision| revision.entries == 2)
+    });
     relay.stop();
     relay.start_ready();
     assert_eq!(relay.count_lines(|line| line.contains(DOUBT)), 0);
@@ -59,4 +63,18 @@ fn a_running_pipeline_tells_of_a_table_that_came_back_but_not_of_a_table_that_it
          ALTER PUBLICATION <publication> ADD TABLE outbox",
     );
     assert!(relay.wait_log(DOUBT).contains("outbox"));
+}
+
+#[test]
+fn another_table_in_the_publication_does_not_hide_a_changed_option() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    as_admin(
+        &bed,
+        "CREATE TABLE other (); ALTER PUBLICATION <publication> ADD TABLE other; \
+         ALTER PUBLICATION <publication> SET (publish = 'insert')",
+    );
+    relay.checked(0, &[DOUBT]);
 }

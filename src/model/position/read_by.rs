@@ -55,6 +55,12 @@ impl ReadBy {
         both.filter(|(own, other)| !own.eq_ignore_ascii_case(other))
     }
 
+    pub fn set_revision(&mut self, revision: Option<PublicationRevision>) {
+        if let Some(slot) = &mut self.slot {
+            slot.revision = revision;
+        }
+    }
+
     pub fn shares_events(&self, other: &Self) -> bool {
         self.differing_databases(other).is_none() && self.selected.overlaps(&other.selected)
     }
@@ -83,7 +89,7 @@ pub struct SlotIdentity {
     /// The database's OID, which survives a rename.
     pub database_id: u32,
     pub publication: String,
-    /// The publication's state when the connection began; `None` if the pipeline selects no table.
+    /// The publication's state when tailpost last looked; `None` if the pipeline selects no table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<PublicationRevision>,
 }

@@ -176,8 +176,8 @@ fn refuse_foreign(
 impl Admission {
     /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
     pub(in crate::sources) fn with_revision(mut self, revision: Option<PublicationRevision>) -> Self {
-        if let Some(slot) = self.read_by.as_mut().and_then(|read_by| read_by.slot.as_mut()) {
-            slot.revision = revision;
+        if let Some(read_by) = &mut self.read_by {
+            read_by.set_revision(revision);
         }
         self
     }

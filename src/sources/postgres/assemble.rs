@@ -24,7 +24,7 @@ use crate::model::event::{
     Change, ChangeEvent, Flaw, LogMessage, Operation, Origin, Oversized, ReplicationOrigin, Selection,
 };
 use crate::model::position::{
-    EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition,
+    EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition, PublicationRevision,
 };
 
 use crate::model::batch::LogBatch;
@@ -161,6 +161,19 @@ impl PgoutputAssembler {
             self.recognition = None;
         }
         Ok(())
+    }
+
+    /// Puts the publication's latest state into the position, so that the next start compares with that state.
+    pub(super) fn note_revision(&mut self, revision: PublicationRevision) {
+        if let Some(read_by) = &mut self.position.read_by
+            && read_by
+                .slot
+                .as_ref()
+                .is_some_and(|slot| slot.revision != Some(revision))
+        {
+            Arc::make_mut(read_by).set_revision(Some(revision));
+            self.moved = true;
+        }
     }
 
     pub(super) fn is_in_transaction(&self) -> bool {

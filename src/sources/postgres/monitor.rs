@@ -49,6 +49,8 @@ pub(super) struct PostgresObservation {
     pub(super) examined: Lsn,
     /// The latest position that the running stream may confirm without acting as a synchronous standby.
     pub(super) cleared: Lsn,
+    /// The publication's state at the last comparison of the tables.
+    pub(super) revision: Option<PublicationRevision>,
 }
 
 /// The state that the stream shares with the monitor.
@@ -231,7 +233,9 @@ impl PostgresMonitor {
                 };
             });
         }
-        tables.poll(control).await
+        tables.poll(control).await?;
+        observed.send_modify(|observed| observed.revision = tables.revision);
+        Ok(())
     }
 }
 

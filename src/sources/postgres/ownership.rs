@@ -41,7 +41,7 @@ pub(super) struct SlotAdmission {
     pub(super) reached: Option<Lsn>,
     /// A description of the gap that the operator accepted, if any.
     pub(super) gap: Option<String>,
-    /// The publication's state when the pipeline last connected.
+    /// The publication's state when the pipeline last looked.
     pub(super) revision: Option<PublicationRevision>,
 }
 

@@ -153,6 +153,9 @@ impl WalStream {
                 return Err(error);
             }
             self.note_progress(log);
+            if let Some(revision) = observed.borrow().revision {
+                self.assembler.note_revision(revision);
+            }
             for renamed in self.assembler.take_renamed_outboxes() {
                 options.report.written_after_rename(&log.view, renamed);
             }

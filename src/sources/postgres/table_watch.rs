@@ -23,7 +23,7 @@ pub(super) struct TableWatch<'a> {
     /// The catalog's fingerprint at the last comparison that left nothing to do, and its time.
     settled: Option<(String, Instant)>,
     /// The publication's state at the last comparison.
-    revision: Option<PublicationRevision>,
+    pub(super) revision: Option<PublicationRevision>,
 }
 
 impl<'a> TableWatch<'a> {

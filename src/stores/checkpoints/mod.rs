@@ -130,8 +130,8 @@ pub enum CheckpointError {
     Audit(#[from] AuditLogError),
     #[error(
         "the checkpoint was saved without a clean-up of `{table}`, so that table may have rows that were never \
-         published: remove `cleanup`, and send such rows with `tailpost replay --from rows`. Or start once with \
-         `cleanup.delete_unpublished: true` to give them up"
+         published: remove `cleanup`, and send such rows with `tailpost replay --from rows --since TIME`. Or start once \
+         with `cleanup.delete_unpublished: true` to give them up"
     )]
     NewCleanup { table: String },
 }

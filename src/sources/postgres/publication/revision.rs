@@ -74,12 +74,15 @@ impl Survey<'_> {
         let (before, rows) = before.zip(self.rows.as_ref())?;
         let (new, kept): (Vec<_>, Vec<_>) = rows.entries.iter().partition(|entry| entry.id > before.newest_entry);
         let mut returned = self.listed();
+        // tailpost sets an option itself after it has added a table.
+        let has_added = self.is_ours()
+            && new
+                .iter()
+                .any(|entry| returned.iter().any(|table| table.oid == entry.member));
         returned.retain(|table| {
             let mut of_old_members = new.iter().filter(|entry| entry.member < before.newest_entry);
             of_old_members.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
         });
-        // tailpost sets an option itself after it has added a table.
-        let has_added = !new.is_empty() && self.is_ours();
         let change = if rows.id != before.id {
             "has replaced the publication that was read before".to_owned()
         } else if kept.len() < before.entries && !returned.is_empty() {
@@ -92,7 +95,7 @@ impl Survey<'_> {
         Some(format!(
             "publication `{}` {change}, so events may be missing: the server sends no row that was written while the \
              publication lacked its table or its operation. If there was such a time, send its rows with `tailpost \
-             replay --from rows`",
+             replay --from rows --since TIME`, before a clean-up deletes them",
             self.config.publication
         ))
     }
