@@ -92,20 +92,25 @@ fn a_slot_that_is_ahead_of_a_restored_state_folder_is_read_with_the_newer_folder
 
 #[test]
 fn a_changed_publication_is_changed_back_and_a_dropped_one_costs_only_the_time_without_it() {
+    loses_its_publication(&for_table());
+    loses_its_publication(&(for_table() + IN_KAFKA));
+}
+
+fn loses_its_publication(pipeline: &str) {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     // Only its owner can add a table to a publication.
     let Bed::Postgres(postgres) = &bed else { unreachable!() };
     as_admin(&bed, "CREATE PUBLICATION <publication> FOR TABLE outbox");
-    let mut relay = bed.relay(&for_table());
+    let mut relay = bed.relay(pipeline);
     relay.run_once();
     insert(&bed, 1);
-    relay.rewrite(&bed.fill(&for_table()).replace(&postgres.publication, "another"));
+    relay.rewrite(&bed.fill(pipeline).replace(&postgres.publication, "another"));
     assert_comes_first(
         &assert_halts(&mut relay, &["`another` does not exist"]),
         "change it back",
     );
-    relay.rewrite(&bed.fill(&for_table()));
+    relay.rewrite(&bed.fill(pipeline));
     relay.run_once();
     assert_arrived(&bed, [1]);
 

@@ -149,12 +149,20 @@ fn set_slot_back_after(bed: &Bed, work: impl FnOnce()) {
 
 #[test]
 fn a_slot_that_goes_back_does_not_repeat_the_events_of_its_earlier_reader() {
+    takes_over_and_goes_back("SELECT pg_logical_emit_message(false, 'heartbeat', ''); CREATE TABLE flushes ()");
+    takes_over_and_goes_back(
+        "DROP PUBLICATION <publication>; CREATE TABLE t AS SELECT 1; CREATE PUBLICATION <publication>",
+    );
+}
+
+fn takes_over_and_goes_back(earlier_log: &str) {
     let bed = Bed::new(Db::Postgres);
     as_admin(&bed, "CREATE PUBLICATION <publication>");
     as_admin(&bed, CREATE_SLOT);
     let mut relay = bed.relay(ANY_OUTBOX);
     set_slot_back_after(&bed, || {
         write(&bed, "outbox", 1..=3);
+        as_admin(&bed, earlier_log);
         as_admin(&bed, ADVANCE_SLOT);
         relay.run_once();
     });
@@ -165,15 +173,20 @@ fn a_slot_that_goes_back_does_not_repeat_the_events_of_its_earlier_reader() {
 
 #[test]
 fn a_slot_that_goes_back_to_before_the_publication_is_no_alarm() {
+    changes_the_publication_and_goes_back(&for_table());
+    changes_the_publication_and_goes_back(&(for_table() + IN_KAFKA));
+}
+
+fn changes_the_publication_and_goes_back(pipeline: &str) {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
-    let mut relay = bed.relay(&for_table());
+    let mut relay = bed.relay(pipeline);
     relay.run_once();
     set_slot_back_after(&bed, || {
         insert(&bed, 1);
         as_admin(&bed, "CREATE PUBLICATION another FOR TABLE outbox");
         relay.run_once();
-        relay.rewrite(&bed.fill(&with_publication(&for_table(), "another")));
+        relay.rewrite(&bed.fill(&with_publication(pipeline, "another")));
         insert(&bed, 2);
         relay.run_once();
     });

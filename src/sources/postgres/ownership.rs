@@ -133,7 +133,7 @@ impl SlotClaimant<'_> {
             // A slot that is older than the publication cannot be read.
             Start::Latest => {
                 has_run
-                    || too_young(self.control, connect.await?, self.config, Lsn::ZERO)
+                    || too_young(self.control, connect, self.config, Lsn::ZERO)
                         .await?
                         .is_none()
             }

@@ -82,7 +82,7 @@ impl Recognition {
             (Landmark::SlotStart { time_us: began_us, .. }, Landmark::Transaction { time_us, .. }) => {
                 time_us <= began_us
             }
-            (Landmark::SlotStart { .. }, _) => false,
+            // A message outside a transaction has no time.
             _ => true,
         };
         is_old && found.order() <= self.landmark.order()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::config::{self, Start};
 use crate::model::error_text::error_chain;
-use crate::model::position::{Lsn, Position, PostgresPosition};
+use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, own_position};
@@ -17,6 +17,7 @@ use super::error::PostgresError;
 use super::link::StreamLink;
 use super::ownership::{SlotAdmission, SlotClaimant};
 use super::publication::adoption::Adopter;
+use super::publication::age::too_young;
 use super::publication::{Survey, readers};
 use super::recognition::Recognition;
 use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan, start_landmark};
@@ -124,7 +125,8 @@ impl Opening<'_> {
         {
             return Err(claimant.busy(pid, has_checkpoint).await.into());
         }
-        let (beginning, replication) = if lock_first && can_be_held {
+        let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
+        let (beginning, replication) = if holds {
             let mut link = self.start(&reached, client, Lsn::ZERO, has_checkpoint).await?;
             let beginning = self.begin_holding(&mut reached, &mut link, log).await?;
             (beginning, Replication::Holding(link))
@@ -138,8 +140,13 @@ impl Opening<'_> {
         // old end.
         reached.starter.server.log_end = reached.control.log_end().await?;
         let (link, start) = match self.admit_and_settle(&reached, replication, beginning).await {
+            Err(error @ SourceError::Postgres(PostgresError::SlotAhead { .. }))
+                if can_be_held && !reached.in_recovery =>
+            {
+                return Err(error);
+            }
             // The checkpoint was read without a lock on the slot, so another instance may have taken over.
-            Err(error) if lock_first && !can_be_held && log.may_be_overtaken() && error.may_be_overtaken() => {
+            Err(error) if lock_first && !holds && log.may_be_overtaken() && error.may_be_overtaken() => {
                 return Err(SourceError::TakenOver(Box::new(error)));
             }
             Err(SourceError::Postgres(error)) if reached.in_recovery => {
@@ -155,6 +162,14 @@ impl Opening<'_> {
             database: reached.database,
             start,
         })
+    }
+
+    /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the
+    /// publication.
+    async fn is_slot_readable(&self, reached: &ReachedServer) -> Result<bool, PostgresError> {
+        let (config, control, starter) = (self.config, &reached.control, &reached.starter);
+        let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
+        Ok(too_young(control, connect, config, Lsn::ZERO).await?.is_none())
     }
 
     /// Gets the start position while `link` locks the slot, and then reads the slot again.
@@ -198,6 +213,16 @@ impl Opening<'_> {
         let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
         if let Some(from) = &mut from {
             from.landmark = claimant.usable_landmark(from, reached.slot.as_ref());
+            if let (Some(Landmark::SlotStart { at, .. }), Some(slot)) = (from.landmark, &reached.slot)
+                && slot.confirmed < Some(at)
+                && !self.is_slot_readable(reached).await?
+            {
+                tracing::warn!(
+                    "the slot has gone back to before its publication, so its log up to {at} cannot be compared. That \
+                     is harmless after a restart of the server; after a restore, the events up to there are missing"
+                );
+                from.landmark = Some(Landmark::ChosenStart(at));
+            }
             // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
             if let (true, Some(slot)) = (reads_rows, &reached.slot) {
                 from.base = from.base.max(slot.confirmed.unwrap_or_default());

@@ -84,7 +84,7 @@ pub(super) async fn look(
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
     // were too new.
     if reader.is_none()
-        && let Some(error) = too_young(control, client, config, unread_from).await?
+        && let Some(error) = too_young(control, std::future::ready(Ok(client)), config, unread_from).await?
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
         findings.push(match from.is_some() || wanted.start == Start::Earliest {

@@ -21,21 +21,31 @@ const TRIAL_CHANGES: u32 = 10_000;
 /// `None` if this cannot be tested, as when no slot is free.
 pub(crate) async fn too_young(
     control: &Control,
-    mut client: ReplicationClient,
+    connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
     config: &config::Postgres,
     from: Lsn,
 ) -> Result<Option<PostgresError>, PostgresError> {
     let publication = PublicationFacts::read(control, &config.publication).await?;
     // Ages grow with each transaction. The slot is read last, so that it cannot look too young.
     let slot = control.slot(&config.slot).await?;
-    let ages = publication
-        .map(|publication| publication.age)
-        .zip(slot.and_then(|slot| slot.catalog_xmin_age));
-    if !ages.is_some_and(|(publication, slot)| looks_younger(publication, slot)) {
+    let slot_age = slot.and_then(|slot| slot.catalog_xmin_age);
+    // A publication that does not exist yet will be younger than any row.
+    let age = publication.map_or(0, |publication| publication.age);
+    if !slot_age.is_some_and(|slot_age| looks_younger(age, slot_age)) {
         return Ok(None);
     }
     let count = |changes: &str| format!("SELECT count(*) FROM {changes}");
-    let tried = decode_a_copy(&mut client, config, from, &format!("NULL, {TRIAL_CHANGES}"), count).await;
+    let tried = Box::pin(async {
+        decode_a_copy(
+            &mut connect.await?,
+            config,
+            from,
+            &format!("NULL, {TRIAL_CHANGES}"),
+            count,
+        )
+        .await
+    })
+    .await;
     Ok(match tried {
         Err(PostgresError::Server { source, .. }) if source.is_missing_publication() => {
             Some(PostgresError::PublicationTooYoung {
