@@ -7,6 +7,7 @@ use super::{as_admin, at_latest, selecting, write};
 use crate::support::cli::tailpost;
 use crate::support::mysql::Script;
 use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, QUICK, Queue};
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, TestBed, eventually, over_each};
@@ -280,7 +281,7 @@ fn from_slot_after_a_rename_does_not_confirm_a_narrower_file() {
 }
 
 #[test]
-fn with_an_administrators_publication_a_table_or_bucket_shows_whose_slot_it_is() {
+fn with_an_administrators_publication_each_shared_store_shows_whose_slot_it_is() {
     let nats = Nats::start("");
     let in_table = format!("{ANY_OUTBOX}  checkpoint: {{type: postgres, config: {{dsn: '<dsn>'}}}}\n");
     let in_bucket = queues::pipeline(
@@ -289,7 +290,9 @@ fn with_an_administrators_publication_a_table_or_bucket_shows_whose_slot_it_is()
         QUICK,
         "  checkpoint: {type: nats}\n",
     );
-    for pipeline in [in_table, in_bucket] {
+    let redis = Redis::start("redis", "");
+    let in_redis = queues::pipeline(redis.sink(), "orders", QUICK, "  checkpoint: {type: redis}\n");
+    for pipeline in [in_table, in_bucket, in_redis] {
         let bed = Bed::new(Db::Postgres);
         as_admin(
             &bed,
@@ -354,4 +357,18 @@ fn a_file_without_an_earlier_sink_or_server_gets_a_warning_and_an_added_sink_get
         relay.run_once();
         assert_eq!(relay.count_log("has sent its events to other"), warnings, "{pipeline}");
     }
+}
+
+#[test]
+fn a_stand_by_whose_shared_checkpoint_is_lost_makes_no_first_start() {
+    let (bed, redis) = (Bed::new(Db::Mysql), Redis::start("redis", ""));
+    let pipeline = queues::pipeline(redis.sink(), "orders", QUICK, "  checkpoint: {type: redis}\n");
+    let [mut active, mut other] = [(); 2].map(|()| bed.relay(&at_latest(&bed, &pipeline)));
+    active.start_ready();
+    other.start();
+    other.wait_log("standing by");
+    active.signal(rustix::process::Signal::STOP);
+    redis.run::<()>(&["FLUSHALL"]);
+    active.sigkill();
+    other.wait_halted(&["has run before"]);
 }

@@ -79,11 +79,12 @@ pub(super) async fn lock(
     identity
         .glance(log, move |saved| claimant.refuse_foreign(asking, saved, word))
         .await?;
-    let has_checkpoint = identity.has_checkpoint(log);
-    let held = Lock::of(identity).take(client, identity, has_checkpoint).await;
-    // The other instance keeps its checkpoint in a file of its own, so a take-over would skip to the end of the binlog.
-    let would_skip = log.is_claimed() && !has_checkpoint && config.start == MysqlStart::Latest;
-    if would_skip && matches!(held, Err(MysqlError::InUse { .. })) {
+    let held = Lock::of(identity)
+        .take(client, identity, identity.has_checkpoint(log))
+        .await;
+    // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
+    let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
+    if is_taken && config.start == MysqlStart::Latest {
         identity.remember(NoteKind::StoodBy, "another instance of this pipeline has run");
     }
     Ok(Locked { held: held?, endpoint })

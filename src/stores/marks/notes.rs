@@ -10,7 +10,7 @@ pub(crate) enum NoteKind {
     FlagsRemoved,
     /// The same number, for the starts that systemd or a container made.
     FlagsRemovedInService,
-    /// The pipeline has stood by for an instance whose checkpoint it cannot read.
+    /// The pipeline has stood by for another instance.
     StoodBy,
     /// The name of the slot that another pipeline was seen reading.
     ForeignSlot,

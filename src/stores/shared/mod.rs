@@ -54,7 +54,7 @@ trait StateServer {
     /// Makes `owner` the checkpoint's owner, and returns the checkpoint.
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
     async fn read(&mut self) -> Result<Option<String>, DeliveryError>;
-    /// The checkpoints of the other pipelines in the same table or bucket.
+    /// The checkpoints of the other pipelines in the same store.
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError>;
     /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;

@@ -156,9 +156,26 @@ impl StateServer for RedisState {
         Ok(text_of(&self.run("HGET", "checkpoint", "document").await?))
     }
 
-    /// Finds none: Redis can find keys only by scanning all of them, and the server may be the application's.
+    /// In a cluster, this scans only the node of the pipeline's own key.
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
-        Ok(Vec::new())
+        let own = &self.checkpoint.key;
+        let connection = connection_for(&mut self.connections, &self.nodes, own).await?;
+        let (mut cursor, mut documents) = ("0".to_owned(), Vec::new());
+        loop {
+            let options = ["MATCH", "*tailpost:*:checkpoint", "COUNT", "1000"];
+            let answer = connection.ask(redis::cmd("SCAN").arg(&cursor).arg(&options)).await?;
+            let (next, keys): (String, Vec<String>) = redis::from_redis_value(answer)
+                .map_err(|_| DeliveryError::unavailable("the answer to SCAN is no list of keys".to_owned()))?;
+            for key in keys.iter().filter(|key| *key != own) {
+                documents.extend(text_of(
+                    &connection.ask(redis::cmd("HGET").arg(key).arg("document")).await?,
+                ));
+            }
+            if next == "0" {
+                return Ok(documents);
+            }
+            cursor = next;
+        }
     }
 
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
