@@ -30,6 +30,7 @@ use super::histogram::Histogram;
 use super::trace::dispatch::DispatchQueue;
 use super::trace::tracer::Tracer;
 use crate::model::status::log_reach::LogReach;
+pub use crate::model::status::overlap::LastRun;
 use crate::model::status::overlap::Overlap;
 use crate::model::status::rate::Rate;
 
@@ -102,8 +103,10 @@ pub(crate) struct StatusFields {
     retry: Option<RestartWait>,
     attempts: u32,
     overlap: Overlap,
-    /// The position after which the last run sent nothing; `None` if unknown, or once a session has begun.
-    drained_at: Option<String>,
+    /// How the last run or session ended.
+    last_run: LastRun,
+    /// Whether this session knows of an earlier one.
+    knows_last_run: bool,
     totals: Totals,
     published: Rate,
     /// Counts recent dead letters; `None` unless a readiness limit needs the count.
@@ -218,7 +221,8 @@ impl PipelineStatus {
                 retry: None,
                 attempts: 0,
                 overlap: Overlap::Open,
-                drained_at: None,
+                last_run: LastRun::Unknown,
+                knows_last_run: false,
                 totals: Totals::default(),
                 published: Rate::new(Instant::now()),
                 recent_dead_letters: None,
@@ -515,15 +519,20 @@ impl PipelineStatus {
     /// Notes that a session starts, from the checkpoint `from` if there is one.
     pub fn begins(&self, from: Option<&Position>) {
         self.log().begin(from);
-        let drained_at = self.inner().drained_at.take();
-        self.overlaps(Overlap::of_checkpoint(
-            from.filter(|from| Some(from.to_string()) != drained_at),
-        ));
+        let last_run = std::mem::replace(&mut self.inner().last_run, LastRun::Interrupted);
+        self.overlaps(Overlap::of_checkpoint(from, &last_run));
+        self.all()
+            .for_each(|status| status.inner().knows_last_run = last_run != LastRun::Unknown);
     }
 
-    /// Notes the text of the position after which the last run sent nothing.
-    pub fn drained_at(&self, position: Option<String>) {
-        self.inner().drained_at = position;
+    /// Notes how the run before this one ended.
+    pub fn follows(&self, last_run: LastRun) {
+        self.inner().last_run = last_run;
+    }
+
+    /// Whether this session knows of an earlier one, which explains why a target has seen some events.
+    pub fn knows_last_run(&self) -> bool {
+        self.inner().knows_last_run
     }
 
     fn overlaps(&self, overlap: Overlap) {

@@ -4,8 +4,10 @@
 use std::path::Path;
 
 use crate::config::{Pipeline, QueueTarget, SinkConfig};
-use crate::model::status::PipelineStatus;
+use crate::model::status::{LastRun, PipelineStatus};
 use crate::stores::marks::{NoteKind, StateNote};
+
+const RUNNING: &str = "not yet";
 
 pub(super) struct CleanStop(StateNote);
 
@@ -15,7 +17,12 @@ impl CleanStop {
         let mut targets = pipeline.sinks().filter_map(SinkConfig::queue_target);
         targets.find(|target| matches!(target, QueueTarget::Nats(_)))?;
         let note = StateNote::new(state_dir, &pipeline.name, NoteKind::Drained);
-        status.drained_at(note.take());
+        status.follows(match note.read() {
+            None => LastRun::Unknown,
+            Some(line) if line == RUNNING => LastRun::Interrupted,
+            Some(position) => LastRun::DrainedAt(position),
+        });
+        note.write(RUNNING);
         Some(Self(note))
     }
 

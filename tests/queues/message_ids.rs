@@ -198,6 +198,14 @@ fn an_id_that_is_used_again_after_a_clean_stop_or_an_accepted_gap_gets_the_warni
         write(&bed, "t_a", "1");
         relay.start_with(flags);
         relay.wait_log("dropped an event as a repeat at its first sending");
-        relay.sigkill();
+        relay.end_anyhow(flags.is_empty());
     }
+    relay.run_once();
+
+    // A new machine with only the checkpoint cannot know how the last run ended.
+    fs::remove_file(relay.checkpoint_file().with_extension("drained")).unwrap();
+    bed.app().run("TRUNCATE t_a");
+    write(&bed, "t_a", "1");
+    relay.run_once();
+    assert!(relay.wait_log("drops events whose ids it has seen").contains("WARN"));
 }

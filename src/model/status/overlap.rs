@@ -4,6 +4,15 @@ use jiff::Timestamp;
 
 use crate::model::position::Position;
 
+/// How the last run with this state folder ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LastRun {
+    Unknown,
+    Interrupted,
+    /// It sent nothing after the position with this text.
+    DrainedAt(String),
+}
+
 /// The events of this session that an earlier session may have sent after its last checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overlap {
@@ -18,11 +27,12 @@ pub(super) enum Overlap {
 }
 
 impl Overlap {
-    pub(super) fn of_checkpoint(checkpoint: Option<&Position>) -> Self {
-        match checkpoint {
-            None => Self::None,
-            Some(position) if position.backfill().is_some() => Self::Any,
-            Some(_) => Self::Open,
+    pub(super) fn of_checkpoint(checkpoint: Option<&Position>, last_run: &LastRun) -> Self {
+        match (checkpoint, last_run) {
+            (None, LastRun::Unknown) => Self::None,
+            (Some(position), LastRun::DrainedAt(end)) if position.to_string() == *end => Self::None,
+            (Some(position), _) if position.backfill().is_some() => Self::Any,
+            _ => Self::Open,
         }
     }
 

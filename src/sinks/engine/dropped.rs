@@ -24,8 +24,12 @@ impl DroppedRepeats {
         let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
         for record in job.records().filter(|record| !is_replay(record)) {
             if !status.is_first_delivery(record.timestamp_ms) {
-                if self.warnings.due("maybe sent", Instant::now()).is_some() {
-                    tracing::info!("the target drops events whose ids it has seen; an earlier run may have sent them");
+                if !status.knows_last_run() && self.warnings.due("maybe sent", Instant::now()).is_some() {
+                    tracing::warn!(
+                        "the target drops events whose ids it has seen. That is harmless if the last run was killed, \
+                         which this state folder does not show; otherwise different events have the same id: set a new \
+                         `id_prefix` of the sink, and send them again with `tailpost replay`"
+                    );
                 }
                 continue;
             }

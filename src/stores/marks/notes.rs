@@ -46,11 +46,6 @@ impl StateNote {
         Some(fs::read_to_string(&self.path).ok()?.trim().to_owned())
     }
 
-    /// Reads the note and removes it. `None` if it stays, because it would then be out of date at a later start.
-    pub(crate) fn take(&self) -> Option<String> {
-        self.read().filter(|_| fs::remove_file(&self.path).is_ok())
-    }
-
     pub(crate) fn write(&self, line: &str) {
         if self.read().as_deref() == Some(line) {
             return;
