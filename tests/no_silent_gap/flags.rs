@@ -61,8 +61,7 @@ fn a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart(db: Db) {
 fn a_start_by_hand_does_not_free_the_flag_that_was_left_in_a_unit() {
     let bed = Bed::new(Db::Postgres);
     let mut by_hand = bed.relay(ANY_OUTBOX);
-    let socket = by_hand.pipeline_file().with_file_name("systemd");
-    let mut unit = by_hand.twin().env("NOTIFY_SOCKET", socket.to_str().unwrap());
+    let mut unit = by_hand.twin().env("INVOCATION_ID", "set by systemd");
     run_once_with(&mut unit, "--accept-gap");
     drop_slot(&bed);
     by_hand.start();

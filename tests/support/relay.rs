@@ -188,6 +188,7 @@ impl Relay {
             .current_dir(self.folder.path())
             .env_remove("TAILPOST_LOG")
             .env_remove(FAILPOINT)
+            .env_remove("INVOCATION_ID")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())

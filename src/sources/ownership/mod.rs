@@ -8,6 +8,7 @@ mod error;
 mod first_start;
 mod flag;
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -241,7 +242,7 @@ impl Home {
 fn removal_note() -> NoteKind {
     let is_service = std::process::id() == 1
         || std::env::var_os("NOTIFY_SOCKET").is_some()
-        || std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string());
+        || std::env::var_os("INVOCATION_ID").is_some() && !std::io::stdin().is_terminal();
     match is_service {
         true => NoteKind::FlagsRemovedInService,
         false => NoteKind::FlagsRemoved,
