@@ -225,8 +225,8 @@ impl Admission {
         self.leaves_out().then(|| {
             format!(
                 "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
-                 them again, and send the skipped ones with `tailpost replay`. To give them up, start once with \
-                 --accept-gap, or {}",
+                 them again; `tailpost replay` can send the skipped events while a table or a kept log has them. To give \
+                 them up, start once with --accept-gap, or {}",
                 self.left_out, self.to_confirm
             )
         })
