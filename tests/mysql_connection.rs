@@ -1,12 +1,15 @@
 //! Connections to MySQL and MariaDB: each transport, ssl-mode and authentication method, and the errors for refused
 //! connections.
 
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+
 use crate::support::mysql::{Flavor, Script};
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, found, over_each};
 
 /// A server that offers every way to connect.
 struct Door {
@@ -319,3 +322,26 @@ fn each_version_of_tls_carries_a_log_that_is_large(db: Db) {
     }
 }
 over_each!(each_version_of_tls_carries_a_log_that_is_large: mariadb, mysql);
+
+#[test]
+fn a_log_in_that_was_too_slow_for_the_server_is_tried_again() {
+    let door = Door::open(Db::Mysql, "--connect-timeout=2");
+    for is_greeting_late in [true, false] {
+        // A network that passes on only the server's bytes.
+        let network = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = network.local_addr().unwrap();
+        let mut relay = door.relay(&format!("mysql://tailpost:tailpost-pw@{address}/"));
+        relay.start();
+        network.set_nonblocking(true).unwrap();
+        let (mut client, _) = found(DEADLINE, "a connection", || network.accept().ok());
+        let mut server = TcpStream::connect(("127.0.0.1", door.port)).unwrap();
+        if is_greeting_late {
+            let mut all = Vec::new();
+            server.read_to_end(&mut all).unwrap();
+            client.write_all(&all).unwrap();
+        } else {
+            io::copy(&mut server, &mut client).unwrap();
+        }
+        relay.wait_log("is started again");
+    }
+}

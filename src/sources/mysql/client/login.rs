@@ -113,6 +113,10 @@ impl MysqlClient {
         // The TLS request has only one byte for the collation id.
         SslRequest::new(capabilities, MAX_PACKET, CollationId::UTF8MB4_GENERAL_CI as u8).serialize(&mut request);
         self.send(&request).await?;
+        // A server that has waited longer than its `connect_timeout` sends an error packet in plain text, and closes.
+        if let [_, _, _, _, 0xFF, ..] = self.buffer[..] {
+            return Err(MysqlError::Closed);
+        }
         // Reject plaintext that follows the greeting. An attacker could have injected it, and it would be read as if it
         // came over TLS.
         if !self.buffer.is_empty() {
@@ -123,7 +127,12 @@ impl MysqlClient {
         };
         let name = ServerName::try_from(name.to_owned()).map_err(|error| failed(io::Error::other(error)))?;
         let shaking = TlsConnector::from(Arc::clone(tls)).connect(name, stream);
-        let transport = Transport::Tls(Box::new(shaking.await.map_err(failed)?));
+        let transport = match shaking.await {
+            Ok(stream) => Transport::Tls(Box::new(stream)),
+            // The same error packet has come a moment later.
+            Err(error) if is_plain_text(&error) => return Err(MysqlError::Closed),
+            Err(error) => return Err(failed(error)),
+        };
         Ok(Self { transport, ..self })
     }
 
@@ -289,6 +298,17 @@ fn has_absurd_nonce(greeting: &[u8]) -> bool {
     // capabilities, collation, status, capabilities.
     let version_end = memchr::memchr(0, greeting).unwrap_or(greeting.len());
     greeting.get(version_end + 1 + 20).is_some_and(|length| *length >= 0x80)
+}
+
+/// Whether a TLS handshake failed because the answer was no TLS record.
+fn is_plain_text(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    matches!(
+        cause,
+        Some(rustls::Error::InvalidMessage(
+            rustls::InvalidMessage::InvalidContentType
+        ))
+    )
 }
 
 #[cfg(test)]
