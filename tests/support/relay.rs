@@ -283,7 +283,8 @@ impl Relay {
 
     /// Like `wait_ready_or_halted`, but also ends with a log line that has this text, and returns it.
     pub fn wait_ready_or_halted_or(&mut self, text: &str) -> Option<String> {
-        found(DEADLINE, "/readyz 200, or a halt", || {
+        // A killed pipeline can leave a Kafka transaction open, and another one then waits a minute for its time-out.
+        found(3 * DEADLINE, "/readyz 200, or a halt", || {
             if !self.runs() {
                 return Some(Some(self.wait_halted(&[])));
             }

@@ -245,7 +245,8 @@ spec:
         for brokers in clusters {
             let mut reader = Kafka::new(brokers).committed_reader(&[self.bed.events()]);
             if *brokers == self.file.brokers {
-                eventually(DEADLINE, "the last event, or a halt", || {
+                // The open transaction of a killed pipeline hides later records until it times out.
+                eventually(3 * DEADLINE, "the last event, or a halt", || {
                     reader.all().iter().any(|record| record.value_text() == Some(&last)) || !self.relay.runs()
                 });
             }
