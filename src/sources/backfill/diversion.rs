@@ -113,6 +113,11 @@ impl DivertedStream {
         self.batches.recv().await
     }
 
+    /// Whether the source's connection has ended, and the pipeline's lock with it.
+    pub(super) fn has_ended(&self) -> bool {
+        self.batches.is_closed()
+    }
+
     /// Awaits `work`, and discards the stream's batches meanwhile. Returns `None` if the source's connection ends first,
     /// because the pipeline's lock is then lost.
     pub(super) async fn beside<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {

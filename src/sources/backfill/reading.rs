@@ -33,7 +33,9 @@ pub(super) async fn rows(
     if !matches!(plan.purpose, BackfillPurpose::DemandEmpty) {
         // The log's position is saved before anything else, as at every first start.
         let mut start = Some(empty_batch(position_of(position)));
-        if stream.beside(log.batches.hand_over(&mut start)).await.is_none() {
+        // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.
+        log.batches.hand_over_if(&mut start, || !stream.has_ended()).await;
+        if start.is_some() {
             return Ok(false);
         }
     }
