@@ -15,6 +15,7 @@ pub mod group;
 pub mod gtid;
 pub mod hex;
 pub mod histogram;
+pub mod moment;
 pub mod notices;
 pub mod outgoing;
 pub mod position;

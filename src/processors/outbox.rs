@@ -18,7 +18,6 @@ mod id_scope;
 mod idempotency;
 mod layout;
 mod missing_key;
-mod moment;
 mod own_retry;
 mod payload;
 mod shared_ids;
@@ -165,7 +164,7 @@ fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Na
             .columns
             .timestamp
             .as_ref()
-            .map(|column| (names.field(&column.name), column.unit)),
+            .map(|column| (names.field(&column.name), config.time_form())),
         partition: config.columns.partition.as_ref().map(|name| names.field(name)),
         headers: config.columns.headers.as_ref().map(|name| names.field(name)),
         trace: config

@@ -34,6 +34,7 @@ pub(super) fn outbox() -> pipeline::Outbox {
         id: "outbox".to_owned(),
         tables: Vec::new(),
         layout: None,
+        time_zone: None,
         topic: None,
         columns: Columns::default(),
         default_topic: Some("events.default".to_owned()),

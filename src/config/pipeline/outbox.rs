@@ -1,11 +1,13 @@
 //! The settings of an `outbox` processor.
 
-use std::ops::Range;
+use jiff::tz::TimeZone;
 
 use super::TableLayout;
 use crate::config::pattern::OutboxPattern;
 use crate::config::route::Route;
 use crate::config::template::Template;
+use crate::model::moment::TimeForm;
+pub use crate::model::moment::TimeUnit;
 use crate::model::row::Table;
 
 /// A processor that turns outbox events into records. By default it handles every outbox.
@@ -18,6 +20,8 @@ pub struct Outbox {
     pub tables: Vec<OutboxPattern>,
     /// The library whose table this is. The source unpacks its rows into events with the default fields.
     pub layout: Option<TableLayout>,
+    /// The zone of times without an offset; `None` for UTC.
+    pub time_zone: Option<TimeZone>,
     /// The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
     /// `default_topic`.
     pub topic: Option<TopicRule>,
@@ -58,6 +62,13 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    pub fn time_form(&self) -> TimeForm {
+        TimeForm {
+            unit: self.columns.timestamp.as_ref().and_then(|column| column.unit),
+            zone: self.time_zone.clone(),
+        }
+    }
+
     /// Returns the event field that holds the topic, which is the second choice after `topic`. With a route, the field
     /// is used only if the pipeline file names it, so that a value the route rejects does not become a topic.
     pub fn topic_column(&self) -> Option<&str> {
@@ -159,34 +170,6 @@ pub struct TimestampColumn {
     pub name: String,
     /// The unit of a numeric timestamp. If `None`, the unit is guessed from the size of the number.
     pub unit: Option<TimeUnit>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TimeUnit {
-    Seconds,
-    Millis,
-    Micros,
-    Nanos,
-}
-
-impl TimeUnit {
-    /// Each unit with the counts since 1970 that are assumed to have it, if the pipeline file names no unit.
-    pub const GUESSED: [(Self, Range<i64>); 4] = [
-        (Self::Seconds, 100_000_000..100_000_000_000),
-        (Self::Millis, 100_000_000_000..100_000_000_000_000),
-        (Self::Micros, 100_000_000_000_000..100_000_000_000_000_000),
-        (Self::Nanos, 100_000_000_000_000_000..i64::MAX),
-    ];
-
-    /// The length of this unit in nanoseconds.
-    pub fn nanos(self) -> i128 {
-        match self {
-            Self::Seconds => 1_000_000_000,
-            Self::Millis => 1_000_000,
-            Self::Micros => 1_000,
-            Self::Nanos => 1,
-        }
-    }
 }
 
 impl Columns {

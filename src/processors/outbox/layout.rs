@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::OutboxChange;
 use super::carried::{self, TraceColumn};
 use super::connect::{self, SchemaEnvelope};
 use super::idempotency::IdempotencyHeader;
 use super::own_retry::RetrySlots;
-use super::{OutboxChange, moment};
-use crate::config::pipeline::{self, HeadersAs, JsonAs, KeyAs, OnNull, TimeUnit};
+use crate::config::pipeline::{self, HeadersAs, JsonAs, KeyAs, OnNull};
 use crate::model::event::ChangeEvent;
+use crate::model::moment::TimeForm;
 use crate::model::record::{About, Header, OrderingKey, OwnRetry};
 use crate::processors::envelope::OutboxEvent;
 use crate::processors::error::Problem;
@@ -48,7 +49,7 @@ pub(super) struct ColumnSlots {
     pub(super) event_id: Option<Slot>,
     /// Whether the pipeline file leaves the field with the id to the default.
     pub(super) is_default_id: bool,
-    pub(super) timestamp: Option<(Slot, Option<TimeUnit>)>,
+    pub(super) timestamp: Option<(Slot, TimeForm)>,
     pub(super) partition: Option<Slot>,
     pub(super) headers: Option<Slot>,
     pub(super) trace: Option<TraceColumn>,
@@ -326,12 +327,12 @@ impl Layout {
 
     /// The event's own timestamp in milliseconds since 1970; `None` if the event has none.
     pub(super) fn timestamp_ms(&self, fields: &Fields<'_>) -> Result<Option<i64>, Problem> {
-        let Some((slot, unit)) = self.columns.timestamp else {
+        let Some((slot, form)) = &self.columns.timestamp else {
             return Ok(None);
         };
         // Kafka has no timestamps before 1970, and librdkafka treats 0 as the current time.
-        let millis = |text: &str| moment::millis(text, unit).filter(|millis| *millis > 0);
-        self.read(fields, slot, millis, |field| Problem::NoTimestamp { field })
+        let millis = |text: &str| form.millis(text).filter(|millis| *millis > 0);
+        self.read(fields, *slot, millis, |field| Problem::NoTimestamp { field })
     }
 
     pub(super) fn partition(&self, fields: &Fields<'_>) -> Result<Option<i32>, Problem> {

@@ -4,6 +4,7 @@ mod columns;
 mod headers;
 mod topic;
 
+use jiff::tz::TimeZone;
 use serde::Deserialize;
 
 use super::processors::{check_id, id};
@@ -25,6 +26,10 @@ keys! {
         /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
         /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
         layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
+        /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
+        /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
+        /// type `TIMESTAMP`, which tailpost always reads in UTC.
+        time_zone: Option<TimeZone> = time_zone().optional().default_text("UTC"),
         topic: Option<TopicRule> = topic::section(),
         /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
         /// field, without a warning.
@@ -111,6 +116,13 @@ pub(super) fn section() -> Section<Outbox> {
         .check(check_combinations)
         .check(record_facts)
         .build()
+}
+
+fn time_zone() -> ValueType<TimeZone> {
+    filled().then(|reader, field, name| {
+        TimeZone::get(&name)
+            .map_err(|_| reader.refuse(field, "expected the name of a time zone, such as `Europe/Berlin`"))
+    })
 }
 
 fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {

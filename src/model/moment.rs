@@ -1,19 +1,73 @@
-//! Parses the timestamp that an application gives an event, as milliseconds since 1970.
+//! Parses the time that an application gives an event.
+
+use std::ops::Range;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use crate::config::pipeline::TimeUnit;
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeUnit {
+    Seconds,
+    Millis,
+    Micros,
+    Nanos,
+}
 
-/// Parses a date and time, or a count of time units since 1970, as milliseconds. Finer precision is cut off.
-///
-/// A time without an offset is taken as UTC. Without a `unit`, the unit is chosen so that the time falls between 1973
-/// and 5138. A count that is too small for this range is refused, because it could be a year.
-pub(super) fn millis(text: &str, unit: Option<TimeUnit>) -> Option<i64> {
-    match count(text) {
-        Some((whole, billionths)) => of_count(whole, billionths, unit.or_else(|| unit_of(whole))?),
-        None => of_date(text),
+impl TimeUnit {
+    /// Each unit with the counts since 1970 that are assumed to have it, if the pipeline file names no unit.
+    pub const GUESSED: [(Self, Range<i64>); 4] = [
+        (Self::Seconds, 100_000_000..100_000_000_000),
+        (Self::Millis, 100_000_000_000..100_000_000_000_000),
+        (Self::Micros, 100_000_000_000_000..100_000_000_000_000_000),
+        (Self::Nanos, 100_000_000_000_000_000..i64::MAX),
+    ];
+
+    /// The length of this unit in nanoseconds.
+    pub fn nanos(self) -> i128 {
+        match self {
+            Self::Seconds => 1_000_000_000,
+            Self::Millis => 1_000_000,
+            Self::Micros => 1_000,
+            Self::Nanos => 1,
+        }
+    }
+}
+
+/// How the application writes its times.
+#[derive(Debug, Clone, Default)]
+pub struct TimeForm {
+    /// The unit of a count since 1970; `None` if the count's size must tell it.
+    pub unit: Option<TimeUnit>,
+    /// The zone of a time without an offset; `None` for UTC.
+    pub zone: Option<TimeZone>,
+}
+
+impl TimeForm {
+    /// Parses a date and time, or a count of time units since 1970, as milliseconds. Finer precision is cut off.
+    ///
+    /// Without a unit, the unit is chosen so that the time falls between 1973 and 5138. A count that is too small for this
+    /// range is refused, because it could be a year.
+    pub(crate) fn millis(&self, text: &str) -> Option<i64> {
+        i64::try_from(self.nanos(text)?.div_euclid(1_000_000)).ok()
+    }
+
+    /// Like [`Self::millis`], in microseconds.
+    pub(crate) fn micros(&self, text: &[u8]) -> Option<i64> {
+        i64::try_from(self.nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
+    }
+
+    fn nanos(&self, text: &str) -> Option<i128> {
+        if let Some((whole, billionths)) = count(text) {
+            let nanos = self.unit.or_else(|| unit_of(whole))?.nanos();
+            return Some(i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000);
+        }
+        let without_offset = |_| self.zone_or_utc().to_timestamp(text.parse::<DateTime>()?);
+        Some(text.parse::<Timestamp>().or_else(without_offset).ok()?.as_nanosecond())
+    }
+
+    pub(crate) fn zone_or_utc(&self) -> TimeZone {
+        self.zone.clone().unwrap_or(TimeZone::UTC)
     }
 }
 
@@ -65,27 +119,23 @@ fn unit_of(count: i64) -> Option<TimeUnit> {
     found.map(|(unit, _)| unit)
 }
 
-fn of_count(whole: i64, billionths: i64, unit: TimeUnit) -> Option<i64> {
-    let nanos = unit.nanos();
-    let total = i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000;
-    i64::try_from(total.div_euclid(1_000_000)).ok()
-}
-
-fn of_date(text: &str) -> Option<i64> {
-    let with_offset = text.parse::<Timestamp>();
-    let moment = with_offset.or_else(|_| {
-        text.parse::<DateTime>()?
-            .to_zoned(TimeZone::UTC)
-            .map(|zoned| zoned.timestamp())
-    });
-    Some(moment.ok()?.as_microsecond().div_euclid(1_000))
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn millis(text: &str, unit: Option<TimeUnit>) -> Option<i64> {
+        TimeForm { unit, zone: None }.millis(text)
+    }
+
+    #[test]
+    fn the_zone_applies_only_to_a_time_without_an_offset() {
+        let zone = TimeZone::get("Asia/Shanghai").ok();
+        let form = TimeForm { unit: None, zone };
+        assert_eq!(form.millis("1970-01-01 08:00:01"), Some(1_000));
+        assert_eq!(form.millis("1970-01-01 00:00:01+00"), Some(1_000));
+    }
 
     #[test]
     fn dates_and_times_as_servers_print_them() {
