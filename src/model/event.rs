@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::model::position::{EventPosition, Lsn};
-use crate::model::row::{Row, Table};
+use crate::model::row::{Row, Table, Value};
 
 /// One change from a committed transaction, or one non-transactional message.
 #[derive(Debug, Clone)]
@@ -94,6 +94,20 @@ impl Change {
         }
     }
 
+    /// The row that this change inserts, with the cells that are known. `None` for any other change.
+    pub(crate) fn inserted(&self) -> Option<(&Arc<Table>, &Row)> {
+        let change = match self.salvaged() {
+            Self::Row(change) => change,
+            Self::Oversized(oversized) => oversized.outline.as_deref()?,
+            Self::Message(_) | Self::Unreadable(_) => return None,
+        };
+        let row = change
+            .after
+            .as_ref()
+            .filter(|_| change.operation == Operation::Insert)?;
+        Some((&change.table, row))
+    }
+
     /// The underlying message or row, even if it was only partly readable.
     pub(crate) fn salvaged(&self) -> &Self {
         match self {
@@ -176,6 +190,31 @@ pub struct Oversized {
     pub bytes: u64,
     /// The size limit that the change exceeded, in bytes.
     pub limit: u64,
+    /// The small cells of an inserted row, as far as they were read. The clean-up finds the row by them.
+    pub outline: Option<Box<RowChange>>,
+}
+
+impl Oversized {
+    /// The largest cell that an outline keeps. No database allows a longer key.
+    const CELL_BYTES: usize = 4096;
+
+    /// Makes the outline of an inserted row from its first cells.
+    pub(crate) fn outline(table: &Arc<Table>, mut values: Vec<Value>) -> Box<RowChange> {
+        values.resize(table.columns.len(), Value::Absent);
+        for value in &mut values {
+            if value.bytes().is_some_and(|bytes| bytes.len() > Self::CELL_BYTES) {
+                *value = Value::Absent;
+            }
+        }
+        let mut row = Row { values };
+        row.detach();
+        Box::new(RowChange {
+            operation: Operation::Insert,
+            table: Arc::clone(table),
+            before: None,
+            after: Some(row),
+        })
+    }
 }
 
 /// The message prefix or the table that a change belongs to.

@@ -100,3 +100,13 @@ pub enum Value {
     /// A cell that the log does not contain, such as an old row's column outside the replica identity.
     Absent,
 }
+
+impl Value {
+    /// `None` if the cell is NULL or not known.
+    pub fn bytes(&self) -> Option<&Bytes> {
+        match self {
+            Self::Text(bytes) | Self::Bytes(bytes) => Some(bytes),
+            Self::Null | Self::Unchanged | Self::Absent => None,
+        }
+    }
+}

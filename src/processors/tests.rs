@@ -112,6 +112,7 @@ fn the_processor_whose_outbox_was_updated_has_the_say() {
 #[test]
 fn what_was_too_large_to_keep_is_rejected() {
     let oversized = || Oversized {
+        outline: None,
         origin: Origin::Table("public.orders".to_owned()),
         bytes: 70_000_000,
         limit: 67_108_864,

@@ -314,6 +314,7 @@ fn an_error_quotes_nothing_of_the_event_and_is_bounded() {
 
 fn oversized(origin: Origin) -> ProcessError {
     let oversized = Oversized {
+        outline: None,
         origin,
         bytes: 70_000_000,
         limit: 67_108_864,

@@ -417,6 +417,7 @@ fn outbox_events_pass_unless_they_are_asked_for() {
 #[test]
 fn what_was_too_large_to_keep_is_not_the_filter_s() {
     let oversized = Oversized {
+        outline: None,
         origin: Origin::Table("public.orders".to_owned()),
         bytes: 2,
         limit: 1,

@@ -309,6 +309,7 @@ fn what_is_no_event_passes() {
     }
     masked(&config, row(Selection::Table, Operation::Truncate, &table, None, None));
     let oversized = Oversized {
+        outline: None,
         origin: Origin::Prefix("outbox".to_owned()),
         bytes: 2,
         limit: 1,

@@ -386,6 +386,7 @@ fn tables_say_whose_events_are_looked_at() {
         assert_eq!(refusal(&config, event).is_some(), is_refused, "{name}");
     }
     let oversized = Oversized {
+        outline: None,
         origin: Origin::Prefix("outbox".to_owned()),
         bytes: 2,
         limit: 1,

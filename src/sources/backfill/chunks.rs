@@ -109,6 +109,7 @@ impl<'a> Chunks<'a> {
                 origin: Origin::Table(table.name.to_string()),
                 bytes,
                 limit: self.max_row_bytes,
+                outline: Some(Oversized::outline(&table.table, row.values)),
             });
         }
         let mut flaws = Vec::new();

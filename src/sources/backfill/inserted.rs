@@ -5,7 +5,7 @@ use rusqlite::Connection;
 use sha2::{Digest, Sha256};
 
 use crate::model::batch::LogBatch;
-use crate::model::event::{Change, Operation, RowChange};
+use crate::model::event::Change;
 use crate::model::position::RowIdentity;
 use crate::model::row::{NameCase, Value};
 use crate::sources::stored::{StoredTable, TableError};
@@ -36,9 +36,7 @@ impl InsertedRows {
             .database
             .prepare_cached("INSERT OR IGNORE INTO inserted VALUES (?1)")?;
         for event in &batch.events {
-            if let Change::Row(change) = event.change.salvaged()
-                && let Some(identity) = inserted_identity(change, tables)
-            {
+            if let Some(identity) = inserted_identity(&event.change, tables) {
                 insert.execute([identity.0.to_be_bytes()])?;
                 self.is_empty = false;
             }
@@ -58,20 +56,17 @@ impl InsertedRows {
 }
 
 /// `None` unless the change inserts a row into one of the tables, and the log has the row's key.
-fn inserted_identity(change: &RowChange, tables: &[&StoredTable]) -> Option<RowIdentity> {
-    let row = change
-        .after
-        .as_ref()
-        .filter(|_| change.operation == Operation::Insert)?;
-    let logged = format!("{}.{}", change.table.schema, change.table.name);
-    let is_logged = |name: &str| match change.table.name_case {
+fn inserted_identity(change: &Change, tables: &[&StoredTable]) -> Option<RowIdentity> {
+    let (in_log, row) = change.inserted()?;
+    let logged = format!("{}.{}", in_log.schema, in_log.name);
+    let is_logged = |name: &str| match in_log.name_case {
         NameCase::Sensitive => name == logged,
         NameCase::Insensitive => name.to_lowercase() == logged.to_lowercase(),
     };
     let mut tables = tables.iter();
     let table = tables.find(|table| is_logged(&table.name) || table.partitions.iter().any(|name| is_logged(name)))?;
     let key = table.key.iter().map(|at| {
-        let logged_at = change.table.column_index(&table.table.columns[*at].name)?;
+        let logged_at = in_log.column_index(&table.table.columns[*at].name)?;
         row.values.get(logged_at)
     });
     Some(identity(table, key.collect::<Option<Vec<_>>>()?))

@@ -425,7 +425,14 @@ impl PgoutputAssembler {
         bytes: u64,
         limit: u64,
     ) -> Result<(), PostgresError> {
-        let oversized = |origin| Change::Oversized(Oversized { origin, bytes, limit });
+        let oversized = |origin| {
+            Change::Oversized(Oversized {
+                origin,
+                bytes,
+                limit,
+                outline: None,
+            })
+        };
         match head {
             OversizedHead::Message { transactional, prefix } => {
                 let prefix = &match self.transcoder.as_mut().map(|transcoder| transcoder.prefix(prefix)) {
@@ -461,9 +468,20 @@ impl PgoutputAssembler {
                     self.pass(start, index);
                 }
             }
-            OversizedHead::Row { relation, operation } => {
+            OversizedHead::Row {
+                relation,
+                operation,
+                inserted,
+            } => {
                 self.take_row(start, *relation, *operation, |table| {
-                    Ok(oversized(Origin::Table(format!("{}.{}", table.schema, table.name))))
+                    Ok(Change::Oversized(Oversized {
+                        origin: Origin::Table(format!("{}.{}", table.schema, table.name)),
+                        bytes,
+                        limit,
+                        outline: inserted
+                            .as_ref()
+                            .map(|tuple| Oversized::outline(table, tuple.first_values(table))),
+                    }))
                 })?;
             }
         }

@@ -1,10 +1,11 @@
 //! Parses only the first bytes of a message that is too large to keep.
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 
 use crate::model::event::Operation;
 use crate::model::position::Lsn;
 
+use super::tuple::Tuple;
 use super::wire::unix_us;
 
 /// How many bytes of an oversized frame are parsed. They hold the headers and the message's prefix or the row's table
@@ -22,6 +23,8 @@ pub(super) enum OversizedHead {
     Row {
         relation: u32,
         operation: Operation,
+        /// `None` unless the row was inserted. The tuple ends in the middle of a cell.
+        inserted: Option<Tuple>,
     },
 }
 
@@ -52,9 +55,18 @@ pub(super) fn parse(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHead)> {
                 b'U' => Operation::Update,
                 _ => Operation::Delete,
             };
+            let relation = body.try_get_u32().ok()?;
+            let inserted = match (operation, body) {
+                (Operation::Insert, [b'N', high, low, cells @ ..]) => Some(Tuple::new(
+                    u16::from_be_bytes([*high, *low]),
+                    Bytes::copy_from_slice(cells),
+                )),
+                _ => None,
+            };
             OversizedHead::Row {
-                relation: body.try_get_u32().ok()?,
+                relation,
                 operation,
+                inserted,
             }
         }
         _ => return None,

@@ -60,7 +60,7 @@ pub enum TupleError {
 }
 
 impl Tuple {
-    /// `cells` must hold exactly `count` complete cells.
+    /// `cells` must hold exactly `count` complete cells, except for [`Self::first_values`].
     pub(super) fn new(count: u16, cells: Bytes) -> Self {
         Self { count, cells }
     }
@@ -85,6 +85,14 @@ impl Tuple {
     /// Like [`Self::row`], but a cell that is no UTF-8 text keeps its bytes, and its column is added to `bad_columns`.
     pub(super) fn salvage(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
         self.row_of(table, |_| true, Some(bad_columns))
+    }
+
+    /// The values up to the first cell that is cut off or cannot be read.
+    pub(super) fn first_values(&self, table: &Table) -> Vec<Value> {
+        let cells = table.columns.iter().zip(self.cells());
+        cells
+            .map_while(|(column, cell)| self.value(cell, column, table).ok())
+            .collect()
     }
 
     /// Builds a row in which the columns that `holds` rejects are absent.

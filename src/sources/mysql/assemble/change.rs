@@ -134,7 +134,7 @@ impl BinlogAssembler {
             }
             let bytes = row.before.iter().chain(&row.after).map(Row::byte_len).sum::<usize>() as u64;
             let mut change = if bytes > self.options.max_message_bytes {
-                self.oversized_change(name, bytes)
+                self.oversized_change(table, bytes, row.after.filter(|_| operation == Operation::Insert))
             } else {
                 Change::Row(RowChange {
                     operation,
@@ -303,13 +303,14 @@ impl BinlogAssembler {
         Ok(())
     }
 
-    /// Handles a row that exceeds the size limit. Only its table, operation and size are known.
+    /// Handles a row that exceeds the size limit. `first_cells` is `None` unless the row was inserted.
     pub(super) fn oversized(
         &mut self,
         group: &mut Group,
         table: &PlannedTable,
         head: &RowsHead,
         bytes: u64,
+        first_cells: Option<Row>,
     ) -> Result<(), MysqlError> {
         let PlannedTable { name, plan, selection } = table;
         let operation = operation(head.kind);
@@ -318,7 +319,7 @@ impl BinlogAssembler {
         }
         let change = match (selection, operation) {
             (Selection::Outbox, Operation::Update) => bare(operation, Arc::clone(plan.table())),
-            _ => self.oversized_change(name, bytes),
+            _ => self.oversized_change(table, bytes, first_cells),
         };
         self.push(group, name, *selection, 0, change)
     }
@@ -338,9 +339,10 @@ impl BinlogAssembler {
         false
     }
 
-    fn oversized_change(&self, table: &str, bytes: u64) -> Change {
+    fn oversized_change(&self, table: &PlannedTable, bytes: u64, inserted: Option<Row>) -> Change {
         Change::Oversized(Oversized {
-            origin: Origin::Table(table.to_owned()),
+            origin: Origin::Table(table.name.to_string()),
+            outline: inserted.map(|row| Oversized::outline(table.plan.table(), row.values)),
             bytes,
             limit: self.options.max_message_bytes,
         })

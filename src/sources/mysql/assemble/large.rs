@@ -105,7 +105,7 @@ impl BinlogAssembler {
             .map_err(|source| self.unreadable(group, &table.name, source))?
         {
             Some(CutRow::Whole(body)) => self.rows_of(group, table, RowsEvent { head, body }, large.next_index)?,
-            Some(CutRow::Oversized(bytes)) => self.oversized(group, table, &head, bytes)?,
+            Some(CutRow::Oversized(bytes, first_cells)) => self.oversized(group, table, &head, bytes, first_cells)?,
             None => {
                 let Some(piece) = large.body.piece().map_err(|source| self.undecodable(source))? else {
                     return Ok(LargeStep::NeedsBytes);

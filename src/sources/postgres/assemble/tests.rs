@@ -481,6 +481,7 @@ fn a_change_that_cannot_be_read_is_not_passed_by() {
     let apply = |assembler: &mut PgoutputAssembler, payload: &Bytes| assembler.apply(Lsn(10), SENT_US, payload);
     let too_large = |assembler: &mut PgoutputAssembler| {
         let head = OversizedHead::Row {
+            inserted: None,
             relation: 99,
             operation: Operation::Insert,
         };

@@ -7,18 +7,23 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::super::cell::Width;
+use super::super::cell::{Printer, Width};
 use super::super::plan::TablePlan;
 use super::super::reader::{RowReader, bit, uint_le};
 use super::{RowError, Walk};
+use crate::model::row::{Row, Value};
 use crate::sources::mysql::RowsKind;
+
+/// How many bytes of an oversized row are decoded.
+const HEAD_BYTES: usize = 64 << 10;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CutRow {
     /// A complete row, packaged as the body of a rows event with only this row.
     Whole(Bytes),
-    /// A row that exceeded the size limit and was discarded. Holds its size in bytes.
-    Oversized(u64),
+    /// A row that exceeded the size limit and was discarded. Holds its size in bytes, and the first cells of an
+    /// inserted row.
+    Oversized(u64, Option<Row>),
 }
 
 #[derive(Debug)]
@@ -33,6 +38,7 @@ pub(crate) struct RowCutter {
     /// The offset in `buffer` up to which the current row is parsed. It can lie beyond the bytes received so far.
     at: usize,
     discarded: usize,
+    first_cells: Option<Row>,
     /// The number of images of the current row whose parsing has begun. An UPDATE has two images: the old and the new
     /// values.
     images: usize,
@@ -50,6 +56,7 @@ impl RowCutter {
             buffer: BytesMut::new(),
             at: 0,
             discarded: 0,
+            first_cells: None,
             images: 0,
             cells: VecDeque::new(),
         }
@@ -77,6 +84,10 @@ impl RowCutter {
         let is_whole = self.walk_to_row_end(&walk).is_some();
         if self.discarded + self.at > self.limit {
             let known = self.at.min(self.buffer.len());
+            if self.discarded == 0 && self.kind == RowsKind::Write {
+                let head = self.buffer.get(..known.min(HEAD_BYTES)).unwrap_or_default();
+                self.first_cells = first_cells(&walk, &Bytes::copy_from_slice(head));
+            }
             self.buffer.advance(known);
             self.at -= known;
             self.discarded += known;
@@ -88,7 +99,7 @@ impl RowCutter {
         let row = self.buffer.split_to(mem::take(&mut self.at));
         Ok(Some(match mem::take(&mut self.discarded) {
             0 => CutRow::Whole([&self.preamble[..], &row].concat().into()),
-            bytes => CutRow::Oversized(bytes as u64),
+            bytes => CutRow::Oversized(bytes as u64, self.first_cells.take()),
         }))
     }
 
@@ -129,6 +140,22 @@ impl RowCutter {
     }
 }
 
+/// Decodes the cells of an inserted row up to the first one that `head` does not have whole.
+fn first_cells(walk: &Walk<'_>, head: &Bytes) -> Option<Row> {
+    let (image, mut reader) = (walk.after.as_ref()?, RowReader::new(head));
+    let mut printer = Printer::new(walk.plan, head.clone());
+    let nulls = reader.take("bitmap of NULLs", image.null_bytes).ok()?;
+    let cells = walk.plan.cells().iter().enumerate();
+    let values = cells.map_while(|(index, cell)| match (bit(&image.present, index), bit(nulls, index)) {
+        (false, _) => None,
+        (true, true) => Some(Value::Null),
+        (true, false) => printer.value(*cell, cell.take(&mut reader).ok()?).ok(),
+    });
+    Some(Row {
+        values: values.collect(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -158,7 +185,7 @@ mod tests {
             }
             let expected = rows.into_iter().map(|row| match row.len() {
                 ..=LIMIT => CutRow::Whole([vec![1, 1, 1], row].concat().into()),
-                bytes => CutRow::Oversized(bytes as u64),
+                bytes => CutRow::Oversized(bytes as u64, None),
             });
             prop_assert_eq!(found, expected.collect::<Vec<_>>());
             prop_assert!(cutter.is_between_rows());
