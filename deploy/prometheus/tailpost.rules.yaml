@@ -35,6 +35,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} skips events that its pipeline file no longer selects"
           description: "Put the prefix or table back into the pipeline file, or confirm the change by starting once with --accept-gap."
+      - alert: TailpostKeptRows
+        expr: tailpost_cleanup_kept_rows > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The clean-up of pipeline {{ $labels.pipeline }} keeps rows that may not have been delivered"
+          description: "tailpost status names the tables. tailpost replay --from rows sends the rows, and tailpost cleanup deletes them after a dry run."
       - alert: TailpostGroup
         expr: tailpost_group_ready == 0
         for: 5m

@@ -24,7 +24,7 @@ use crate::sources;
 use crate::sources::mysql::FirstStart;
 use crate::sources::{Beginning, PipelineIdentity};
 use crate::stores::marks::MarkSearch;
-use crate::stores::{audit, checkpoints, dead_letters, sequences, shared};
+use crate::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 
 /// How long `check` waits for a checkpoint on a server.
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
@@ -136,7 +136,8 @@ async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, stat
     if is_first_start != Some(false) || saved.is_some_and(|saved| saved.backfill().is_some()) {
         findings.extend(sources::backfill::findings(pipeline).await);
     }
-    findings.extend(sources::cleanup::findings(pipeline, is_first_start == Some(true)).await);
+    findings.extend(sources::cleanup::findings(pipeline).await);
+    findings.extend(delivered::preflight(pipeline).await);
     findings.extend(sinks::preflight(pipeline).await);
     findings.extend(schema_registry::preflight(pipeline).await);
     findings.extend(checkpoints::preflight(pipeline, state_dir));

@@ -13,6 +13,7 @@ macro_rules! complain {
 mod alert;
 mod audit;
 mod check;
+mod cleanup;
 mod client;
 mod convert;
 mod demo;
@@ -112,6 +113,12 @@ enum Command {
              codes: 0 all events were sent; 1 the replay failed or was stopped; 2 the options or the file are invalid."
     )]
     Replay(replay::ReplayArguments),
+    /// Count or delete the old outbox rows that the clean-up keeps, because nothing shows their delivery.
+    #[command(
+        after_help = "Example:\n  tailpost cleanup orders.yaml\n  tailpost cleanup orders.yaml --yes\n\nExit codes: 0 \
+             done; 1 the command failed, or some rows were not deleted; 2 the options or the file are invalid."
+    )]
+    Cleanup(cleanup::CleanupArguments),
     /// Check a running process for alerts, for example from cron or CI.
     Alert(alert::AlertArguments),
     /// Print the JSON Schema of pipeline files, for completion and validation in editors.
@@ -170,6 +177,7 @@ pub fn main() -> ExitCode {
         Command::Resume(arguments) => pause::run(&arguments, PauseAction::Resume),
         Command::GiveUp(arguments) => give_up::run(arguments),
         Command::Tail(arguments) => tail::run(&arguments),
+        Command::Cleanup(arguments) => cleanup::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Alert(arguments) => alert::run(arguments),
         Command::Schema => schema::run(),

@@ -2,10 +2,11 @@
 
 use super::pattern::OutboxPattern;
 use super::pipeline::{
-    Columns, EventIdField, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout,
+    Cleanup, Columns, EventIdField, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout,
     is_same_column,
 };
 use super::suggest::nearest;
+use crate::model::moment::TimeForm;
 use crate::model::row::{NameCase, Table};
 
 /// The time column of an outbox whose processor names none.
@@ -13,7 +14,10 @@ const TIME_COLUMN: &str = "created_at";
 
 /// The fields that each outbox processor reads, in the order of the pipeline file.
 #[derive(Debug, Clone, Default)]
-pub struct OutboxFields(Vec<ProcessorFields>);
+pub struct OutboxFields {
+    processors: Vec<ProcessorFields>,
+    cleanup: Option<Cleanup>,
+}
 
 #[derive(Debug, Clone)]
 struct ProcessorFields {
@@ -22,16 +26,18 @@ struct ProcessorFields {
     layout: Option<TableLayout>,
     id: EventIdField,
     time_column: Option<String>,
+    time_form: TimeForm,
 }
 
 /// The layout, the id column and the time column of one outbox table. They come from the table's outbox processor.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct TableFields<'a> {
     pub layout: Option<TableLayout>,
     /// `None` if no processor takes the table, or if its layout gives the ids.
     pub id: Option<&'a EventIdField>,
     /// The column that tells a row's age. The table may not have it.
     pub time_column: &'a str,
+    pub time_form: TimeForm,
 }
 
 #[derive(Debug, Clone)]
@@ -64,7 +70,11 @@ pub struct MissingColumn {
 }
 
 impl OutboxFields {
-    pub(super) fn new<'s>(processors: &[Processor], sinks: impl Iterator<Item = &'s SinkConfig>) -> Self {
+    pub(super) fn new<'s>(
+        processors: &[Processor],
+        sinks: impl Iterator<Item = &'s SinkConfig>,
+        cleanup: Option<&Cleanup>,
+    ) -> Self {
         let sinks: Vec<&SinkConfig> = sinks.collect();
         let is_ordered_by_key = |sink: &SinkConfig| sink.ordering().is_none_or(|ordering| *ordering == Ordering::Key);
         let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
@@ -74,24 +84,28 @@ impl OutboxFields {
             tables: outbox.tables.clone(),
             fields: wanted_by(outbox, needs_key, needs_payload),
             layout: outbox.layout,
+            time_form: outbox.time_form(),
             id: outbox.columns.event_id.clone(),
             time_column: match outbox.layout {
                 Some(layout) => layout.time_column().map(str::to_owned),
                 None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),
             },
         });
-        Self(fields.collect())
+        Self {
+            processors: fields.collect(),
+            cleanup: cleanup.cloned(),
+        }
     }
 
     /// The first outbox processor that handles the table.
     fn processor_of(&self, case: NameCase, schema: &str, name: &str) -> Option<&ProcessorFields> {
         let matches = |pattern: &OutboxPattern| pattern.matches_table_in(case, schema, name);
-        let mut processors = self.0.iter();
+        let mut processors = self.processors.iter();
         processors.find(|processor| processor.tables.is_empty() || processor.tables.iter().any(matches))
     }
 
     pub fn has_layouts(&self) -> bool {
-        self.0.iter().any(|processor| processor.layout.is_some())
+        self.processors.iter().any(|processor| processor.layout.is_some())
     }
 
     /// The field with the id of the table's events; `None` if no processor takes the table, or if its layout gives the
@@ -103,10 +117,56 @@ impl OutboxFields {
 
     pub fn of_table(&self, table: &Table) -> TableFields<'_> {
         let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+        let own_time = processor
+            .and_then(|processor| processor.time_column.as_deref())
+            .unwrap_or(TIME_COLUMN);
+        let mut time_form = processor
+            .map(|processor| processor.time_form.clone())
+            .unwrap_or_default();
+        let cleanup = self.cleanup.as_ref();
+        let time_column = cleanup
+            .and_then(|cleanup| cleanup.column.as_deref())
+            .unwrap_or(own_time);
+        time_form.unit = cleanup
+            .and_then(|cleanup| cleanup.unit)
+            .or(time_form.unit.filter(|_| time_column == own_time));
         TableFields {
             layout: processor.and_then(|processor| processor.layout),
             id: self.id_of(table.name_case, &table.schema, &table.name),
-            time_column: (processor.and_then(|processor| processor.time_column.as_deref())).unwrap_or(TIME_COLUMN),
+            time_column,
+            time_form,
+        }
+    }
+
+    /// Whether the pipeline deletes delivered rows, and so needs their keys.
+    pub fn is_cleaned(&self) -> bool {
+        self.cleanup.is_some()
+    }
+
+    /// Whether the column holds a part of the event itself. An application may update the other columns, such as a status.
+    pub fn is_of_event(&self, table: &Table, column: &str) -> bool {
+        const PARTS: [&str; 6] = [
+            "event_id",
+            "event_type",
+            "aggregate_type",
+            "aggregate_id",
+            "topic",
+            "payload",
+        ];
+        let is_part = |field: &&WantedField| {
+            field
+                .setting
+                .strip_prefix("columns.")
+                .is_some_and(|key| PARTS.contains(&key))
+        };
+        let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+        match processor.map(|processor| (processor.layout, &processor.fields)) {
+            Some((Some(layout), _)) => layout.columns().iter().any(|name| is_same_column(name, column)),
+            Some((None, fields)) if fields.iter().any(|field| field.setting == "columns.payload") => {
+                fields.iter().filter(is_part).any(|field| field.reads(column))
+            }
+            // A sink's template may read any column.
+            _ => true,
         }
     }
 

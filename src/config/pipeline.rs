@@ -29,7 +29,7 @@ use secrecy::SecretString;
 
 pub use envelope::{ChangeTypes, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use filter::{Comparison, Condition, Demand, Filter, KeptTables, Literal, Test};
-pub use layout::{TableLayout, is_same_column};
+pub use layout::{TableLayout, find_column, is_same_column};
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use mask::{Mask, MaskAction, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{

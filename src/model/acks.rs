@@ -55,6 +55,8 @@ pub(crate) struct AckBoard {
     /// Whether to collect failed attempts. Only the audit log and the dispatch records need them.
     pub(crate) keeps_tried: AtomicBool,
     pub(crate) tried: Mutex<Vec<Tried>>,
+    /// Records that the target acknowledged and did not store; `None` unless the clean-up needs them.
+    pub(crate) dropped: Mutex<Option<Vec<Seq>>>,
     pub(crate) changed: Notify,
     /// Whether a wake-up of the relay is already pending. This saves most acknowledgements from sending another.
     pub(crate) wake_pending: AtomicBool,
@@ -71,6 +73,7 @@ impl AckBoard {
             refused: Mutex::default(),
             keeps_tried: AtomicBool::new(false),
             tried: Mutex::default(),
+            dropped: Mutex::default(),
             changed: Notify::new(),
             wake_pending: AtomicBool::new(false),
             committed: commits.then(|| AtomicU64::new(0)),
@@ -135,6 +138,20 @@ impl Acks {
         });
         drop(all);
         self.0.wake_once();
+    }
+
+    /// Reports that the target took the record for a repeat of another event. Must be called before the record is
+    /// acknowledged.
+    pub fn dropped(&self, seq: Seq) {
+        if let Some(dropped) = &mut *self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner) {
+            dropped.push(seq);
+        }
+    }
+
+    /// Takes the reports of [`Self::dropped`]. They are collected from the first call on.
+    pub(crate) fn take_dropped(&self) -> Vec<Seq> {
+        let mut dropped = self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner);
+        dropped.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Wakes the relay although there is no new delivery report.

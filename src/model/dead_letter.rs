@@ -34,6 +34,8 @@ pub struct DeadLetter {
     pub context: Option<Bytes>,
     /// `Some` if the dead letter lacks the event's value.
     pub stub: Option<Stub>,
+    /// Whether `tailpost dlq replay` can send the event from this dead letter alone.
+    pub can_restore: bool,
 }
 
 /// The origin of an event that never became a record.

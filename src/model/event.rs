@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::model::position::{EventPosition, Lsn};
+use crate::model::receipt::Receipt;
 use crate::model::row::{Row, Table, Value};
 
 /// One change from a committed transaction, or one non-transactional message.
@@ -19,6 +20,8 @@ pub struct ChangeEvent {
     pub change: Change,
     /// `None` if the transaction was made on this server, and always for a binlog.
     pub replicated_from: Option<Arc<ReplicationOrigin>>,
+    /// `None` unless the clean-up may delete the event's row once the event is settled.
+    pub receipt: Option<Arc<Receipt>>,
 }
 
 /// The replication origin of a PostgreSQL transaction that another server made first.

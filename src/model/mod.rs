@@ -20,6 +20,7 @@ pub mod notices;
 pub mod outgoing;
 pub mod position;
 pub mod progress;
+pub mod receipt;
 pub mod record;
 pub(crate) mod repeats;
 pub mod row;

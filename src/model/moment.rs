@@ -15,6 +15,14 @@ pub enum TimeUnit {
 }
 
 impl TimeUnit {
+    /// Each unit with its name in a pipeline file.
+    pub const NAMED: [(&str, Self); 4] = [
+        ("s", Self::Seconds),
+        ("ms", Self::Millis),
+        ("us", Self::Micros),
+        ("ns", Self::Nanos),
+    ];
+
     /// Each unit with the counts since 1970 that are assumed to have it, if the pipeline file names no unit.
     pub const GUESSED: [(Self, Range<i64>); 4] = [
         (Self::Seconds, 100_000_000..100_000_000_000),
@@ -68,6 +76,41 @@ impl TimeForm {
 
     pub(crate) fn zone_or_utc(&self) -> TimeZone {
         self.zone.clone().unwrap_or(TimeZone::UTC)
+    }
+}
+
+/// Finds the earliest time in one column. The texts of a column sort as their times do, so few must be parsed.
+#[derive(Debug)]
+pub(crate) struct EarliestTime {
+    form: TimeForm,
+    text: Vec<u8>,
+    micros: Option<i64>,
+}
+
+impl EarliestTime {
+    pub(crate) fn new(form: TimeForm) -> Self {
+        Self {
+            form,
+            text: Vec::new(),
+            micros: None,
+        }
+    }
+
+    pub(crate) fn see(&mut self, text: &[u8]) {
+        if (self.micros.is_none() || *text < *self.text)
+            && let Some(micros) = self.form.micros(text)
+        {
+            text.clone_into(&mut self.text);
+            self.micros = Some(micros.min(self.micros.unwrap_or(micros)));
+        }
+    }
+
+    pub(crate) fn micros(&self) -> Option<i64> {
+        self.micros
+    }
+
+    pub(crate) fn reset(&mut self) {
+        self.micros = None;
     }
 }
 
@@ -149,7 +192,7 @@ mod tests {
             ("2020-01-02", 1_577_923_200_000),
             ("1969-12-31 23:59:59.9999", -1),
         ] {
-            assert_eq!(super::millis(text, None), Some(millis), "{text}");
+            assert_eq!(self::millis(text, None), Some(millis), "{text}");
         }
     }
 
@@ -181,7 +224,7 @@ mod tests {
             ("1.7673220001239e+9", 1_767_322_000_123),
             ("0.0000001767322e+16", 1_767_322_000_000),
         ] {
-            assert_eq!(super::millis(text, None), Some(millis), "{text}");
+            assert_eq!(self::millis(text, None), Some(millis), "{text}");
         }
         assert_eq!(millis("-1e0", Some(TimeUnit::Seconds)), Some(-1_000));
         assert_eq!(millis("1e-40", Some(TimeUnit::Seconds)), Some(0));

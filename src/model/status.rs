@@ -35,7 +35,7 @@ use crate::model::status::overlap::Overlap;
 use crate::model::status::rate::Rate;
 
 pub use self::snapshot::{SinkSnapshot, Snapshot};
-pub use self::stock::{DeadLetterCounts, OutboxSize};
+pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
 pub use self::totals::Totals;
 pub use self::waiting::{FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
 pub use crate::model::status::source_view::{RetainedLog, SourceView};
@@ -120,6 +120,10 @@ pub(crate) struct StatusFields {
     stored_dead_letters: Option<DeadLetterCounts>,
     outbox_sizes: Vec<OutboxSize>,
     replay_kept_bytes: Option<u64>,
+    kept_rows: Option<KeptRows>,
+    notes_bytes: Option<u64>,
+    /// The start and the end of a part of the log that has no events, and was not worth a checkpoint.
+    without_events: Option<(Position, Position)>,
 }
 
 impl StatusFields {
@@ -235,6 +239,9 @@ impl PipelineStatus {
                 stored_dead_letters: None,
                 outbox_sizes: Vec::new(),
                 replay_kept_bytes: None,
+                kept_rows: None,
+                notes_bytes: None,
+                without_events: None,
             }),
             streams: AtomicU64::new(0),
             in_flight_bytes: AtomicU64::new(0),
@@ -471,6 +478,19 @@ impl PipelineStatus {
 
     pub fn saved(&self, position: &Position) {
         self.inner().saved = Some((position.clone(), Instant::now()));
+    }
+
+    /// Notes that the log has no events from one position to the other.
+    pub(crate) fn has_no_events(&self, from: Position, to: Position) {
+        self.inner().without_events = Some((from, to));
+    }
+
+    /// The furthest position before which the checkpoint has passed every event.
+    pub(crate) fn delivered(&self) -> Option<Position> {
+        let inner = self.inner();
+        let (saved, _) = inner.saved.as_ref()?;
+        let further = inner.without_events.as_ref().filter(|(from, _)| from == saved);
+        Some(further.map_or(saved, |(_, to)| to).clone())
     }
 
     pub fn count(&self, change: impl FnOnce(&mut Totals)) {

@@ -71,6 +71,8 @@ pub enum AlertKind {
     NotCaptured,
     /// Events are skipped because the pipeline file selects less than the checkpoint did.
     LeftOut,
+    /// The clean-up keeps old rows, because nothing shows that they were delivered.
+    KeptRows,
     /// The machine's group does not work, so a pipeline may be running nowhere.
     Group,
     DeadLetters,
@@ -84,12 +86,13 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
         Self::NotCaptured,
         Self::LeftOut,
+        Self::KeptRows,
         Self::Group,
         Self::DeadLetters,
         Self::Skipped,
@@ -107,6 +110,7 @@ impl AlertKind {
             Self::Down => "down",
             Self::NotCaptured => "not_captured",
             Self::LeftOut => "left_out",
+            Self::KeptRows => "kept_rows",
             Self::Group => "group",
             Self::DeadLetters => "dead_letters",
             Self::Skipped => "skipped",
@@ -180,6 +184,9 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     }
     if let Some(text) = p.left_out_events() {
         alert(AlertKind::LeftOut, text);
+    }
+    if let Some(text) = p.kept_rows_text() {
+        alert(AlertKind::KeptRows, text);
     }
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");
     if let Some(limit) = t.dead_letters.reached_by(p.states.dead) {

@@ -55,6 +55,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     say("dead", Some(by_reason(&p.events.dead_lettered)));
     say("skipped", Some(by_reason(&p.events.skipped)));
     say("left out", p.left_out.clone());
+    say("kept rows", p.kept_rows_text());
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", seconds_text(seconds)),
         _ => "none".to_owned(),

@@ -13,7 +13,8 @@ use crate::model::group::GroupView;
 use crate::model::position::Position;
 use crate::model::skip::SkipReason;
 use crate::model::status::{
-    NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot, State,
+    KeptRows, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot,
+    State,
 };
 
 /// The status report of one process.
@@ -56,6 +57,9 @@ pub struct PipelineReport {
     /// Whether such events were skipped before the present connection. Older versions omit this field.
     #[serde(default)]
     pub left_out_earlier: bool,
+    /// `None` without a clean-up, and before its first count. Older versions omit this field.
+    #[serde(default)]
+    pub kept_rows: Option<KeptRows>,
     /// Whether an operator has paused the pipeline, regardless of its state.
     pub paused: bool,
     /// Whether the pipeline is paused and all sent records are settled, so that nothing more is delivered.
@@ -287,6 +291,11 @@ impl PipelineReport {
         self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
     }
 
+    /// Says which rows the clean-up keeps, with the remedy; `None` if it keeps none.
+    pub(super) fn kept_rows_text(&self) -> Option<String> {
+        self.kept_rows.as_ref()?.text.clone()
+    }
+
     /// Says how many events the pipeline file has left out, with the remedy; `None` if there were none, or an operator has
     /// confirmed the file.
     pub(super) fn left_out_events(&self) -> Option<String> {
@@ -319,6 +328,7 @@ impl PipelineReport {
             not_captured: s.not_captured,
             left_out: s.left_out,
             left_out_earlier: s.left_out_earlier,
+            kept_rows: s.kept_rows,
             paused: s.paused,
             at_rest: s.paused && s.rests && s.sinks.iter().all(|sink| sink.in_flight_records == 0),
             last_error_at: s.last_error_at.map(unix_seconds),

@@ -135,7 +135,7 @@ impl DeadLetters {
             }
         };
         let has_bytes = !matches!(event.change, Change::Oversized(_));
-        let context = has_bytes.then(|| EventContext::of(error, &value, &self.masks).to_json().into());
+        let context = has_bytes.then(|| EventContext::of(error, &value, &self.masks));
         let record = Record {
             topic: Arc::clone(&self.topic),
             key: outline.key.clone(),
@@ -155,7 +155,8 @@ impl DeadLetters {
         };
         Ok(DeadLetter {
             origin,
-            context,
+            can_restore: context.as_ref().is_some_and(|context| context.damage.is_none()),
+            context: context.map(|context| context.to_json().into()),
             stub,
             ..self.around(record, why, &error.position, now)
         })
@@ -225,7 +226,7 @@ impl DeadLetters {
             }),
         });
         // A replay cannot use the context without the value.
-        dead_letter.context = None;
+        (dead_letter.context, dead_letter.can_restore) = (None, false);
         dead_letter.event_id = cut(&dead_letter.event_id);
         let DeadLetter {
             pipeline,
@@ -274,6 +275,7 @@ impl DeadLetters {
             origin: None,
             context: None,
             stub: None,
+            can_restore: true,
         }
     }
 }

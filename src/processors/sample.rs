@@ -147,6 +147,7 @@ pub(super) fn event(selection: Selection, change: Change) -> ChangeEvent {
         commit_time_us: 1_700_000_000_123_456,
         selection,
         change,
+        receipt: None,
         replicated_from: None,
     }
 }

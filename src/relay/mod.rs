@@ -48,6 +48,7 @@ pub mod supervise;
 pub(crate) mod tail;
 mod transaction;
 mod turns;
+pub(crate) mod unpublished;
 mod upkeep;
 pub mod window;
 
@@ -61,6 +62,7 @@ use crate::model::status::PipelineStatus;
 use crate::processors::{Chain, DeadLetters};
 use crate::sinks::{Sink, SinkError};
 use crate::stores::audit::AuditPort;
+use crate::stores::delivered::DeliveryNotes;
 
 use failures::Failures;
 use gates::Gates;
@@ -119,6 +121,8 @@ pub struct RelayParts<S> {
     pub status: Arc<PipelineStatus>,
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
     pub port: Option<AuditPort>,
+    /// The notes for the clean-up; `None` if there is no clean-up, or it does not wait for this sink.
+    pub notes: Option<Arc<DeliveryNotes>>,
     /// State of the search for a refused record, from the previous session.
     pub search_state: SearchState,
     /// Number of events that an earlier session already counted as received and that the source will deliver again.
@@ -183,7 +187,7 @@ impl<S: Sink> Relay<S> {
         let longest_open = sink.exactly_once().map(|sink| sink.longest_open());
         Self {
             intake: Intake::default(),
-            gates: Gates::new(parts.port, parts.chain.sequences(), &window),
+            gates: Gates::new(parts.port, parts.chain.sequences(), parts.notes, &window),
             processing: Processing::new(parts.chain, &status),
             unsent: None,
             sink,

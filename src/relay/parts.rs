@@ -12,6 +12,7 @@ use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
 use crate::sources::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
+use crate::stores::delivered::{DeliveryNotes, WithNotes};
 use crate::stores::marks::{MarkSearch, WithCopy};
 use crate::stores::sequences::{Sequences, WithSequences};
 
@@ -19,6 +20,7 @@ use super::pipeline_sink::PipelineSink;
 use super::reach::SinkIndex;
 use super::source_maker::SourceMaker;
 use super::supervise::RunOptions;
+use super::upkeep::Upkeep;
 use crate::model::acks::Acks;
 
 /// Creates the checkpoint store, source, processors and sinks for the supervisor.
@@ -31,6 +33,11 @@ pub(crate) trait Parts: Send + Sync + 'static {
 
     /// Called when a session starts, with the checkpoint that it starts from.
     fn begin(&self, _from: Option<&Position>) {}
+
+    /// The notes of delivered rows; `None` if nothing is cleaned up.
+    fn notes(&self) -> Option<Arc<DeliveryNotes>> {
+        None
+    }
 
     /// The read-ahead that the source shares with other pipelines.
     fn read_ahead(&self) -> ReadAhead {
@@ -61,19 +68,26 @@ pub(super) struct PipelineParts {
     sinks: Vec<(SinkParts, Arc<PipelineStatus>)>,
     /// The stored per-aggregate sequence numbers; `None` if no processor needs them.
     sequences: Option<Arc<Sequences>>,
+    notes: Option<Arc<DeliveryNotes>>,
     state_dir: PathBuf,
     read_ahead: ReadAhead,
 }
 
 impl PipelineParts {
-    pub(super) fn new(pipeline: &Pipeline, sinks: &[PipelineSink], file: PathBuf, options: RunOptions) -> Self {
+    pub(super) fn new(
+        pipeline: &Pipeline,
+        sinks: &[PipelineSink],
+        file: PathBuf,
+        options: RunOptions,
+        upkeep: &mut Upkeep,
+    ) -> Self {
         let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
         let marks = MarkSearch {
             pipeline: pipeline.clone(),
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
         };
-        let identity = PipelineIdentity::running(marks, file, options.flag);
+        let identity = PipelineIdentity::running(marks, file, options.flag).giving_up_by(upkeep.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (
                 SinkParts::new(&configured.pipeline, &state_dir),
@@ -87,6 +101,7 @@ impl PipelineParts {
             sequences: pipeline
                 .keeps_sequences()
                 .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),
+            notes: upkeep.notes.clone(),
             state_dir,
             read_ahead,
         }
@@ -94,12 +109,16 @@ impl PipelineParts {
 }
 
 impl Parts for PipelineParts {
-    type Store = WithSequences<WithCopy<Store>>;
+    type Store = WithSequences<WithNotes<WithCopy<Store>>>;
     type Sink = AnySink;
 
     fn store(&self) -> Result<Self::Store, CheckpointError> {
         let store = Store::open(&self.pipeline, &self.state_dir)?;
         let store = WithCopy::new(store, &self.pipeline, &self.state_dir);
+        let store = WithNotes {
+            store,
+            notes: self.notes(),
+        };
         // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
         let sequences = self.sequences.clone().filter(|_| !self.pipeline.sink.is_exactly_once());
         Ok(WithSequences { store, sequences })
@@ -109,6 +128,13 @@ impl Parts for PipelineParts {
         if let Some(sequences) = &self.sequences {
             sequences.begin(from);
         }
+        if let Some(notes) = &self.notes {
+            notes.begin(from);
+        }
+    }
+
+    fn notes(&self) -> Option<Arc<DeliveryNotes>> {
+        self.notes.clone()
     }
 
     fn read_ahead(&self) -> ReadAhead {

@@ -21,6 +21,8 @@ pub(crate) struct PipelineSink {
     pub(super) status: Arc<PipelineStatus>,
     /// Whether the pipeline always waits for this sink: it is required, and the commit policy is not a quorum.
     pub(super) is_waited_for: bool,
+    /// Whether the sink's acknowledgement counts for the commit policy.
+    is_counted: bool,
 }
 
 impl PipelineSink {
@@ -35,6 +37,7 @@ impl PipelineSink {
             pipeline,
             status,
             is_waited_for: required && counted,
+            is_counted: required || !counted,
         });
         sinks.collect()
     }
@@ -55,6 +58,7 @@ impl PipelineSink {
             dead_letters: DeadLetters::new(pipeline),
             sink,
             port: journal.port(pipeline.sink.id(), window.acks()),
+            notes: parts.notes().filter(|_| self.is_counted),
             window,
             policies: pipeline.errors,
             delivery: pipeline.delivery,

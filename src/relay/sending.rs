@@ -63,12 +63,13 @@ impl<S: Sink> Relay<S> {
             let (processed, commit_time_us) = match (chain.go_on(), waited_us) {
                 (Some(processed), Some(commit_time_us)) => (processed, commit_time_us),
                 _ => {
-                    let Some(event) = self.intake.next_event() else {
+                    let Some(mut event) = self.intake.next_event() else {
                         // The batch is used up. For a batch without events, this call alone advances the position.
                         return self.finish_batch();
                     };
                     let commit_time_us = event.commit_time_us;
                     self.search.arrive_at(self.intake.at());
+                    self.gates.arrive_at(&mut event);
                     (chain.process(event), commit_time_us)
                 }
             };
@@ -77,7 +78,10 @@ impl<S: Sink> Relay<S> {
                 Ok(Outcome::Publish(record)) => {
                     self.unsent = Some(UnsentRecord::new(Outgoing::Record(record), commit_time_us));
                 }
-                Ok(Outcome::Skip(reason)) => self.intake.skip(reason),
+                Ok(Outcome::Skip(reason)) => {
+                    self.intake.skip(reason);
+                    self.gates.filtered();
+                }
                 Err(error) => self.refuse_event(error, commit_time_us),
             }
             self.repeat_refusals();

@@ -45,7 +45,7 @@ impl SourceMaker {
 
     /// Runs the source until its connection ends.
     pub(super) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.unpack_layouts(self.backfill.source.outbox_fields());
+        log.batches.read_outboxes_by(self.backfill.source.outbox_fields());
         let result = match self.read(options, None, log).await {
             // Another log shows only in the stream. With `--accept-gap`, try once more.
             Err(SourceError::Postgres(refused @ PostgresError::OtherLog { .. }))

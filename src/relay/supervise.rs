@@ -29,7 +29,8 @@ use super::parts::{Parts, PipelineParts};
 use super::pipeline_sink::PipelineSink;
 use super::search::SearchProgress;
 use super::session::SessionCarryOver;
-use super::{SearchState, census, upkeep};
+use super::upkeep::Upkeep;
+use super::{SearchState, census};
 
 pub use super::errors::PipelineError;
 
@@ -65,10 +66,10 @@ pub async fn run(
     let span = tracing::info_span!("pipeline", name = pipeline.name, tenant = pipeline.tenant);
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
-    let mut upkeep = (!options.once).then(|| span.in_scope(|| upkeep::start(&pipeline, &status)));
+    let mut upkeep = span.in_scope(|| Upkeep::start(&pipeline, &file, &options, &status));
     let clean_stop = CleanStop::begin(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all(&pipeline, &status);
-    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone());
+    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut upkeep);
     let journal_ended = journal.ended();
     let supervisor = Supervisor {
         parts: Arc::new(parts),
@@ -78,14 +79,15 @@ pub async fn run(
         word: options.word,
         journal,
         status: Arc::clone(&status),
-        stop,
+        stop: stop.clone(),
     };
     let notifier = span.in_scope(|| Notifier::start(&supervisor.pipeline, &status));
     let result = supervisor.run().instrument(span.clone()).await;
     census.shutdown().await;
-    if let Some(upkeep) = &mut upkeep {
-        upkeep.shutdown().await;
+    if options.once && result.is_ok() {
+        stop.run_until_cancelled(upkeep.finish().instrument(span.clone())).await;
     }
+    upkeep.shutdown().await;
     journal_ended.instrument(span.clone()).await;
     if let Some(notifier) = notifier {
         notifier.close().instrument(span.clone()).await;

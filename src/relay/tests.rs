@@ -240,6 +240,7 @@ fn start_with(
         policies: pipeline.errors,
         delivery: pipeline.delivery,
         status: Arc::clone(&status),
+        notes: None,
         port: journal.port(pipeline.sink.id(), acks.clone()),
         search_state,
         counted: 0,
@@ -285,6 +286,7 @@ fn event(number: u64, valid: bool) -> ChangeEvent {
             prefix: Arc::from("o"),
             content: Bytes::from(content),
         }),
+        receipt: None,
         replicated_from: None,
     }
 }

@@ -1,30 +1,59 @@
 //! Background tasks that look after the database: the clean-up, and the slot that keeps the log for replays.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
+use super::supervise::RunOptions;
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::status::PipelineStatus;
-use crate::sources::cleanup::Cleaner;
+use crate::sources::cleanup::{Cleaner, CleanupContext, GiveUp};
 use crate::sources::postgres;
+use crate::stores::delivered::DeliveryNotes;
 
-/// Starts the tasks that the pipeline file asks for. They run until the set is shut down.
-pub(super) fn start(pipeline: &Pipeline, status: &Arc<PipelineStatus>) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
-    if let Some(cleanup) = &pipeline.cleanup {
-        let cleaner = Cleaner {
-            source: pipeline.source.clone(),
-            cleanup: cleanup.clone(),
-            status: Arc::clone(status),
-        };
-        tasks.spawn(cleaner.run().in_current_span());
+#[derive(Default)]
+pub(super) struct Upkeep {
+    /// `None` if the pipeline has no clean-up.
+    pub(super) notes: Option<Arc<DeliveryNotes>>,
+    pub(super) give_up: Option<GiveUp>,
+    endless: JoinSet<()>,
+    giving_up: JoinSet<()>,
+}
+
+impl Upkeep {
+    /// Starts the tasks that the pipeline file asks for.
+    pub(super) fn start(pipeline: &Pipeline, file: &Path, options: &RunOptions, status: &Arc<PipelineStatus>) -> Self {
+        let mut upkeep = Self::default();
+        if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
+            upkeep.endless.spawn(keeping.in_current_span());
+            let (give_up, giving_up) = GiveUp::new(context.clone());
+            upkeep.giving_up.spawn(giving_up.in_current_span());
+            (upkeep.notes, upkeep.give_up) = (Some(context.notes()), Some(give_up));
+            if !options.once {
+                let arguments = format!("{} --state-dir {}", file.display(), options.state_dir.display());
+                upkeep
+                    .endless
+                    .spawn(Cleaner::new(context, arguments).run().in_current_span());
+            }
+        }
+        if let SourceConfig::Postgres(source) = &pipeline.source
+            && let Some(keep) = source.replay_keep.filter(|_| !options.once)
+        {
+            let keeping = postgres::keep_behind(source.as_ref().clone(), keep, Arc::clone(status));
+            upkeep.endless.spawn(keeping.in_current_span());
+        }
+        upkeep
     }
-    if let SourceConfig::Postgres(source) = &pipeline.source
-        && let Some(keep) = source.replay_keep
-    {
-        tasks.spawn(postgres::keep_behind(source.as_ref().clone(), keep, Arc::clone(status)).in_current_span());
+
+    /// Does the work that a run with `--once` must not leave behind.
+    pub(super) async fn finish(&mut self) {
+        self.giving_up.join_next().await;
     }
-    tasks
+
+    pub(super) async fn shutdown(mut self) {
+        self.giving_up.shutdown().await;
+        self.endless.shutdown().await;
+    }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use super::cleanup::ReceiptMaker;
 use super::echo::EchoFilter;
 use super::layouts::Unpacker;
 use super::read_ahead::{ReadAhead, ReadShare};
@@ -32,6 +33,8 @@ pub struct BatchSender {
     share: ReadShare,
     /// `None` unless an outbox processor has a layout.
     unpacker: Option<Unpacker>,
+    /// `None` unless the pipeline has a clean-up.
+    receipts: Option<ReceiptMaker>,
     /// `None` unless this is a replay from the log.
     span: Option<PublishedSpan>,
     /// Whether this connection has skipped an event that the pipeline file no longer selects.
@@ -50,6 +53,7 @@ impl BatchSender {
             echo: EchoFilter::Off,
             share: ReadShare::of(ReadAhead::default()),
             unpacker: None,
+            receipts: None,
             span: None,
             has_left_out: false,
             is_diverted: false,
@@ -73,8 +77,9 @@ impl BatchSender {
         self.share.bytes()
     }
 
-    /// Unpacks the rows of the tables that have a layout.
-    pub(crate) fn unpack_layouts(&mut self, fields: &OutboxFields) {
+    /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
+    pub(crate) fn read_outboxes_by(&mut self, fields: &OutboxFields) {
+        self.receipts = fields.is_cleaned().then(|| ReceiptMaker::new(fields));
         self.unpacker = Unpacker::new(fields);
     }
 
@@ -118,15 +123,21 @@ impl BatchSender {
                 let events = &mut batch.events;
                 events.retain(|event| times.contains(event.commit_time_us) && published.covers(&event.position));
             }
+            if let Some(receipts) = &mut self.receipts {
+                receipts.issue(&mut batch);
+            }
             if let Some(unpacker) = &mut self.unpacker {
                 unpacker.unpack(&mut batch);
             }
             note_left_out(&mut self.has_left_out, &mut batch);
-            self.echo.apply(&mut batch, self.last.as_ref());
+            let held_back = self.echo.apply(&mut batch, self.last.as_ref());
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.
             if let Some(status) = &self.status {
                 status.read(&batch);
+                if let Some(end) = held_back {
+                    status.has_no_events(batch.end.clone(), end);
+                }
             }
             room.send(batch);
         }

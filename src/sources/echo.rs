@@ -19,15 +19,16 @@ pub(super) enum EchoFilter {
 }
 
 impl EchoFilter {
-    /// Sets the batch's end back to `last` if the step from there is not worth a save.
-    pub(super) fn apply(&mut self, batch: &mut LogBatch, last: Option<&Position>) {
+    /// Sets the batch's end back to `last` if the step from there is not worth a save. Then returns the true end.
+    pub(super) fn apply(&mut self, batch: &mut LogBatch, last: Option<&Position>) -> Option<Position> {
         match (*self, last) {
             (Self::AfterFirstBatch, _) => *self = Self::On,
             (Self::On, Some(last)) if batch.events.is_empty() && is_small_step(last, &batch.end) => {
-                batch.end = last.clone();
+                return Some(std::mem::replace(&mut batch.end, last.clone()));
             }
             (Self::On | Self::Off, _) => {}
         }
+        None
     }
 }
 

@@ -27,13 +27,20 @@ pub(super) struct Selector {
 
 impl Selector {
     pub(super) fn of_postgres(config: &config::Postgres) -> Self {
-        Self::of(
-            config.outbox.prefixes.clone(),
-            config.outbox.tables.clone(),
-            config.tables.clone(),
-        )
-        .on_update(config.on_update)
-        .without(&config.state_tables)
+        let selector = Self {
+            outbox_fields: config.outbox_fields.clone(),
+            ..Self::of(
+                config.outbox.prefixes.clone(),
+                config.outbox.tables.clone(),
+                config.tables.clone(),
+            )
+        };
+        selector.on_update(config.on_update).without(&config.state_tables)
+    }
+
+    /// Whether the rows of an outbox must come with their keys, for the clean-up.
+    pub(super) fn needs_outbox_keys(&self) -> bool {
+        self.outbox_fields.is_cleaned()
     }
 
     pub(super) fn of_mysql(config: &config::Mysql) -> Self {

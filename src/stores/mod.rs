@@ -1,8 +1,10 @@
-//! Everything that tailpost keeps over a restart: checkpoints, dead letters, the audit log and sequence numbers.
+//! Everything that tailpost keeps over a restart: checkpoints, dead letters, the audit log, sequence numbers and the
+//! notes of delivered rows.
 
 pub mod audit;
 pub mod checkpoints;
 pub mod dead_letters;
+pub mod delivered;
 pub mod disk;
 pub mod line_end;
 pub(crate) mod marks;

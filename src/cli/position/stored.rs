@@ -148,10 +148,7 @@ impl<'p> StoredPosition<'p> {
     ) -> Result<(Saved, Position), PositionError> {
         let mut tries = 1;
         loop {
-            let mut store = self.open(match change {
-                Change::Selection => Heading::of(self.pipeline),
-                Change::Import | Change::Position => self.heading(),
-            })?;
+            let mut store = self.open(self.heading())?;
             let saved = Saved::load(&mut store).await?;
             let position = choose(&saved)?;
             let kept = match change {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use crate::config::key::{
     DAY, KeyValue, SECOND, ValueType, boolean, duration, filled, integer, is_mapping, keys, list, mapping, patterns,
+    size, words,
 };
 use crate::config::pattern::NamePattern;
-use crate::config::pipeline::{Backfill, Cleanup, Postgres, SourceConfig};
+use crate::config::pipeline::{Backfill, Cleanup, Postgres, SourceConfig, TimeUnit};
 use crate::config::reader::{FileReader, Read};
 
 /// A hundred years.
@@ -35,20 +36,26 @@ keys! {
 
 keys! {
     struct CleanupKeys -> Cleanup {
-        /// How long a row is kept, by its time column. With `0s`, no time column is needed.
+        /// How long a delivered row is kept, by its time column or else by its commit.
         after: Duration = duration(Duration::ZERO..=LONGEST).required(),
         /// The column with a row's time.
         column: Option<String> = filled().optional().default_text("[the time column](cleanup.md#the-time-column)"),
+        /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
+        unit: Option<TimeUnit> = words(TimeUnit::NAMED).optional().default_text("guessed from the size of the number"),
         /// The most rows that one statement deletes.
         batch_size: u32 = integer(1..=10_000).default(500),
         /// The most rows that are deleted in a second.
-        rows_per_second: u32 = integer(1..=1_000_000).default(5_000),
+        rows_per_second: u32 = integer(1..=1_000_000).default(10_000),
         /// With `true`, a PostgreSQL table that is partitioned by its time column loses
         /// [whole partitions](cleanup.md#partitions) instead of rows.
         drop_partitions: bool = boolean().default(false),
-        /// With `true`, rows from before the first start are deleted too, although tailpost did not publish them.
-        /// You need it once if you add `cleanup` or an outbox table later.
+        /// With `true`, the rows that the tables have at the first start with this key are
+        /// [deleted too](cleanup.md#rows-that-stay), although tailpost did not publish them.
         delete_unpublished: bool = boolean().default(false),
+        /// With `true`, rows are deleted although the server replicates from another server.
+        on_replica: bool = boolean().default(false),
+        /// The most space that the [notes of delivered rows](cleanup.md#the-notes) take.
+        max_notes_bytes: u64 = size(1 << 16..=64 << 30).default("1GiB"),
     }
 }
 
@@ -116,12 +123,11 @@ pub(super) fn apply_replay(
     }
 }
 
-/// Checks the clean-up against the source and the backfill.
+/// Checks the clean-up against the source.
 pub(super) fn check_cleanup(
     reader: &mut FileReader<'_>,
     cleanup: KeyValue<Option<Cleanup>>,
     source: &SourceConfig,
-    backfill: Option<&Backfill>,
 ) -> Read<Option<Cleanup>> {
     let at = cleanup.at().cloned();
     let (Some(cleanup), Some(at)) = (cleanup.value?, at) else {
@@ -131,9 +137,6 @@ pub(super) fn check_cleanup(
         "has no effect, because the source has no `outbox.tables`: remove it"
     } else if cleanup.drop_partitions && matches!(source, SourceConfig::Mysql(_)) {
         "`drop_partitions` needs PostgreSQL, because MySQL and MariaDB make writers wait for a DROP PARTITION: remove it"
-    } else if backfill.is_some_and(Backfill::is_limited) && !cleanup.delete_unpublished {
-        "the clean-up would delete the rows that `start.backfill` leaves out: set `delete_unpublished: true`, or \
-         backfill all rows"
     } else {
         return Ok(Some(cleanup));
     };

@@ -101,12 +101,7 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     check_processor_source(reader, &mut source)?;
     let backfill = past::take_backfill(reader, &source);
     let replay = past::apply_replay(reader, keys.replay, &mut source);
-    let cleanup = past::check_cleanup(
-        reader,
-        keys.cleanup,
-        &source,
-        backfill.as_ref().ok().and_then(Option::as_ref),
-    );
+    let cleanup = past::check_cleanup(reader, keys.cleanup, &source);
     replay?;
     let has_outbox_processor = processors.iter().any(|processor| processor.outbox().is_some());
     if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
@@ -118,7 +113,11 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     }
     let (sink, further_sinks, commit_policy) = whole_sinks(keys.sinks.value?, &errors)?;
     let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
-    source.set_outbox_fields(OutboxFields::new(&processors, all_sinks()));
+    source.set_outbox_fields(OutboxFields::new(
+        &processors,
+        all_sinks(),
+        cleanup.as_ref().ok().and_then(Option::as_ref),
+    ));
     if let Ok(Checkpoint::Shared(place)) = &checkpoint {
         source.add_shared_place(place);
     }

@@ -1,5 +1,7 @@
 //! The outbox tables of libraries that tailpost can read in place of the library's own delivery.
 
+use crate::model::row::Table;
+
 /// The library that made an outbox table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableLayout {
@@ -56,6 +58,17 @@ impl TableLayout {
             Self::NServiceBus | Self::Wolverine => None,
         }
     }
+}
+
+/// The index of the column with this name, or else with a name that [means the same](is_same_column).
+pub fn find_column(table: &Table, name: &str) -> Option<usize> {
+    let similar = || {
+        table
+            .columns
+            .iter()
+            .position(|column| is_same_column(&column.name, name))
+    };
+    table.column_index(name).or_else(similar)
 }
 
 /// Whether two names mean the same column of a library's table. Naming conventions change the case and add underscores.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::config::pattern::NamePattern;
+use crate::model::moment::TimeUnit;
 
 /// Publishes the rows that the selected tables have at the first start.
 #[derive(Debug, Clone, Default)]
@@ -29,9 +30,12 @@ pub struct Cleanup {
     pub after: Duration,
     /// The column with a row's time; `None` for the time column of the table's outbox processor.
     pub column: Option<String>,
+    pub unit: Option<TimeUnit>,
     pub batch_size: u32,
     pub rows_per_second: u32,
     pub drop_partitions: bool,
-    /// Whether rows from before the first start may be deleted although they were not published.
+    /// Whether the rows that are there at the first start with this setting may be deleted unpublished.
     pub delete_unpublished: bool,
+    pub on_replica: bool,
+    pub max_notes_bytes: u64,
 }

@@ -9,7 +9,6 @@ const MESSAGES: &str = "outbox: {prefixes: [outbox]}";
 
 #[test]
 fn keys_that_would_have_no_effect_or_lose_rows_are_refused() {
-    let limited = "outbox: {tables: [outbox]}, start: {backfill: {where: a = 1}}";
     let long_slot = POSTGRES.replace("slot: s", &format!("slot: {}", "s".repeat(57)));
     for (source, selects, processor, spec, expected) in [
         (
@@ -55,13 +54,6 @@ fn keys_that_would_have_no_effect_or_lose_rows_are_refused() {
             "",
             "cleanup: {after: 1h, drop_partitions: true}",
             "needs PostgreSQL",
-        ),
-        (
-            POSTGRES,
-            limited,
-            "",
-            "cleanup: {after: 1h}",
-            "set `delete_unpublished: true`",
         ),
         (POSTGRES, MESSAGES, "layout: cap", "", "a layout describes a table"),
         (

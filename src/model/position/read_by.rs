@@ -30,6 +30,9 @@ pub struct ReadBy {
     pub bare_ids: BareIds,
     #[serde(skip_serializing_if = "FlagUse::is_unused")]
     pub flags: FlagUse,
+    /// Whether `cleanup.delete_unpublished` has applied. It applies again only after a run without it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_given_up_rows: bool,
 }
 
 impl ReadBy {

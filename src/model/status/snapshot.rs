@@ -76,6 +76,8 @@ pub struct Snapshot {
     pub outbox_sizes: Vec<OutboxSize>,
     /// Bytes of log that PostgreSQL keeps for `replay.keep`.
     pub replay_kept_bytes: Option<u64>,
+    pub kept_rows: Option<super::KeptRows>,
+    pub notes_bytes: Option<u64>,
 }
 
 /// The state of one sink.
@@ -273,6 +275,8 @@ impl PipelineStatus {
             stored_dead_letters: inner.stored_dead_letters,
             outbox_sizes: inner.outbox_sizes.clone(),
             replay_kept_bytes: inner.replay_kept_bytes,
+            kept_rows: inner.kept_rows.clone(),
+            notes_bytes: inner.notes_bytes,
         }
     }
 }

@@ -20,7 +20,25 @@ pub struct OutboxSize {
     pub bytes: u64,
 }
 
+/// The old outbox rows that the clean-up keeps, because nothing shows that they were delivered.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct KeptRows {
+    pub rows: u64,
+    /// The tables and the remedy; `None` if no row is kept.
+    pub text: Option<String>,
+}
+
 impl PipelineStatus {
+    /// Sets the last count; `None` if this instance does not count. Returns the count before.
+    pub(crate) fn keeps_rows(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
+        std::mem::replace(&mut self.inner().kept_rows, kept)
+    }
+
+    /// Records the size of the notes of delivered rows.
+    pub(crate) fn notes_take(&self, bytes: u64) {
+        self.inner().notes_bytes = Some(bytes);
+    }
+
     /// Notes a metrics scrape, which triggers a new count of dead letters and outbox rows.
     pub fn scraped(&self) {
         self.scrapes.send_replace(());

@@ -372,6 +372,20 @@ pub const METRICS: &[Metric] = &[
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.dropped_partitions)),
     },
     Metric {
+        name: "cleanup_kept_rows",
+        unit: "rows",
+        labels: &[],
+        help: "Old outbox rows that the clean-up keeps, because nothing shows that they were delivered",
+        reading: MetricReading::Gauge(|s| Some(s.kept_rows.as_ref()?.rows as f64)),
+    },
+    Metric {
+        name: "cleanup_notes_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "Size of the notes of delivered rows, as it counts for `cleanup.max_notes_bytes`",
+        reading: MetricReading::Gauge(|s| Some(s.notes_bytes? as f64)),
+    },
+    Metric {
         name: "cleanup_failures",
         unit: "errors",
         labels: &[],

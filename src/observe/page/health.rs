@@ -85,6 +85,7 @@ impl Health {
         if let Some(cause) = pipeline.left_out_events() {
             warnings.push(("left out", cause));
         }
+        warnings.extend(pipeline.kept_rows_text().map(|cause| ("kept rows", cause)));
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
             warnings.push(("late", "an event has waited for more than a minute".to_owned()));
         }

@@ -80,6 +80,7 @@ impl StoredEvent<'_> {
             commit_time_us: context.commit_time_us,
             selection,
             change,
+            receipt: None,
             replicated_from: context
                 .origin
                 .map(|(name, lsn)| Arc::new(ReplicationOrigin { name, lsn: Lsn(lsn) })),

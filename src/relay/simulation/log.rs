@@ -389,6 +389,7 @@ impl Log {
                 prefix: Arc::from("o"),
                 content: Bytes::from(content),
             }),
+            receipt: None,
             replicated_from: None,
         }
     }

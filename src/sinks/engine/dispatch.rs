@@ -283,7 +283,7 @@ impl<C: TargetClient> Dispatcher<C> {
             AnswerVerdict::Later { .. } => {}
             AnswerVerdict::Accepted | AnswerVerdict::Repeat => {
                 if verdict == AnswerVerdict::Repeat {
-                    self.dropped.note(&job, &self.status);
+                    self.dropped.note(&job, &self.status, &self.acks);
                 }
                 self.hold.accepted();
                 for item in &job.items {

@@ -3,6 +3,7 @@
 use tokio::time::Instant;
 
 use super::Job;
+use crate::model::acks::Acks;
 use crate::model::error_text::shown_text;
 use crate::model::record::{REPLAYED_AT, Record};
 use crate::model::repeats::Repeats;
@@ -15,14 +16,15 @@ pub(super) struct DroppedRepeats {
 
 impl DroppedRepeats {
     /// Notes that the target dropped all records of this job.
-    pub(super) fn note(&mut self, job: &Job, status: &PipelineStatus) {
+    pub(super) fn note(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
         status.count(|totals| totals.dropped_repeats += job.items.len() as u64);
         // An earlier attempt may have reached the target although it failed.
         if job.attempts > 1 {
             return;
         }
         let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
-        for record in job.records().filter(|record| !is_replay(record)) {
+        for item in job.items.iter().filter(|item| !is_replay(&item.record)) {
+            let record = &item.record;
             if !status.is_first_delivery(record.timestamp_ms) {
                 if !status.knows_last_run() && self.warnings.due("maybe sent", Instant::now()).is_some() {
                     tracing::warn!(
@@ -33,6 +35,7 @@ impl DroppedRepeats {
                 }
                 continue;
             }
+            acks.dropped(item.seq);
             let Some(spared) = self.warnings.due("dropped", Instant::now()) else {
                 continue;
             };

@@ -56,7 +56,7 @@ impl<'a> Chunks<'a> {
         let table = &self.planned.table;
         let statement = format!(
             "{} WHERE {} ORDER BY {} LIMIT {}",
-            table.select(0..table.columns.len()),
+            table.select(&Vec::from_iter(0..table.columns.len()), &[]),
             self.planned.remaining(self.cursor.as_ref())?,
             table.list(&self.planned.order),
             self.limit
@@ -90,13 +90,12 @@ impl<'a> Chunks<'a> {
         let row = Row {
             values: values.collect::<Result<_, _>>()?,
         };
-        let place = order.iter().map(|at| table.key_text(&row.values[*at]));
         Ok(SnapshotRow {
             identity: identity(table, table.key.iter().map(|at| &row.values[*at])),
             cursor: TableCursor {
                 table: Arc::clone(&table.name),
                 columns: Arc::clone(&self.planned.order_names),
-                values: place.collect::<Result<_, _>>()?,
+                values: table.key_texts(order, &row.values)?,
             },
             change: self.change(row),
         })

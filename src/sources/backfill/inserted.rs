@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::RowIdentity;
-use crate::model::row::{NameCase, Value};
-use crate::sources::stored::{StoredTable, TableError};
+use crate::model::row::Value;
+use crate::sources::stored::{StoredTable, TableError, temporary_database};
 
 #[derive(Debug)]
 pub(super) struct InsertedRows {
@@ -18,23 +18,15 @@ pub(super) struct InsertedRows {
 
 impl InsertedRows {
     pub(super) fn new() -> Result<Self, TableError> {
-        let database = Connection::open("")?;
-        // Nothing has to survive, so one transaction stays open and has no journal.
-        database.execute_batch(
-            "PRAGMA journal_mode = OFF; PRAGMA cache_size = -8192; \
-             CREATE TABLE inserted (identity BLOB PRIMARY KEY) WITHOUT ROWID; BEGIN",
-        )?;
         Ok(Self {
-            database,
+            database: temporary_database("(identity BLOB PRIMARY KEY)")?,
             is_empty: true,
         })
     }
 
     /// Notes the rows that a batch inserts into these tables.
     pub(super) fn note(&mut self, batch: &LogBatch, tables: &[&StoredTable]) -> Result<(), TableError> {
-        let mut insert = self
-            .database
-            .prepare_cached("INSERT OR IGNORE INTO inserted VALUES (?1)")?;
+        let mut insert = self.database.prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1)")?;
         for event in &batch.events {
             if let Some(identity) = inserted_identity(&event.change, tables) {
                 insert.execute([identity.0.to_be_bytes()])?;
@@ -48,9 +40,7 @@ impl InsertedRows {
         if self.is_empty {
             return Ok(false);
         }
-        let mut find = self
-            .database
-            .prepare_cached("SELECT 1 FROM inserted WHERE identity = ?1")?;
+        let mut find = self.database.prepare_cached("SELECT 1 FROM rows WHERE identity = ?1")?;
         Ok(find.exists([identity.0.to_be_bytes()])?)
     }
 }
@@ -59,12 +49,7 @@ impl InsertedRows {
 fn inserted_identity(change: &Change, tables: &[&StoredTable]) -> Option<RowIdentity> {
     let (in_log, row) = change.inserted()?;
     let logged = format!("{}.{}", in_log.schema, in_log.name);
-    let is_logged = |name: &str| match in_log.name_case {
-        NameCase::Sensitive => name == logged,
-        NameCase::Insensitive => name.to_lowercase() == logged.to_lowercase(),
-    };
-    let mut tables = tables.iter();
-    let table = tables.find(|table| is_logged(&table.name) || table.partitions.iter().any(|name| is_logged(name)))?;
+    let table = tables.iter().find(|table| table.is_logged_as(&logged))?;
     let key = table.key.iter().map(|at| {
         let logged_at = in_log.column_index(&table.table.columns[*at].name)?;
         row.values.get(logged_at)

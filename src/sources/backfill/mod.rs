@@ -92,7 +92,7 @@ impl BackfillEnd {
 /// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
 async fn read(plan: &BackfillPlan, diverted: &mut Diverted, stall_timeout: Duration) -> Result<bool, SourceError> {
     match (&plan.purpose, diverted.word) {
-        (BackfillPurpose::None | BackfillPurpose::DemandEmpty, word) if diverted.is_resumed => {
+        (BackfillPurpose::None, word) if diverted.is_resumed => {
             if word != OperatorWord::AcceptGap {
                 return Err(TableError::Abandoned.into());
             }

@@ -24,8 +24,6 @@ pub(crate) struct BackfillPlan {
 pub(crate) enum BackfillPurpose {
     None,
     Publish(Backfill),
-    /// Refuse a first start that would leave outbox rows unpublished, because the clean-up would delete them.
-    DemandEmpty,
     /// Publish the outbox rows of a time again. `time_column` overrides the outbox processor's column.
     Replay {
         times: TimeRange,
@@ -35,11 +33,7 @@ pub(crate) enum BackfillPurpose {
 
 impl BackfillPurpose {
     pub(crate) fn of(pipeline: &Pipeline) -> Self {
-        match (&pipeline.backfill, &pipeline.cleanup) {
-            (Some(backfill), _) => Self::Publish(backfill.clone()),
-            (None, Some(cleanup)) if !cleanup.delete_unpublished => Self::DemandEmpty,
-            (None, _) => Self::None,
-        }
+        pipeline.backfill.clone().map_or(Self::None, Self::Publish)
     }
 
     pub(super) fn is_wanted(&self) -> bool {
@@ -104,7 +98,12 @@ impl BackfillPlan {
         table.demand_fit()?;
         let fields = self.source.outbox_fields().of_table(&table.table);
         let own_time = (table.selection == Selection::Outbox)
-            .then(|| table.time_column(fields.time_column, NAME_THE_TIME).ok())
+            .then(|| {
+                table
+                    .time_column(fields.time_column, fields.time_form.clone(), NAME_THE_TIME)
+                    .ok()
+                    .map(|time| time.at)
+            })
             .flatten();
         let (mut order, wanted) = match &self.purpose {
             BackfillPurpose::Publish(backfill) => {
@@ -124,11 +123,15 @@ impl BackfillPlan {
                     // A name with a dot is a path into a JSON column.
                     table.column(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
                 }
-                let time = table.time_column(time_column.as_deref().unwrap_or(fields.time_column), NAME_THE_TIME)?;
-                let order = Vec::from_iter((!table.has_counting_key()).then_some(time));
-                (order, Some(table.time_condition(time, *times)))
+                let time = table.time_column(
+                    time_column.as_deref().unwrap_or(fields.time_column),
+                    fields.time_form,
+                    NAME_THE_TIME,
+                )?;
+                let order = Vec::from_iter((!table.has_counting_key()).then_some(time.at));
+                (order, Some(table.time_condition(&time, *times)))
             }
-            BackfillPurpose::None | BackfillPurpose::DemandEmpty => (Vec::new(), None),
+            BackfillPurpose::None => (Vec::new(), None),
         };
         for at in &table.key {
             if !order.contains(at) {
@@ -161,7 +164,7 @@ pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
         let mut findings = Vec::new();
         for planned in plan.tables(connection.tables().await?)? {
             let (table, condition) = (&planned.table, planned.remaining(None)?);
-            let select = table.select(0..table.columns.len());
+            let select = table.select(&Vec::from_iter(0..table.columns.len()), &[]);
             let statement = format!("{select} WHERE {condition} LIMIT 0");
             connection.each_row(&statement, &mut drop).await?;
             let text = format!(

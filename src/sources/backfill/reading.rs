@@ -30,14 +30,12 @@ pub(super) async fn rows(
     let Diverted {
         log, stream, position, ..
     } = diverted;
-    if !matches!(plan.purpose, BackfillPurpose::DemandEmpty) {
-        // The log's position is saved before anything else, as at every first start.
-        let mut start = Some(empty_batch(position_of(position)));
-        // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.
-        log.batches.hand_over_if(&mut start, || !stream.has_ended()).await;
-        if start.is_some() {
-            return Ok(false);
-        }
+    // The log's position is saved before anything else, as at every first start.
+    let mut start = Some(empty_batch(position_of(position)));
+    // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.
+    log.batches.hand_over_if(&mut start, || !stream.has_ended()).await;
+    if start.is_some() {
+        return Ok(false);
     }
     let mut snapshot = Snapshot::take(plan, position).await?;
     let Some(inserted) = snapshot.inserted_rows(stream, position).await? else {
@@ -245,10 +243,6 @@ impl RowSender<'_> {
             if self.inserted.has(row.identity)? {
                 continue;
             }
-            if matches!(self.plan.purpose, BackfillPurpose::DemandEmpty) {
-                let table = planned.table.name.to_string();
-                return Err(TableError::EarlierRows { table });
-            }
             bytes += row.change.byte_len();
             self.position.rows += 1;
             events.push(ChangeEvent {
@@ -261,6 +255,7 @@ impl RowSender<'_> {
                 commit_time_us: now,
                 selection: planned.table.selection,
                 change: row.change,
+                receipt: None,
                 replicated_from: None,
             });
         }

@@ -1,229 +1,249 @@
 //! Deletes delivered rows from the outbox tables.
 //!
-//! No clock and no counter proves that a row was delivered: a transaction can commit long after it wrote its row. So each
-//! round first reads the keys of old rows, then the end of the log, and deletes these keys only when the saved position
-//! has passed that end.
+//! A row can get into a table without coming through the log, so neither its age nor the checkpoint proves that it was
+//! delivered. Each row in the stream gets a receipt, the sinks sign it, and a signed receipt becomes a stored note. The
+//! clean-up deletes the rows of those notes, and only counts the others.
 
+mod give_up;
+mod kept;
+mod partitions;
 mod preflight;
+mod receipts;
+mod round;
+mod table;
+mod unnoted;
 
+use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::SourceError;
-use super::stored::{Cells, LogEnd, StoredTable, TableConnection, TableError, TimeRange, all_of};
-use crate::config::{Cleanup, SourceConfig};
+use super::stored::{TableConnection, TableError};
+use crate::config::{Cleanup, Pipeline, SourceConfig};
 use crate::model::error_text::error_chain;
-use crate::model::event::Selection;
 use crate::model::position::Position;
-use crate::model::status::PipelineStatus;
+use crate::model::status::{PipelineStatus, State};
+use crate::stores::delivered::{DeliveryNotes, NoteId};
+use table::CleanedTable;
 
+pub(crate) use give_up::GiveUp;
+pub(crate) use kept::Sweep;
 pub(crate) use preflight::findings;
+pub(super) use receipts::ReceiptMaker;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
-/// A round has the keys for about this many seconds of deleting, because each round waits for a checkpoint.
-const ROUND_SECONDS: u32 = 10;
-const MOST_KEYS: u32 = 100_000;
-const NAME_THE_TIME: &str = "name the column with a row's time in `cleanup.column`, or set `cleanup.after: 0s`";
+const CHECKPOINT_POLL: Duration = Duration::from_millis(100);
+/// After a scan, the next one waits this many times as long as the scan took, but at most `LONGEST_REST`.
+const REST_FACTOR: u32 = 50;
+const LONGEST_REST: Duration = Duration::from_secs(3600);
+/// The time between two warnings about the same failure.
+const REMINDER: Duration = Duration::from_secs(600);
 
-/// The clean-up of one pipeline.
+/// The things that every part of one pipeline's clean-up needs.
+#[derive(Clone)]
+pub(crate) struct CleanupContext {
+    source: SourceConfig,
+    cleanup: Cleanup,
+    notes: Arc<DeliveryNotes>,
+    status: Arc<PipelineStatus>,
+}
+
+impl CleanupContext {
+    /// Also returns the endless task that keeps the notes. `None` if the pipeline has no clean-up.
+    pub(crate) fn new(
+        pipeline: &Pipeline,
+        state_dir: &Path,
+        status: &Arc<PipelineStatus>,
+    ) -> Option<(Self, impl Future<Output = ()> + use<>)> {
+        let (source, cleanup, status) = (pipeline.source.clone(), pipeline.cleanup.clone()?, Arc::clone(status));
+        let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status);
+        Some((
+            Self {
+                source,
+                cleanup,
+                notes,
+                status,
+            },
+            keeping,
+        ))
+    }
+
+    pub(crate) fn notes(&self) -> Arc<DeliveryNotes> {
+        Arc::clone(&self.notes)
+    }
+
+    fn rows_in_statement(&self) -> usize {
+        self.cleanup.batch_size.min(self.cleanup.rows_per_second) as usize
+    }
+
+    /// Whether the notes take three quarters of their space.
+    fn is_crowded(&self) -> bool {
+        self.status.snapshot().notes_bytes >= Some(self.cleanup.max_notes_bytes / 4 * 3)
+    }
+}
+
+/// The clean-up of a running pipeline.
 pub(crate) struct Cleaner {
-    pub(crate) source: SourceConfig,
-    pub(crate) cleanup: Cleanup,
-    pub(crate) status: Arc<PipelineStatus>,
+    context: CleanupContext,
+    /// The pipeline's file and state folder, for the commands in a remedy.
+    arguments: String,
+    /// The time between two rounds.
+    pause: Duration,
+    /// The notes that need no look before a certain time.
+    postponed: HashMap<NoteId, Instant>,
+    /// The tables that lose whole partitions. The value says whether a partition is detached, and not dropped yet.
+    by_partition: HashMap<Arc<str>, bool>,
+    next_count: Instant,
+    next_partitions: Instant,
+    /// The time that the present scan has waited for the checkpoint, which costs the database nothing.
+    waited: Duration,
+    /// The first failure of this round.
+    failure: Option<String>,
+    warned: Option<(String, Instant)>,
 }
 
-/// An outbox table, and how to find its old rows.
-struct CleanedTable {
-    table: StoredTable,
-    /// `None` if every delivered row is old enough.
-    time_column: Option<usize>,
+fn ago(age: Duration) -> Timestamp {
+    Timestamp::now().saturating_sub(age).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-impl CleanedTable {
-    async fn all(
-        connection: &mut TableConnection,
-        source: &SourceConfig,
-        cleanup: &Cleanup,
-    ) -> Result<Vec<Self>, SourceError> {
-        connection.demand_primary()?;
-        let tables = connection.tables().await?.into_iter();
-        let tables = tables
-            .filter(|table| table.selection == Selection::Outbox)
-            .map(|table| {
-                table.demand_fit()?;
-                let own = source.outbox_fields().of_table(&table.table).time_column;
-                let needs_time = !cleanup.after.is_zero() || cleanup.drop_partitions;
-                let time_column =
-                    needs_time.then(|| table.time_column(cleanup.column.as_deref().unwrap_or(own), NAME_THE_TIME));
-                Ok::<_, TableError>(Self {
-                    time_column: time_column.transpose()?,
-                    table,
-                })
-            });
-        Ok(tables.collect::<Result<_, _>>()?)
-    }
-
-    /// The SQL condition for the rows that are old enough, and that the log has.
-    fn condition(&self, old: TimeRange) -> String {
-        let is_old = self.time_column.map(|column| self.table.time_condition(column, old));
-        all_of([is_old, self.table.published.clone()])
-    }
-}
-
-fn older_than(age: Duration) -> TimeRange {
-    TimeRange {
-        since: None,
-        until: Timestamp::now().saturating_sub(age).unwrap_or(Timestamp::UNIX_EPOCH),
-    }
+/// The index of the table whose rows the log has under this name.
+fn index_of(tables: &[CleanedTable], name: &str) -> Option<usize> {
+    tables.iter().position(|cleaned| cleaned.table.is_logged_as(name))
 }
 
 impl Cleaner {
+    pub(crate) fn new(context: CleanupContext, arguments: String) -> Self {
+        Self {
+            pause: (context.cleanup.after / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
+            context,
+            arguments,
+            postponed: HashMap::new(),
+            by_partition: HashMap::new(),
+            next_count: Instant::now(),
+            next_partitions: Instant::now(),
+            waited: Duration::ZERO,
+            failure: None,
+            warned: None,
+        }
+    }
+
     /// Cleans up from time to time, while the pipeline is ready. A failure never affects the delivery. Never returns.
-    pub(crate) async fn run(self) {
-        let pause = (self.cleanup.after / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-        let mut last_failure = None;
+    pub(crate) async fn run(mut self) {
         loop {
-            sleep(pause).await;
-            if self.saved().is_none_or(|saved| matches!(saved, Position::Backfill(_))) {
+            if self.delivered().is_none() {
+                if matches!(self.context.status.state(), State::StandBy { .. }) {
+                    self.context.status.keeps_rows(None);
+                }
+                sleep(SHORTEST_PAUSE).await;
                 continue;
             }
-            let failure = Box::pin(self.clean_all()).await.err().map(|error| error_chain(&error));
-            if let Some(error) = &failure {
-                self.status.count(|totals| totals.cleanup_failures += 1);
-                if last_failure != failure {
-                    tracing::warn!(error, "the clean-up failed and is tried again; events are not affected");
-                }
-            }
-            last_failure = failure;
-        }
-    }
-
-    /// The checkpoint; `None` unless the pipeline is ready. While a table's rows cannot reach the pipeline, its position
-    /// passes them undelivered.
-    fn saved(&self) -> Option<Position> {
-        let status = self.status.snapshot();
-        status.saved.filter(|_| status.ready.is_ok())
-    }
-
-    /// Waits until the checkpoint has passed `end`. Returns false if the pipeline is no longer ready, or reads another log.
-    async fn is_delivered(&self, end: &LogEnd) -> bool {
-        loop {
-            match self.saved().and_then(|saved| end.is_reached_at(&saved)) {
-                Some(false) => sleep(CHECKPOINT_POLL).await,
-                found => return found.is_some(),
+            let has_more = Box::pin(self.round()).await.inspect_err(|error| self.fail(error));
+            self.report_failure();
+            if !matches!(has_more, Ok(true)) {
+                sleep(self.pause).await;
             }
         }
     }
 
-    async fn clean_all(&self) -> Result<(), SourceError> {
-        let mut connection = TableConnection::connect(&self.source).await?;
-        let cleaned = self.clean_tables(&mut connection).await;
+    /// Returns true if more notes are due.
+    async fn round(&mut self) -> Result<bool, SourceError> {
+        let (now, cleanup) = (Instant::now(), &self.context.cleanup);
+        let old_us = if cleanup.after.is_zero() {
+            i64::MAX
+        } else {
+            ago(cleanup.after).as_microsecond()
+        };
+        self.postponed.retain(|_, until| *until > now);
+        let mut due = self.context.notes.list().await.map_err(TableError::Notes)?;
+        due.retain(|id| id.earliest_us() <= old_us && !self.postponed.contains_key(id));
+        if due.is_empty() && now < self.next_count && !cleanup.drop_partitions {
+            return Ok(false);
+        }
+        let mut connection = TableConnection::connect(&self.context.source).await?;
+        let has_more = self.clean_tables(&mut connection, due).await;
         connection.close().await;
-        cleaned
+        has_more
     }
 
-    /// Gives the tables their rounds in turn, until none has more old rows.
-    async fn clean_tables(&self, connection: &mut TableConnection) -> Result<(), SourceError> {
-        let mut has_more = true;
-        while std::mem::take(&mut has_more) {
-            let tables = CleanedTable::all(connection, &self.source, &self.cleanup).await?;
-            if !connection.is_all_logged().await? {
-                break;
-            }
+    async fn clean_tables(&mut self, connection: &mut TableConnection, due: Vec<NoteId>) -> Result<bool, SourceError> {
+        let tables = CleanedTable::all(connection, &self.context.source, &self.context.cleanup).await?;
+        let tables: Vec<_> = tables
+            .into_iter()
+            .flat_map(|table| table.inspect_err(|error| self.fail(error)))
+            .collect();
+        if self.context.cleanup.drop_partitions && self.next_partitions <= Instant::now() {
+            let begun = self.begin_scan();
             for table in &tables {
-                if !self.drop_partitions(connection, table).await? {
-                    has_more |= self.delete_round(connection, table).await?;
+                if let Err(error) = self.drop_partitions(connection, table).await {
+                    self.fail(&error);
+                }
+            }
+            self.next_partitions = self.rest_after(begun);
+        }
+        let has_more = self.delete_round(connection, &tables, due).await?;
+        if self.next_count <= Instant::now() {
+            let begun = self.begin_scan();
+            let counted = self.count_kept_rows(connection, &tables).await;
+            self.next_count = self.rest_after(begun).max(Instant::now() + 5 * self.pause);
+            counted?;
+        }
+        Ok(has_more)
+    }
+
+    fn begin_scan(&mut self) -> Instant {
+        self.waited = Duration::ZERO;
+        Instant::now()
+    }
+
+    /// The time for the next scan. A quarter of a second is free, so that a small table needs no rest.
+    fn rest_after(&self, begun: Instant) -> Instant {
+        let worked = begun.elapsed().saturating_sub(self.waited + Duration::from_millis(250));
+        Instant::now() + (worked * REST_FACTOR).min(LONGEST_REST)
+    }
+
+    /// The position before which all events are delivered; `None` unless the pipeline is ready, and past its backfill.
+    fn delivered(&self) -> Option<Position> {
+        let status = &self.context.status;
+        status
+            .delivered()
+            .filter(|position| position.backfill().is_none() && status.snapshot().ready.is_ok())
+    }
+
+    /// Waits until the checkpoint has passed the present end of the log. Returns false if the pipeline is no longer ready,
+    /// or reads another log.
+    async fn has_caught_up(&mut self, connection: &mut TableConnection) -> Result<bool, SourceError> {
+        let (end, begun) = (connection.log_end().await?, Instant::now());
+        loop {
+            match self.delivered().and_then(|position| end.is_reached_at(&position)) {
+                Some(false) => sleep(CHECKPOINT_POLL).await,
+                found => {
+                    self.waited += begun.elapsed();
+                    return Ok(found.is_some());
                 }
             }
         }
-        Ok(())
     }
 
-    /// Deletes some old rows. Returns true if there may be more.
-    async fn delete_round(
-        &self,
-        connection: &mut TableConnection,
-        cleaned: &CleanedTable,
-    ) -> Result<bool, SourceError> {
-        let Cleanup {
-            batch_size,
-            rows_per_second,
-            ..
-        } = self.cleanup;
-        let limit = rows_per_second.saturating_mul(ROUND_SECONDS).min(MOST_KEYS);
-        let (table, condition) = (&cleaned.table, cleaned.condition(older_than(self.cleanup.after)));
-        let keys = keys(connection, table, &condition, limit).await?;
-        if keys.is_empty() || !self.is_delivered(&connection.log_end().await?).await {
-            return Ok(false);
-        }
-        let mut deleted = 0;
-        for batch in keys.chunks(batch_size.min(rows_per_second) as usize) {
-            let next = Instant::now() + Duration::from_secs_f64(batch.len() as f64 / f64::from(rows_per_second));
-            let statement = format!(
-                "DELETE FROM {} WHERE {} AND {condition}",
-                table.quoted,
-                table.among(batch)
-            );
-            let count = connection.delete(&statement).await?.unwrap_or(0);
-            self.status.count(|totals| totals.cleaned_rows += count);
-            deleted += count;
-            sleep_until(next).await;
-        }
-        tracing::debug!(table = &*table.name, deleted, "delivered rows deleted");
-        Ok(deleted > 0 && keys.len() >= limit as usize)
+    /// Remembers a failure. The round goes on with the other tables.
+    fn fail(&mut self, error: &dyn std::error::Error) {
+        self.failure.get_or_insert_with(|| error_chain(error));
     }
 
-    /// Drops the old partitions. Returns false if the table's rows must be deleted instead.
-    async fn drop_partitions(&self, connection: &TableConnection, cleaned: &CleanedTable) -> Result<bool, SourceError> {
-        let (TableConnection::Postgres(connection), Some(time_column), true) =
-            (connection, cleaned.time_column, self.cleanup.drop_partitions)
-        else {
-            return Ok(false);
-        };
-        let (table, old) = (&cleaned.table, older_than(self.cleanup.after));
-        let Some(partitions) = connection.old_partitions(table, time_column, old).await? else {
-            return Ok(false);
-        };
-        for partition in partitions {
-            if !self.is_delivered(&connection.log_end().await?).await {
-                break;
-            }
-            connection.detach(table, &partition).await?;
-            tracing::info!(partition = partition.name(), "old partition detached");
-            // A row with an old time may have come just before the detach.
-            while !self.is_delivered(&connection.log_end().await?).await {
-                sleep(SHORTEST_PAUSE).await;
-            }
-            connection.drop_detached(&partition).await?;
-            self.status.count(|totals| totals.dropped_partitions += 1);
-            tracing::info!(partition = partition.name(), "old partition dropped");
+    fn report_failure(&mut self) {
+        let Some(error) = self.failure.take() else { return };
+        self.context.status.count(|totals| totals.cleanup_failures += 1);
+        if self
+            .warned
+            .as_ref()
+            .is_none_or(|(last, at)| *last != error || at.elapsed() >= REMINDER)
+        {
+            tracing::warn!(error, "the clean-up failed and is tried again; events are not affected");
+            self.warned = Some((error, Instant::now()));
         }
-        Ok(true)
     }
-}
-
-/// The primary keys of up to `limit` rows that meet the condition.
-async fn keys(
-    connection: &mut TableConnection,
-    table: &StoredTable,
-    condition: &str,
-    limit: u32,
-) -> Result<Vec<Vec<String>>, SourceError> {
-    let statement = format!(
-        "{} WHERE {condition} LIMIT {limit}",
-        table.select(table.key.iter().copied())
-    );
-    let mut keys = Vec::new();
-    let mut take = |cells: Cells| {
-        let cells = table.key.iter().zip(cells);
-        let texts = cells.map(|(at, cell)| table.key_text(&table.value(*at, cell)?));
-        keys.push(texts.collect::<Result<Vec<_>, _>>());
-    };
-    connection.each_row(&statement, &mut take).await?;
-    Ok(keys.into_iter().collect::<Result<_, _>>()?)
 }

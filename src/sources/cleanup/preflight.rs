@@ -1,32 +1,34 @@
 //! Checks that the clean-up can find and delete old rows, without deleting any.
 
-use super::{CleanedTable, keys, older_than};
-use crate::config::{Cleanup, Pipeline};
+use super::ago;
+use super::table::CleanedTable;
+use crate::config::{Cleanup, CommitPolicy, Pipeline};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
-use crate::sources::SourceError;
 use crate::sources::stored::{TableConnection, TableError};
+use crate::sources::{SourceError, layouts};
 
 const SUBJECT: &str = "clean-up";
 
 /// The lines of `tailpost check` about the clean-up.
-pub(crate) async fn findings(pipeline: &Pipeline, is_first_start: bool) -> Vec<Finding> {
+pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
     let Some(cleanup) = &pipeline.cleanup else {
         return Vec::new();
     };
-    let leaves_rows = is_first_start && pipeline.backfill.is_none() && !cleanup.delete_unpublished;
     let checked = async {
         let mut connection = TableConnection::connect(&pipeline.source).await?;
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(unawaited_sinks(pipeline).map(|text| Finding::warning(SUBJECT, text)));
         for cleaned in CleanedTable::all(&mut connection, &pipeline.source, cleanup).await? {
-            findings.push(check_table(&mut connection, &cleaned, cleanup).await?);
-            if leaves_rows && !keys(&mut connection, &cleaned.table, "TRUE", 1).await?.is_empty() {
-                let table = cleaned.table.name.to_string();
-                let refusal = TableError::EarlierRows { table };
-                findings.push(Finding::warning(
-                    SUBJECT,
-                    format!("unless the log has them too, {refusal}"),
-                ));
+            let cleaned = cleaned?;
+            let layout = pipeline.source.outbox_fields().of_table(&cleaned.table.table).layout;
+            if layout.is_none_or(layouts::may_delete_rows) {
+                check_table(&mut connection, &cleaned, cleanup, &mut findings).await?;
+            } else {
+                let text = format!(
+                    "no row of `{}` is deleted, because its library needs the rows",
+                    cleaned.table.name
+                );
+                findings.push(Finding::warning(SUBJECT, text));
             }
         }
         connection.close().await;
@@ -36,31 +38,59 @@ pub(crate) async fn findings(pipeline: &Pipeline, is_first_start: bool) -> Vec<F
     checked.unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error_chain(&error))])
 }
 
+/// Says which sinks may lack a deleted row; `None` if all have it.
+fn unawaited_sinks(pipeline: &Pipeline) -> Option<String> {
+    const LIMIT: &str = "`tailpost replay --sink` can send a missed row only until `cleanup.after` is over";
+    if let CommitPolicy::Quorum(size) = pipeline.commit_policy {
+        return Some(format!("a row is deleted when {size} of the sinks have it: {LIMIT}"));
+    }
+    let optional = pipeline.further_sinks.iter().filter(|further| !further.required);
+    let names: Vec<String> = optional.map(|further| format!("`{}`", further.sink.id())).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "a row is deleted even if an optional sink ({}) lacks it: {LIMIT}",
+            names.join(", ")
+        )
+    })
+}
+
 async fn check_table(
     connection: &mut TableConnection,
     cleaned: &CleanedTable,
     cleanup: &Cleanup,
-) -> Result<Finding, SourceError> {
-    let (table, old) = (&cleaned.table, older_than(cleanup.after));
-    let by = cleaned
-        .time_column
-        .map(|at| format!(" by `{}`", table.table.columns[at].name));
-    let by = by.unwrap_or_default();
-    if let (TableConnection::Postgres(connection), Some(column), true) =
-        (&*connection, cleaned.time_column, cleanup.drop_partitions)
-        && let Some(partitions) = connection.old_partitions(table, column, old).await?
-    {
-        let text = format!(
-            "partitions of `{}` are dropped{by}; {} are old now",
-            table.name,
-            partitions.len()
-        );
-        return Ok(Finding::good(SUBJECT, text));
+    findings: &mut Vec<Finding>,
+) -> Result<(), SourceError> {
+    let (table, until) = (&cleaned.table, ago(cleanup.after));
+    let by = match &cleaned.time {
+        Some(time) => format!(" by `{}`", table.table.columns[time.at].name),
+        None if cleanup.after.is_zero() => String::new(),
+        None => " by the time of their commit".to_owned(),
+    };
+    let mut text = format!("delivered rows of `{}` are deleted{by}", table.name);
+    if let Some(postgres) = connection.postgres().filter(|_| cleanup.drop_partitions) {
+        match postgres.old_partitions(table, cleaned.time.as_ref(), until).await {
+            Ok(Some(old)) => {
+                text = format!(
+                    "partitions of `{}` are dropped{by}; {} are old now",
+                    table.name,
+                    old.len()
+                )
+            }
+            Ok(None) => {}
+            Err(SourceError::Table(error @ TableError::NoUnit { .. })) => {
+                findings.push(Finding::warning(SUBJECT, error.to_string()))
+            }
+            Err(error) => return Err(error),
+        }
     }
     // The server checks the privileges for EXPLAIN as it does for the statement itself.
-    let statement = format!("EXPLAIN DELETE FROM {} WHERE {}", table.quoted, cleaned.condition(old));
-    Ok(match connection.each_row(&statement, &mut drop).await {
-        Ok(()) => Finding::good(SUBJECT, format!("delivered rows of `{}` are deleted{by}", table.name)),
+    let deleting = format!("EXPLAIN {} WHERE {}", table.delete(), cleaned.old_rows(until));
+    let tried = async {
+        cleaned.select(connection, &cleaned.prints, "FALSE").await?;
+        connection.each_row(&deleting, &mut drop).await
+    };
+    findings.push(match tried.await {
+        Ok(()) => Finding::good(SUBJECT, text),
         Err(error) => Finding::bad(
             SUBJECT,
             format!(
@@ -69,5 +99,6 @@ async fn check_table(
                 error_chain(&error)
             ),
         ),
-    })
+    });
+    Ok(())
 }

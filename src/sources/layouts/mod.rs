@@ -9,6 +9,7 @@ mod wolverine;
 
 use std::sync::Arc;
 
+use super::stored::{StoredTable, TableError};
 use crate::config::{OutboxFields, TableLayout};
 use crate::model::batch::LogBatch;
 use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selection};
@@ -124,6 +125,8 @@ impl Unpacker {
             Ok(messages) => messages,
             Err(error) => {
                 let reason = format!("the row does not fit `layout: {}`: {error}", layout.name());
+                // The row may be one that the library has still to deliver.
+                event.receipt = None;
                 event.change = event.change.with_flaw(Flaw { columns: None, reason });
                 return vec![event];
             }
@@ -147,6 +150,7 @@ impl Unpacker {
                 before: None,
                 after: Some(message.into_row()),
             }),
+            receipt: event.receipt.take().filter(|_| count == 1),
             replicated_from: event.replicated_from.clone(),
         });
         events.collect()
@@ -173,6 +177,28 @@ fn messages_of(layout: TableLayout, row: LibraryRow<'_>) -> Result<Vec<LibraryMe
         TableLayout::Namastack => java::namastack(row)?,
     };
     Ok(Vec::from_iter(message))
+}
+
+/// Whether the library can do without a row that tailpost has published. NServiceBus recognises repeated messages by its
+/// rows, and keeps its commands in them.
+pub(super) fn may_delete_rows(layout: TableLayout) -> bool {
+    layout != TableLayout::NServiceBus
+}
+
+/// The SQL condition for the rows that the library no longer needs; `None` if that is true of all rows.
+pub(super) fn deletable_rows(layout: TableLayout, table: &StoredTable) -> Result<Option<String>, TableError> {
+    let column = |name| {
+        let found = table.column(name, "correct the layout or the table's name");
+        found.map(|at| &table.columns[at].quoted)
+    };
+    Ok(Some(match layout {
+        TableLayout::Cap | TableLayout::Eventuate => return Ok(None),
+        TableLayout::NServiceBus => "FALSE".to_owned(),
+        TableLayout::MassTransit => format!("{} IS NOT NULL", column("OutboxId")?),
+        TableLayout::Wolverine => format!("{} LIKE 'kafka://%'", column("destination")?),
+        TableLayout::SpringModulith => format!("lower({}) LIKE '%tailpost%'", column("listener_id")?),
+        TableLayout::Namastack => format!("lower({}) LIKE '%tailpost%'", column("handler_id")?),
+    }))
 }
 
 /// Describes the rows for which [`messages_of`] returns a message.

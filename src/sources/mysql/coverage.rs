@@ -2,6 +2,8 @@
 
 mod filters;
 
+pub(super) use filters::first_known;
+
 use std::sync::Arc;
 use std::time::Duration;
 

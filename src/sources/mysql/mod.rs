@@ -299,6 +299,10 @@ impl MysqlSource {
             let notice = connection.held.keep_during(Box::pin(notice)).await?;
             tracing::warn!("{notice}");
         }
+        connection
+            .held
+            .keep_during(Box::pin(identity.give_up_rows(&terms)))
+            .await?;
         let left_out;
         (connection.position.read_by, left_out) = terms.conclude(connection.gap.is_some(), &log.view);
         Ok((connection, word, left_out))

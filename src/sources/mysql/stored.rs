@@ -63,6 +63,31 @@ impl MysqlTables {
         self.facts.variables.takes_writes()
     }
 
+    /// A stopped channel counts too, because somebody may start it again.
+    pub(in crate::sources) async fn has_replication_channel(&mut self) -> Result<bool, MysqlError> {
+        let statements = match self.facts.flavor {
+            Flavor::Mysql => &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"][..],
+            Flavor::Mariadb => &["SHOW ALL SLAVES STATUS"],
+        };
+        // Group Replication lists its own channels on the primary too.
+        let is_of_group = |channel: &Variables| {
+            channel
+                .get("channel_name")
+                .is_some_and(|name| name.starts_with("group_replication_"))
+        };
+        if !coverage::first_known(&mut self.client, statements)
+            .await?
+            .iter()
+            .all(is_of_group)
+        {
+            return Ok(true);
+        }
+        // MariaDB lists its channels only with the privilege SLAVE MONITOR. These counters need none.
+        let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
+        let is_set = |name| status.get(name).and_then(|text| text.parse::<f64>().ok()) > Some(0.0);
+        Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
+    }
+
     pub(in crate::sources) fn has_gtids(&self) -> bool {
         self.facts.gtids != LogGtids::Off
     }
@@ -100,12 +125,30 @@ impl MysqlTables {
         selection: Selection,
         described: &[DescribedColumn],
     ) -> Result<StoredTable, MysqlError> {
-        let (columns, stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(column).unzip();
-        let statement = format!(
-            "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} \
-             AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
+        let (columns, mut stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(column).unzip();
+        let of_table = format!(
+            "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
             quote(&listed.schema),
             quote(&listed.name)
+        );
+        let statement = format!(
+            "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {of_table} AND EXTRA LIKE '%auto_increment%'"
+        );
+        let counter = self
+            .client
+            .query("read a table's counter", &statement)
+            .await?
+            .into_iter()
+            .flatten()
+            .flatten()
+            .next();
+        let is_counter = |column: &Column| Some(&column.name) == counter.as_ref() && column.kind == ColumnKind::Integer;
+        if let Some(at) = columns.iter().position(is_counter) {
+            stored[at].usable_as = ColumnUse::Counter { is_in_blocks: false };
+        }
+        let statement = format!(
+            "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE {of_table} AND INDEX_NAME = 'PRIMARY' \
+             ORDER BY SEQ_IN_INDEX"
         );
         let order = self.client.query("read a table's primary key", &statement).await?;
         let order: Vec<String> = order.into_iter().flatten().flatten().collect();
@@ -129,6 +172,8 @@ impl MysqlTables {
             }),
             columns: stored,
             key,
+            key_index: (!order.is_empty()).then_some("PRIMARY"),
+            hides_rows: false,
             published: None,
             obstacle: (!has_engine(listed, "InnoDB")).then(|| obstacle.to_owned()),
         })
@@ -238,7 +283,8 @@ fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
         "float" | "double" => (ColumnKind::Float, ColumnUse::Nothing),
         "json" => (ColumnKind::Json, ColumnUse::Nothing),
         "uuid" => (ColumnKind::Uuid, ColumnUse::Order),
-        "date" | "datetime" | "timestamp" => (ColumnKind::Text, ColumnUse::Time),
+        "date" | "datetime" => (ColumnKind::Text, ColumnUse::LocalTime),
+        "timestamp" => (ColumnKind::Text, ColumnUse::Time),
         "time" | "inet4" | "inet6" => (ColumnKind::Text, ColumnUse::Order),
         // These sort by their number, and compare by their text.
         "enum" | "set" => (ColumnKind::Text, ColumnUse::Nothing),

@@ -53,6 +53,8 @@ pub(in crate::sources) struct Admission {
     to_confirm: String,
     /// Whether the earlier run had a destination that this file lacks.
     is_redirected: bool,
+    /// Whether this is the first start with `cleanup.delete_unpublished`.
+    pub(super) gives_up_rows: bool,
     bare_ids: Arc<OnceLock<BareIds>>,
 }
 
@@ -76,6 +78,7 @@ impl PipelineIdentity {
                 left_out: Scope::default(),
                 to_confirm: String::new(),
                 is_redirected: false,
+                gives_up_rows: false,
                 bare_ids: self.bare_ids(),
             });
         };
@@ -118,6 +121,8 @@ impl PipelineIdentity {
             left_out,
             to_confirm,
             is_redirected,
+            gives_up_rows: self.facts.has_given_up_rows
+                && !saved.or(before_rename).is_some_and(|saved| saved.has_given_up_rows),
             bare_ids: self.bare_ids(),
         })
     }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::cleanup::GiveUp;
 use super::{LogChannel, OperatorWord, SourceError};
 use crate::config::Pipeline;
 use crate::model::error_text::error_chain;
@@ -49,6 +50,8 @@ pub struct PipelineIdentity {
     next_use: Mutex<Option<u32>>,
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,
+    /// `None` without a clean-up, and after the first connection that may read.
+    give_up: Mutex<Option<GiveUp>>,
 }
 
 /// Where a pipeline is kept, and how it was started.
@@ -123,6 +126,10 @@ impl PipelineIdentity {
                 destinations: pipeline.destination_hashes(),
                 servers: pipeline.server_hashes(),
                 bare_ids: pipeline.source.bare_ids(),
+                has_given_up_rows: pipeline
+                    .cleanup
+                    .as_ref()
+                    .is_some_and(|cleanup| cleanup.delete_unpublished),
                 ..ReadBy::default()
             },
             home: None,
@@ -130,6 +137,22 @@ impl PipelineIdentity {
             bare_ids: Arc::default(),
             next_use: Mutex::default(),
             has_told_destination: AtomicBool::new(false),
+            give_up: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn giving_up_by(self, give_up: Option<GiveUp>) -> Self {
+        Self {
+            give_up: Mutex::new(give_up),
+            ..self
+        }
+    }
+
+    /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
+    pub(super) async fn give_up_rows(&self, terms: &Admission) {
+        let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(give_up) = give_up.filter(|_| terms.gives_up_rows) {
+            give_up.apply(terms.word).await;
         }
     }
 

@@ -648,6 +648,7 @@ impl PgoutputAssembler {
             commit_time_us,
             selection,
             change,
+            receipt: None,
             replicated_from,
         });
     }

@@ -296,6 +296,7 @@ impl Opening<'_> {
             tracing::warn!("{warning}");
         }
         let terms = admission.terms.with_revision(survey.revision());
+        self.source.identity.give_up_rows(&terms).await;
         let left_out;
         (position.read_by, left_out) = terms.conclude(gap.is_some(), &self.view);
         self.leave_marks(reached, &survey, &position).await;

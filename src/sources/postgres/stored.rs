@@ -20,6 +20,8 @@ use crate::config;
 use crate::sources::SourceError;
 use crate::sources::stored::{Cells, LogEnd, StoredTable, TableError};
 
+pub(in crate::sources) use partitions::{Attachment, OldPartition};
+
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
 /// How long the wait for open transactions may take before a warning is logged.
@@ -32,6 +34,11 @@ WITH RECURSIVE family(oid) AS (
     SELECT $1::text::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = family.oid)
 SELECT count(*) FROM family LEFT JOIN pg_class c USING (oid)
 WHERE c.oid IS NULL OR c.relkind = 'r' AND c.relfilenode IS DISTINCT FROM pg_relation_filenode(c.oid)";
+
+/// Makes the operators of types such as `citext` visible. A key that is compared as text could use no index.
+const FIND_OPERATORS: &str = "
+SELECT set_config('search_path', concat_ws(', ', nullif(current_setting('search_path'), ''), string_agg(DISTINCT opcnamespace::regnamespace::text, ', ')), true)
+FROM pg_opclass WHERE opcdefault AND opcnamespace <> 'pg_catalog'::regnamespace";
 
 pub(in crate::sources) struct PostgresTables {
     control: Control,
@@ -65,20 +72,32 @@ impl PostgresTables {
         !self.is_standby
     }
 
+    /// Whether a subscription writes to one of the tables.
+    pub(in crate::sources) async fn is_subscriber(&self, tables: &[StoredTable]) -> Result<bool, PostgresError> {
+        const ACTION: &str = "list the subscribed tables";
+        let sql = "SELECT ARRAY(SELECT n.nspname || '.' || c.relname FROM pg_subscription_rel s \
+                   JOIN pg_class c ON c.oid = s.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace)";
+        let names: Vec<String> = first(&self.control.rows(ACTION, sql, &[]).await?, ACTION)?;
+        Ok(names
+            .iter()
+            .any(|name| tables.iter().any(|table| table.is_logged_as(name))))
+    }
+
     pub(in crate::sources) async fn tables(&self) -> Result<Vec<StoredTable>, PostgresError> {
         catalog::tables(&self.control, &self.starter.config, &self.database).await
     }
 
     /// Begins a transaction in which values have the same text as in the log.
     async fn begin(&self, mode: &str) -> Result<(), PostgresError> {
-        // A policy would hide rows silently. With `row_security` off, the query fails instead.
-        let settings = TEXT_SETTINGS.iter().chain(&[("row_security", "off")]);
+        // A policy would hide rows silently. With `row_security` off, the query fails instead. To compile a
+        // long list of keys takes longer than to run it.
+        let settings = TEXT_SETTINGS.iter().chain(&[("row_security", "off"), ("jit", "off")]);
         let settings: String = settings
             .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
             .collect();
         let timeouts = no_timeouts(SettingScope::Transaction);
         self.control
-            .execute(READ, &format!("BEGIN {mode}; {settings}{timeouts}"))
+            .execute(READ, &format!("BEGIN {mode}; {settings}{timeouts}; {FIND_OPERATORS}"))
             .await
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::model::delivery::DeliveryError;
 use crate::sources::{Recovery, SourceError};
 
 #[derive(Debug, thiserror::Error)]
@@ -50,23 +51,35 @@ pub enum TableError {
     )]
     Abandoned,
     #[error(
-        "table `{table}` has rows from before this first start, which `cleanup` would delete unpublished: set `start: \
-         {{backfill: true}}` to publish them, or `cleanup.delete_unpublished: true` to give them up"
-    )]
-    EarlierRows { table: String },
-    #[error(
         "the server writes no GTIDs, so a snapshot cannot be placed in its binlog: set gtid_mode = ON and \
          enforce_gtid_consistency = ON"
     )]
     NoGtids,
     #[error("the server accepts no writes, so no rows can be deleted: point the DSN at the primary")]
     ReadOnly,
+    #[error(
+        "the server replicates from another server, whose later changes of a deleted row can stop that replication: \
+         point the DSN at the primary, or remove a replication channel that is no longer used. If the application writes \
+         the outbox on this server, set `cleanup.on_replica: true`"
+    )]
+    Replica,
+    #[error("cannot use the notes of delivered rows")]
+    Notes(#[source] DeliveryError),
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]
     Partitions { table: String, reason: String },
+    #[error(
+        "`{table}` loses single rows instead of partitions, because its partition key is an integer that may be no time: \
+         if it counts from 1970, name its unit in `cleanup.unit`"
+    )]
+    NoUnit { table: String },
+    #[error(
+        "row-level security hides rows of `{table}` from the DSN's role: run ALTER ROLE ... BYPASSRLS for that role"
+    )]
+    RowSecurity { table: String },
     #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
     Answer { table: String, expected: &'static str },
     #[error(
-        "cannot write the temporary file with the keys of new rows: free some disk space, or set SQLITE_TMPDIR to a \
+        "cannot write the temporary file with the keys of rows: free some disk space, or set SQLITE_TMPDIR to a \
          folder that tailpost may write to"
     )]
     TemporaryFile(#[from] rusqlite::Error),

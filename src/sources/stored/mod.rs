@@ -15,10 +15,20 @@ use crate::model::position::{LogPlace, Lsn, Position, ServerIdentity};
 pub use error::TableError;
 pub(crate) use sql::TimeRange;
 pub(super) use sql::{Dialect, all_of};
-pub(super) use table::{ColumnUse, StoredColumn, StoredTable};
+pub(super) use table::{ColumnUse, StoredColumn, StoredTable, TimeColumn};
 
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
 pub(super) type Cells = Vec<Option<Bytes>>;
+
+/// A database in a temporary file, with the one table `rows`. SQLite writes the file only when its cache is full.
+pub(super) fn temporary_database(columns: &str) -> Result<rusqlite::Connection, TableError> {
+    let database = rusqlite::Connection::open("")?;
+    // Nothing has to survive, so one transaction stays open and has no journal.
+    database.execute_batch(&format!(
+        "PRAGMA journal_mode = OFF; PRAGMA cache_size = -8192; CREATE TABLE rows {columns} WITHOUT ROWID; BEGIN"
+    ))?;
+    Ok(database)
+}
 
 /// A connection to the server whose log the source reads.
 pub(super) enum TableConnection {
@@ -124,6 +134,37 @@ impl TableConnection {
             Self::Postgres(connection) => Ok(connection.each_row(statement, take).await?),
             Self::Mysql(connection) => Ok(connection.each_row(statement, take).await?),
         }
+    }
+
+    /// Runs a query about `table` that returns one number.
+    pub(super) async fn number(&mut self, table: &StoredTable, statement: &str) -> Result<u64, SourceError> {
+        let mut cell = None;
+        self.each_row(statement, &mut |mut cells| cell = cells.pop().flatten())
+            .await?;
+        Ok(table.number(cell)?)
+    }
+
+    pub(super) async fn count(&mut self, table: &StoredTable, condition: &str) -> Result<u64, SourceError> {
+        self.number(
+            table,
+            &format!("SELECT count(*) FROM {} WHERE {condition}", table.quoted),
+        )
+        .await
+    }
+
+    pub(super) fn postgres(&self) -> Option<&PostgresTables> {
+        match self {
+            Self::Postgres(connection) => Some(connection),
+            Self::Mysql(_) => None,
+        }
+    }
+
+    /// Whether the server may get rows of these tables from another server.
+    pub(super) async fn replicates(&mut self, tables: &[StoredTable]) -> Result<bool, SourceError> {
+        Ok(match self {
+            Self::Postgres(connection) => connection.is_subscriber(tables).await?,
+            Self::Mysql(connection) => connection.has_replication_channel().await?,
+        })
     }
 
     /// Runs a DELETE in a transaction of its own. Returns the number of deleted rows, or `None` if the statement gave

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use jiff::Timestamp;
 
-use super::{StoredTable, TableError};
-use crate::config::pipeline::TimeUnit;
+use super::{Cells, StoredTable, TableError, TimeColumn};
 use crate::json;
+use crate::model::moment::{TimeForm, TimeUnit};
 use crate::model::row::{ColumnKind, Value};
 use crate::sources::{mysql, postgres};
 
@@ -28,12 +28,18 @@ impl TimeRange {
     }
 
     /// The SQL condition for a value in this range. The session's time zone must be UTC.
-    pub(in crate::sources) fn condition(&self, value: &str, kind: ColumnKind) -> String {
+    pub(in crate::sources) fn condition(&self, value: &str, kind: ColumnKind, form: &TimeForm) -> String {
         if kind != ColumnKind::Integer {
-            let bound = |sign, time: Timestamp| format!("{value} {sign} '{}'", time.strftime("%Y-%m-%d %H:%M:%S%.6f"));
+            let bound = |sign, time: Timestamp| {
+                let local = form.zone_or_utc().to_datetime(time);
+                format!("{value} {sign} '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"))
+            };
             return all_of([self.since.map(|since| bound(">=", since)), Some(bound("<", self.until))]);
         }
-        let ranges = TimeUnit::GUESSED.map(|(unit, counts)| {
+        let units = form
+            .unit
+            .map_or(TimeUnit::GUESSED.to_vec(), |unit| vec![(unit, 0..i64::MAX)]);
+        let ranges = units.into_iter().map(|(unit, counts)| {
             let (nanos, least, past) = (unit.nanos(), i128::from(counts.start), i128::from(counts.end));
             let since = self
                 .since
@@ -41,7 +47,7 @@ impl TimeRange {
             let until = past.min(self.until.as_nanosecond() / nanos);
             format!("{value} >= {since} AND {value} < {until}")
         });
-        ranges.join(" OR ")
+        ranges.collect::<Vec<_>>().join(" OR ")
     }
 }
 
@@ -62,14 +68,46 @@ impl StoredTable {
         names.join(", ")
     }
 
-    /// The start of a query for these columns.
-    pub(in crate::sources) fn select(&self, columns: impl Iterator<Item = usize>) -> String {
-        let values: Vec<&str> = columns.map(|at| self.columns[at].selected.as_str()).collect();
+    /// The list for ORDER BY. On PostgreSQL, `<` is the operator that [`Self::after`] compares with. The type's own order
+    /// differs from that if the role cannot see the type's operators.
+    pub(in crate::sources) fn order_by(&self, columns: &[usize]) -> String {
+        let how = if self.dialect == Dialect::Postgres {
+            " USING <"
+        } else {
+            ""
+        };
+        let names = columns.iter().map(|at| format!("{}{how}", self.columns[*at].quoted));
+        names.collect::<Vec<_>>().join(", ")
+    }
+
+    /// The start of a query for these columns, and then for the expressions in `more`.
+    pub(in crate::sources) fn select(&self, columns: &[usize], more: &[&str]) -> String {
+        let values = columns.iter().map(|at| self.columns[*at].selected.as_str());
+        let values: Vec<&str> = values.chain(more.iter().copied()).collect();
         format!("SELECT {} FROM {}", values.join(", "), self.quoted)
     }
 
-    pub(in crate::sources) fn time_condition(&self, column: usize, range: TimeRange) -> String {
-        range.condition(&self.columns[column].quoted, self.kind(column))
+    /// The start of a DELETE by keys.
+    pub(in crate::sources) fn delete(&self) -> String {
+        let table = &self.quoted;
+        match &self.key_index {
+            // InnoDB would read all of a small table, and wait for each row that the application is inserting.
+            Some(index) => format!("DELETE {table} FROM {table} FORCE INDEX ({index})"),
+            None => format!("DELETE FROM {table}"),
+        }
+    }
+
+    /// An expression for a 32-bit number that changes if a row is replaced by one with other values in these columns.
+    pub(in crate::sources) fn version(&self, columns: &[usize]) -> String {
+        let checksums = columns.iter().map(|at| format!("CRC32({})", self.columns[*at].quoted));
+        match self.dialect {
+            Dialect::Postgres => "xmin::text::int8".to_owned(),
+            Dialect::Mysql => format!("CRC32(CONCAT_WS(',', {}))", checksums.collect::<Vec<_>>().join(", ")),
+        }
+    }
+
+    pub(in crate::sources) fn time_condition(&self, time: &TimeColumn, range: TimeRange) -> String {
+        range.condition(&self.columns[time.at].quoted, self.kind(time.at), &time.form)
     }
 
     /// The condition for the rows that sort after a row with these values.
@@ -88,14 +126,21 @@ impl StoredTable {
         })
     }
 
-    /// The condition for the rows with these primary keys.
-    pub(in crate::sources) fn among(&self, keys: &[Vec<String>]) -> String {
-        let rows = keys.iter().map(|key| format!("({})", self.literals(&self.key, key)));
-        format!(
-            "({}) IN ({})",
-            self.list(&self.key),
-            rows.collect::<Vec<_>>().join(", ")
-        )
+    /// The condition for the rows with these values in the columns of a key.
+    pub(in crate::sources) fn among<'k>(
+        &self,
+        columns: &[usize],
+        keys: impl Iterator<Item = &'k Vec<String>>,
+    ) -> String {
+        if columns.len() == 1 {
+            let values: Vec<String> = keys.map(|key| self.literals(columns, key)).collect();
+            return format!("{} IN ({})", self.list(columns), values.join(", "));
+        }
+        // In a comparison of whole rows, MariaDB does not convert a text to the column's character set.
+        let equals =
+            |(at, text): (&usize, &String)| format!("{} = {}", self.columns[*at].quoted, self.literal(*at, text));
+        let rows = keys.map(|key| columns.iter().zip(key).map(equals).collect::<Vec<_>>().join(" AND "));
+        rows.collect::<Vec<_>>().join(" OR ")
     }
 
     fn literals(&self, columns: &[usize], values: &[String]) -> String {
@@ -130,18 +175,46 @@ impl StoredTable {
         }
     }
 
+    /// Puts the cells of a query for these columns into their places in a row.
+    pub(in crate::sources) fn fill(
+        &self,
+        row: &mut [Value],
+        columns: &[usize],
+        cells: Cells,
+    ) -> Result<(), TableError> {
+        if cells.len() != columns.len() {
+            return Err(self.unexpected("one cell for each column"));
+        }
+        for (at, cell) in columns.iter().zip(cells) {
+            row[*at] = self.value(*at, cell)?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::sources) fn number<N: std::str::FromStr>(&self, cell: Option<Bytes>) -> Result<N, TableError> {
+        let number = cell.and_then(|cell| str::from_utf8(&cell).ok()?.parse().ok());
+        number.ok_or_else(|| self.unexpected("a number"))
+    }
+
     /// The text of a value for [`Self::after`] and [`Self::among`].
-    pub(in crate::sources) fn key_text(&self, value: &Value) -> Result<String, TableError> {
-        let text = match value {
-            Value::Text(text) => text.to_vec(),
-            Value::Bytes(bytes) => {
-                let mut digits = Vec::new();
-                json::write_hex(&mut digits, bytes);
-                digits
-            }
-            Value::Null | Value::Unchanged | Value::Absent => return Err(self.unexpected("a key without NULL")),
-        };
+    pub(in crate::sources) fn key_text(&self, column: usize, value: &[u8]) -> Result<String, TableError> {
+        let mut text = Vec::new();
+        match self.kind(column) {
+            ColumnKind::Binary => json::write_hex(&mut text, value),
+            _ => text.extend_from_slice(value),
+        }
         String::from_utf8(text).map_err(|_| self.unexpected("a key in UTF-8"))
+    }
+
+    /// Like [`Self::key_text`], for these columns of a row.
+    pub(in crate::sources) fn key_texts(&self, columns: &[usize], row: &[Value]) -> Result<Vec<String>, TableError> {
+        let text = |at: &usize| {
+            self.key_text(
+                *at,
+                row[*at].bytes().ok_or_else(|| self.unexpected("a key without NULL"))?,
+            )
+        };
+        columns.iter().map(text).collect()
     }
 
     pub(in crate::sources) fn unexpected(&self, expected: &'static str) -> TableError {
@@ -165,7 +238,7 @@ mod tests {
     fn a_range_of_times_includes_its_start_but_not_its_end() {
         let range = range(Some("2026-01-15T09:00:00Z"));
         assert_eq!(
-            range.condition("t", ColumnKind::Text),
+            range.condition("t", ColumnKind::Text, &TimeForm::default()),
             "(t >= '2026-01-15 09:00:00.000000'\n) AND (t < '2026-01-15 10:00:00.500000'\n)"
         );
         let (since, until) = (1_768_467_600_000_000, 1_768_471_200_500_000);
@@ -176,7 +249,7 @@ mod tests {
     #[test]
     fn an_integer_is_compared_in_the_unit_that_its_size_suggests() {
         assert_eq!(
-            range(None).condition("t", ColumnKind::Integer),
+            range(None).condition("t", ColumnKind::Integer, &TimeForm::default()),
             "t >= 100000000 AND t < 1768471200 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
              t < 1768471200500000 OR t >= 100000000000000000 AND t < 1768471200500000000"
         );

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::{Dialect, TableError};
-use crate::config::pipeline::is_same_column;
+use crate::config::pipeline::find_column;
 use crate::model::event::Selection;
-use crate::model::row::{ColumnKind, Table};
+use crate::model::moment::TimeForm;
+use crate::model::row::{ColumnKind, NameCase, Table, Value};
 
 /// A selected table, with the columns that the log has too.
 #[derive(Debug, Clone)]
@@ -23,8 +24,12 @@ pub(in crate::sources) struct StoredTable {
     pub(in crate::sources) columns: Vec<StoredColumn>,
     /// The indexes of the primary key's columns, in the key's order.
     pub(in crate::sources) key: Vec<usize>,
+    /// The index that a DELETE must be told to use; `None` if the server chooses well.
+    pub(in crate::sources) key_index: Option<&'static str>,
     /// The SQL condition without which the log leaves a row out.
     pub(in crate::sources) published: Option<String>,
+    /// Whether row-level security applies to the DSN's role.
+    pub(in crate::sources) hides_rows: bool,
     /// Why the rows cannot be read in a consistent order; `None` if they can.
     pub(in crate::sources) obstacle: Option<String>,
 }
@@ -42,12 +47,45 @@ pub(in crate::sources) struct StoredColumn {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::sources) enum ColumnUse {
     Time,
+    /// A date or a time without a zone.
+    LocalTime,
+    /// An integer that the server counts up for each new row. Numbers that are given out in blocks tell no order.
+    Counter {
+        is_in_blocks: bool,
+    },
     /// The column's text, used as a literal, compares as the column sorts.
     Order,
     Nothing,
 }
 
+/// The column with a row's time.
+#[derive(Debug, Clone)]
+pub(in crate::sources) struct TimeColumn {
+    pub(in crate::sources) at: usize,
+    pub(in crate::sources) form: TimeForm,
+}
+
+impl TimeColumn {
+    /// A row's time in microseconds since 1970; `None` if it has none.
+    pub(in crate::sources) fn micros(&self, row: &[Value]) -> Option<i64> {
+        self.form.micros(row.get(self.at)?.bytes()?)
+    }
+}
+
 impl StoredTable {
+    /// Whether the log has rows of this table under `name`, which is `schema.table`.
+    pub(in crate::sources) fn is_logged_as(&self, name: &str) -> bool {
+        match self.table.name_case {
+            NameCase::Sensitive => *self.name == *name || self.partitions.iter().any(|partition| partition == name),
+            NameCase::Insensitive => self.name.to_lowercase() == name.to_lowercase(),
+        }
+    }
+
+    /// Whether the column's times have no zone, and the pipeline file names none.
+    pub(in crate::sources) fn lacks_zone(&self, time: &TimeColumn) -> bool {
+        self.columns[time.at].usable_as == ColumnUse::LocalTime && time.form.zone.is_none()
+    }
+
     /// Fails if the rows cannot be told apart and read in order.
     pub(in crate::sources) fn demand_fit(&self) -> Result<(), TableError> {
         let table = self.name.to_string();
@@ -56,6 +94,7 @@ impl StoredTable {
                 table,
                 reason: reason.clone(),
             }),
+            None if self.hides_rows => Err(TableError::RowSecurity { table }),
             None if self.key.is_empty() => Err(TableError::NoKey { table }),
             None => self.demand_order(&self.key),
         }
@@ -75,10 +114,7 @@ impl StoredTable {
 
     /// The index of the column with this name. `remedy` goes into the error.
     pub(in crate::sources) fn column(&self, name: &str, remedy: &'static str) -> Result<usize, TableError> {
-        let mut columns = self.table.columns.iter();
-        let similar = || columns.position(|column| is_same_column(&column.name, name));
-        let found = self.table.column_index(name).or_else(similar);
-        found.ok_or_else(|| TableError::NoColumn {
+        find_column(&self.table, name).ok_or_else(|| TableError::NoColumn {
             table: self.name.to_string(),
             column: name.to_owned(),
             remedy,
@@ -86,11 +122,20 @@ impl StoredTable {
     }
 
     /// Like [`Self::column`], for a column that must hold a time.
-    pub(in crate::sources) fn time_column(&self, name: &str, remedy: &'static str) -> Result<usize, TableError> {
+    pub(in crate::sources) fn time_column(
+        &self,
+        name: &str,
+        form: TimeForm,
+        remedy: &'static str,
+    ) -> Result<TimeColumn, TableError> {
         let at = self.column(name, remedy)?;
-        match self.columns[at].usable_as == ColumnUse::Time || self.kind(at) == ColumnKind::Integer {
-            true => Ok(at),
-            false => Err(TableError::NoTime {
+        match (self.columns[at].usable_as, self.kind(at)) {
+            (ColumnUse::Time, _) => Ok(TimeColumn {
+                at,
+                form: TimeForm::default(),
+            }),
+            (ColumnUse::LocalTime, _) | (ColumnUse::Order, ColumnKind::Integer) => Ok(TimeColumn { at, form }),
+            _ => Err(TableError::NoTime {
                 table: self.name.to_string(),
                 column: name.to_owned(),
                 remedy,

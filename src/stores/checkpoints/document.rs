@@ -21,9 +21,6 @@ pub struct Document {
     /// Set only in the copy of a checkpoint, when its session has ended. That session has confirmed no later position.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_final: bool,
-    /// The patterns of the outbox tables whose rows before the position may be deleted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) cleaned_tables: Vec<String>,
 }
 
 /// Only the version of a checkpoint document. It is parsed first, because a later version may have other fields.
@@ -58,7 +55,6 @@ impl Document {
             position: position.clone(),
             gap_accepted: false,
             is_final: false,
-            cleaned_tables: Vec::new(),
         }
     }
 

@@ -220,7 +220,6 @@ pub(in crate::stores) fn write(folder: &Path, path: &Path, text: &[u8]) -> io::R
 impl CheckpointStore for FileStore {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
         let document = read(&self.path, &self.heading.pipeline, &self.heading.source)?;
-        self.heading.admit(document.as_ref())?;
         Ok(self.gap.loaded(document))
     }
 

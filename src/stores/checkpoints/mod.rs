@@ -87,7 +87,6 @@ pub(crate) async fn glance(pipeline: &Pipeline, state_dir: &Path) -> Result<Opti
     if pipeline.checkpoint != Checkpoint::File {
         FileStore::refuse_leftover(state_dir, name)?;
     }
-    heading.admit(document.as_ref())?;
     Ok(document)
 }
 
@@ -128,12 +127,6 @@ pub enum CheckpointError {
     Shared(#[from] SharedStoreError),
     #[error(transparent)]
     Audit(#[from] AuditLogError),
-    #[error(
-        "the checkpoint was saved without a clean-up of `{table}`, so that table may have rows that were never \
-         published: remove `cleanup`, and send such rows with `tailpost replay --from rows --since TIME`. Or start once \
-         with `cleanup.delete_unpublished: true` to give them up"
-    )]
-    NewCleanup { table: String },
 }
 
 impl CheckpointError {
@@ -144,16 +137,12 @@ impl CheckpointError {
             Self::Kafka(error) => error.can_heal(),
             Self::Shared(error) => error.can_heal(),
             Self::Audit(_) => true,
-            Self::NewCleanup { .. } => false,
         }
     }
 
     /// Whether the store could not be read at all, which says nothing about the checkpoint.
     pub(crate) fn is_of_access(&self) -> bool {
-        let is_refused_start = matches!(
-            self,
-            Self::NewCleanup { .. } | Self::File(FileStoreError::Leftover { .. })
-        );
+        let is_refused_start = matches!(self, Self::File(FileStoreError::Leftover { .. }));
         !is_refused_start && !self.is_of_content()
     }
 
@@ -166,7 +155,7 @@ impl CheckpointError {
                 error,
                 SharedStoreError::Unreadable { .. } | SharedStoreError::Foreign { .. }
             ),
-            Self::Audit(_) | Self::NewCleanup { .. } => false,
+            Self::Audit(_) => false,
         }
     }
 
@@ -174,7 +163,7 @@ impl CheckpointError {
     /// save.
     pub fn is_fenced(&self) -> bool {
         match self {
-            Self::File(_) | Self::Audit(_) | Self::NewCleanup { .. } => false,
+            Self::File(_) | Self::Audit(_) => false,
             Self::Kafka(error) => matches!(error, KafkaStoreError::Fenced { .. }),
             Self::Shared(error) => matches!(error, SharedStoreError::Fenced { .. }),
         }

@@ -145,7 +145,6 @@ impl CheckpointStore for SharedStore {
 
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
         let document = self.claim().await?;
-        self.heading.admit(document.as_ref())?;
         Ok(self.gap.loaded(document))
     }
 

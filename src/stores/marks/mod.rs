@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::config::Pipeline;
 use crate::model::position::{FlagUse, Position, ReadBy};
-use crate::stores::checkpoints::{self, CheckpointError, Document, Heading};
+use crate::stores::checkpoints::{self, CheckpointError, Document};
 
 pub(crate) use copy::WithCopy;
 pub(crate) use notes::{NoteKind, StateNote};
@@ -57,7 +57,7 @@ impl fmt::Display for MarkPlace {
 
 impl Mark {
     fn of_checkpoint(document: Document, place: MarkPlace, finder: &Pipeline) -> Self {
-        let can_resume = !finder.sink.is_exactly_once() && Heading::of(finder).admit(Some(&document)).is_ok();
+        let can_resume = !finder.sink.is_exactly_once();
         Self {
             pipeline: document.pipeline,
             place,

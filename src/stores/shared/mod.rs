@@ -31,6 +31,8 @@ pub(crate) enum Shelf {
     Replayed,
     /// The last replay of each dead letter that it failed to deliver.
     FailedReplays,
+    /// The notes for the clean-up.
+    DeliveredRows,
 }
 
 impl Shelf {
@@ -40,6 +42,7 @@ impl Shelf {
             Self::DeadLetters => "dead_letter",
             Self::Replayed => "replayed",
             Self::FailedReplays => "replay_failed",
+            Self::DeliveredRows => "delivered_rows",
         }
     }
 }

@@ -8,6 +8,8 @@ use async_nats::jetstream::context::GetStreamErrorKind;
 use async_nats::jetstream::kv::{self, Operation, UpdateErrorKind};
 use async_nats::jetstream::object_store::{self, DeleteErrorKind, GetErrorKind, ObjectStore};
 use async_nats::jetstream::{self, ErrorCode};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE;
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
@@ -272,11 +274,21 @@ impl StateServer for NatsState {
             let Some(objects) = self.objects(false).await? else {
                 return Ok(());
             };
+            let bucket = &self.bucket.name;
+            let stream = self
+                .jetstream
+                .get_stream_no_info(format!("OBJ_{bucket}"))
+                .await
+                .map_err(failure)?;
             for id in ids {
-                match objects.delete(format!("{}{id}", self.folder(shelf))).await {
+                let name = format!("{}{id}", self.folder(shelf));
+                match objects.delete(&name).await {
                     Err(error) if error.kind() != DeleteErrorKind::NotFound => return Err(failure(error)),
                     _ => {}
                 }
+                // The store would keep the description of a deleted object for ever.
+                let description = format!("$O.{bucket}.M.{}", URL_SAFE.encode(name));
+                stream.purge().filter(description).await.map_err(failure)?;
             }
             Ok(())
         })

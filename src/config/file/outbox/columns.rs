@@ -58,12 +58,7 @@ keys! {
         /// The field with the event's time.
         name: String = filled().expecting("the name of the field with the event's time").required().named("column"),
         /// The unit, if the field is a number that counts from 1970.
-        unit: Option<TimeUnit> = words([
-            ("s", TimeUnit::Seconds),
-            ("ms", TimeUnit::Millis),
-            ("us", TimeUnit::Micros),
-            ("ns", TimeUnit::Nanos),
-        ])
+        unit: Option<TimeUnit> = words(TimeUnit::NAMED)
         .optional()
         .default_text("guessed from the size of the number"),
     }

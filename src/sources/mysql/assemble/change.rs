@@ -278,6 +278,7 @@ impl BinlogAssembler {
             commit_time_us: group.commit_time_us,
             selection,
             change,
+            receipt: None,
             replicated_from: None,
         });
         if let Some(xid) = &group.xa {

@@ -167,7 +167,10 @@ fn entries<'a>(settings: &'a Variables, list: &str) -> Vec<&'a str> {
 }
 
 /// Tries the statements in order and returns the rows of the first one that the server accepts.
-async fn first_known(client: &mut MysqlClient, statements: &[&str]) -> Result<Vec<Variables>, MysqlError> {
+pub(in crate::sources::mysql) async fn first_known(
+    client: &mut MysqlClient,
+    statements: &[&str],
+) -> Result<Vec<Variables>, MysqlError> {
     for statement in statements {
         match client
             .query_named("read the server's binlog and replication filters", statement)

@@ -73,10 +73,10 @@ impl StreamTables {
         );
         self.last_identity = relation.identity;
         let needs_catalog = match selection {
-            // An outbox event has its own key, so the table's primary key is not needed.
+            // An outbox event has its own key, so only the clean-up needs the table's primary key.
             Some(Selection::Outbox) => {
                 self.known.outboxes.insert(relation.id, name);
-                false
+                self.lacks_outbox_key(relation.id)
             }
             Some(Selection::Table) => relation.identity == ReplicaIdentity::Full,
             None => self.selector.has_tables(),
@@ -98,7 +98,16 @@ impl StreamTables {
         );
         if is_ordinary && self.last_identity == ReplicaIdentity::Full {
             self.identify(id, entry);
+        } else if let Some(entry) = entry.filter(|entry| !entry.primary_key.is_empty())
+            && !is_ordinary
+            && self.lacks_outbox_key(id)
+        {
+            self.relations.identify(id, &entry.primary_key);
         }
+    }
+
+    fn lacks_outbox_key(&self, id: u32) -> bool {
+        self.selector.needs_outbox_keys() && self.relations.table(id).is_ok_and(|table| !table.keyed)
     }
 
     fn inherited_choice(&self, id: u32, entry: Option<&CatalogEntry>) -> Option<(RelationName, TableChoice)> {

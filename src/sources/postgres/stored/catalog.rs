@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::super::control::{Control, column, quote_identifier};
+use super::super::control::{Control, column, first, quote_identifier};
 use super::super::error::PostgresError;
 use super::super::publication::adoption::copy;
 use super::super::publication::catalog::{MatchedRelations, Published, PublishedTables, TableFacts};
@@ -13,8 +13,17 @@ use crate::model::row::{Column, ColumnKind, NameCase, Table};
 use crate::sources::select::Selector;
 use crate::sources::stored::{ColumnUse, Dialect, StoredColumn, StoredTable};
 
-/// The type ids of `date`, `timestamp` and `timestamptz`.
-const TIMES: [u32; 3] = [1082, 1114, 1184];
+/// The type ids of `date` and `timestamp`.
+const LOCAL_TIMES: [u32; 2] = [1082, 1114];
+const TIMESTAMPTZ: u32 = 1184;
+
+/// Whether row-level security applies, and whether the sequence of the column `$2` gives its numbers out in blocks.
+const TRAITS: &str = "
+SELECT row_security_active($1::oid), EXISTS (
+    SELECT FROM pg_attribute a LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum) = (a.attrelid, a.attnum), pg_sequence s
+    WHERE a.attrelid = $1 AND a.attname = $2 AND (s.seqincrement <> 1 OR s.seqcache > 1) AND s.seqrelid IN (
+        SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = f.oid UNION ALL
+        SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND (refobjid, refobjsubid) = ($1, a.attnum)))";
 
 const PRIMARY_KEY: &str = "
 SELECT a.attname::text FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) WITH ORDINALITY k(number, place), pg_attribute a
@@ -85,9 +94,11 @@ async fn describe(
     const ACTION: &str = "read a table's primary key";
     let TableFacts { oid, name, .. } = family.parent;
     let own = published.get(name);
-    let (mut columns, _) = copy::columns(control, *oid).await?;
+    let (mut columns, serial) = copy::columns(control, *oid).await?;
+    let traits = control.rows(ACTION, TRAITS, &[oid, &serial]).await?;
+    let is_in_blocks = traits.first().map_or(Ok(false), |row| column(row, 1, ACTION))?;
     columns.retain(|column| !own.is_some_and(|own| own.leaves_out(&column.name)));
-    let table = Table {
+    let mut table = Table {
         database: database.to_owned(),
         schema: name.schema.clone(),
         name: name.name.clone(),
@@ -110,12 +121,19 @@ async fn describe(
             None => obstacle = Some("the log lacks a column of its primary key; add that column to the publication"),
         }
     }
+    // The clean-up needs a key also without a replica identity.
+    if !table.keyed && selection == Selection::Outbox {
+        key.iter().for_each(|at| table.columns[*at].key = true);
+        table.keyed = !key.is_empty();
+    }
     let stored = columns.iter().zip(&table.columns).map(|(found, column)| StoredColumn {
         quoted: quote_identifier(&column.name),
         selected: quote_identifier(&column.name),
         usable_as: match column.kind {
             ColumnKind::Json => ColumnUse::Nothing,
-            _ if TIMES.contains(&found.type_id) => ColumnUse::Time,
+            ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
+            _ if LOCAL_TIMES.contains(&found.type_id) => ColumnUse::LocalTime,
+            _ if found.type_id == TIMESTAMPTZ => ColumnUse::Time,
             _ => ColumnUse::Order,
         },
     });
@@ -128,6 +146,8 @@ async fn describe(
         columns: stored.collect(),
         table: Arc::new(table),
         key,
+        key_index: None,
+        hides_rows: first(&traits, ACTION)?,
         published: own.and_then(|own| own.row_filter.clone()),
         obstacle: obstacle.map(str::to_owned),
     })

@@ -1,37 +1,65 @@
 //! Finds, detaches and drops the old partitions of an outbox table.
 
+use jiff::{SignedDuration, Timestamp};
+
 use super::super::control::{column, first, quote_literal};
 use super::super::error::PostgresError;
+use super::super::pooler;
 use super::super::publication::Survey;
 use super::super::relation::RelationName;
 use super::PostgresTables;
+use crate::model::row::ColumnKind;
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
-use crate::sources::stored::{StoredTable, TableError, TimeRange};
+use crate::sources::stored::{StoredTable, TableError, TimeColumn, TimeRange};
 
 const ACTION: &str = "list the partitions of an outbox table";
 
 /// For a partitioned table: whether its only key is the range of the column `$2`, whether it has a default partition,
 /// whether our role owns it, and the type of that column.
 const PARTITIONING: &str = "
-SELECT p.partstrat = 'r' AND p.partnatts = 1 AND p.partattrs[0] = a.attnum, p.partdefid <> 0,
+SELECT p.partstrat = 'r' AND p.partnatts = 1 AND p.partattrs[0] IS NOT DISTINCT FROM a.attnum, p.partdefid <> 0,
        pg_has_role(c.relowner, 'USAGE'), format_type(a.atttypid, NULL)
 FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid
-     JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = $2
+     LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = $2
 WHERE c.oid = $1::text::regclass";
 
-/// A partition whose rows are all old enough.
+/// The earliest time that the server can still give a new row: `now()` is the start of the row's transaction.
+const EARLIEST_NOW: &str = "
+SELECT (extract(epoch FROM least(now(), min(xact_start))) * 1e6)::int8 FROM pg_stat_activity
+WHERE datname = current_database() AND backend_type = 'client backend'";
+
+/// No zone is further behind UTC.
+const WESTMOST: SignedDuration = SignedDuration::from_hours(12);
+
+/// A partition that ended long enough ago, and is not the table's last one.
 #[derive(Debug)]
 pub(in crate::sources) struct OldPartition {
     name: RelationName,
-    /// Whether an earlier attempt to detach the partition was interrupted.
-    is_half_detached: bool,
+    pub(in crate::sources) attachment: Attachment,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sources) enum Attachment {
+    Attached,
+    /// An attempt to detach the partition was interrupted. Queries of its table may no longer see its rows.
+    HalfDetached,
+    Detached,
 }
 
 impl OldPartition {
     pub(in crate::sources) fn name(&self) -> String {
         self.name.to_string()
     }
+
+    pub(in crate::sources) fn quoted(&self) -> String {
+        self.name.quoted()
+    }
+}
+
+/// The comment by which a detached partition is found again, as an SQL literal.
+fn comment(table: &StoredTable) -> String {
+    quote_literal(&format!("tailpost drops this old partition of {}", table.name))
 }
 
 impl PostgresTables {
@@ -43,24 +71,43 @@ impl PostgresTables {
         Ok(survey.misfit().is_none() && !survey.needs_adoption())
     }
 
-    /// The partitions that end within `old`; `None` if the table is not partitioned.
+    /// The partitions that end before `until`, and those that were detached and not dropped. `None` if the table is not
+    /// partitioned.
     pub(in crate::sources) async fn old_partitions(
         &self,
         table: &StoredTable,
-        time_column: usize,
-        old: TimeRange,
+        time: Option<&TimeColumn>,
+        until: Timestamp,
     ) -> Result<Option<Vec<OldPartition>>, SourceError> {
-        let Some(key_type) = self.key_type(table, time_column).await? else {
+        let Some((key_type, time)) = self.key_type(table, time).await?.zip(time) else {
             return Ok(None);
         };
+        if table.kind(time.at) == ColumnKind::Integer && time.form.unit.is_none() {
+            return Err(TableError::NoUnit {
+                table: table.name.to_string(),
+            }
+            .into());
+        }
+        let now_us = first(&self.control.rows(ACTION, EARLIEST_NOW, &[]).await?, ACTION)?;
+        let until = until.min(Timestamp::from_microsecond(now_us).unwrap_or(until));
+        let until = if table.lacks_zone(time) {
+            until - WESTMOST
+        } else {
+            until
+        };
+        let is_old = TimeRange { since: None, until }.condition("ends", table.kind(time.at), &time.form);
+        let (parent, comment) = (quote_literal(&table.quoted), comment(table));
         let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";
-        let end = format!("nullif({end}, 'MAXVALUE')::{key_type}");
         let statement = format!(
-            "SELECT n.nspname, c.relname, i.inhdetachpending FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid \
-             JOIN pg_namespace n ON n.oid = c.relnamespace \
-             WHERE CASE WHEN i.inhparent = {}::regclass AND c.oid = i.inhrelid THEN {} END ORDER BY 3 DESC, 1, 2",
-            quote_literal(&table.quoted),
-            old.condition(&end, table.kind(time_column)),
+            "WITH parts AS MATERIALIZED (SELECT c.oid, i.inhdetachpending, nullif({end}, 'MAXVALUE')::{key_type} AS ends \
+               FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = {parent}::regclass), \
+             marked AS (SELECT objoid AS oid FROM pg_description WHERE classoid = 'pg_class'::regclass AND description = {comment}), \
+             found AS (SELECT oid, inhdetachpending::text AS state FROM parts p WHERE ({is_old}) \
+                 AND EXISTS (SELECT FROM parts later WHERE later.ends IS NULL OR later.ends > p.ends) \
+                 AND (NOT inhdetachpending OR oid IN (TABLE marked)) \
+               UNION ALL SELECT oid, 'detached' FROM marked JOIN pg_class USING (oid) WHERE NOT relispartition) \
+             SELECT n.nspname, c.relname, state FROM found JOIN pg_class c USING (oid) \
+             JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY 3 DESC, 1, 2"
         );
         let mut partitions = Vec::new();
         self.each_row(&statement, &mut |cells| {
@@ -71,7 +118,11 @@ impl PostgresTables {
             if let (Some(schema), Some(name), Some(pending)) = (texts.next(), texts.next(), texts.next()) {
                 partitions.push(OldPartition {
                     name: RelationName { schema, name },
-                    is_half_detached: pending == "t",
+                    attachment: match &*pending {
+                        "false" => Attachment::Attached,
+                        "true" => Attachment::HalfDetached,
+                        _ => Attachment::Detached,
+                    },
                 });
             }
         })
@@ -80,8 +131,8 @@ impl PostgresTables {
     }
 
     /// The type of the partition key; `None` if the table is not partitioned. Fails if no partition may be dropped.
-    async fn key_type(&self, table: &StoredTable, time_column: usize) -> Result<Option<String>, SourceError> {
-        let name = &table.table.columns[time_column].name;
+    async fn key_type(&self, table: &StoredTable, time: Option<&TimeColumn>) -> Result<Option<String>, SourceError> {
+        let name = &time.map(|time| &table.table.columns[time.at].name);
         let rows = self.control.rows(ACTION, PARTITIONING, &[&table.quoted, name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let selector = Selector::of_postgres(&self.starter.config);
@@ -90,7 +141,9 @@ impl PostgresTables {
             name.is_some_and(|(schema, name)| selector.table(schema, name).is_some())
         };
         let reason = if !first::<bool>(&rows, ACTION)? {
-            format!("it is not partitioned by the range of `{name}`; name its partition key in `cleanup.column`")
+            "it is not partitioned by the range of its time column; if its partition key is a time, name it in \
+             `cleanup.column`, and otherwise remove `drop_partitions`"
+                .to_owned()
         } else if column(row, 1, ACTION)? {
             "it has a default partition, so writers would have to wait for a detach; remove `drop_partitions`"
                 .to_owned()
@@ -109,27 +162,43 @@ impl PostgresTables {
         Err(TableError::Partitions { table, reason }.into())
     }
 
-    /// Takes a partition out of its table. This waits for open transactions, and no writer waits for it.
+    /// Takes a partition out of its table. This waits for open transactions, and no writer of the table waits for it.
     pub(in crate::sources) async fn detach(
         &self,
         table: &StoredTable,
-        partition: &OldPartition,
+        partition: &mut OldPartition,
     ) -> Result<(), PostgresError> {
-        let how = if partition.is_half_detached {
-            "FINALIZE"
-        } else {
-            "CONCURRENTLY"
-        };
-        let statement = format!(
-            "ALTER TABLE {} DETACH PARTITION {} {how}",
-            table.quoted,
-            partition.name.quoted()
+        const ACTION: &str = "detach an old partition";
+        let (control, starter, name) = (&self.control, &self.starter, partition.quoted());
+        if control.is_pooled() {
+            pooler::check_own_session(control, &starter.config.dsn, &starter.endpoint, &starter.tls).await?;
+        }
+        // With a foreign key, the server also locks the other table, whose writers would wait behind this statement.
+        let sql = "SELECT EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND $1::text::regclass IN (conrelid, confrelid))";
+        let has_foreign_key = first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)?;
+        let patience = if has_foreign_key { "100ms" } else { "10s" };
+        let prepare = format!(
+            "SET lock_timeout = '{patience}'; COMMENT ON TABLE {name} IS {}",
+            comment(table)
         );
-        self.control.execute("detach an old partition", &statement).await
+        control.execute(ACTION, &prepare).await?;
+        let how = match std::mem::replace(&mut partition.attachment, Attachment::HalfDetached) {
+            Attachment::Attached => "CONCURRENTLY",
+            Attachment::HalfDetached | Attachment::Detached => "FINALIZE",
+        };
+        let detached = control
+            .execute(
+                ACTION,
+                &format!("ALTER TABLE {} DETACH PARTITION {name} {how}", table.quoted),
+            )
+            .await;
+        control.execute(ACTION, "RESET lock_timeout").await?;
+        detached.map(|()| partition.attachment = Attachment::Detached)
     }
 
+    /// Gives way to the application, because the server also locks the tables that the partition's foreign keys name.
     pub(in crate::sources) async fn drop_detached(&self, partition: &OldPartition) -> Result<(), PostgresError> {
-        let statement = format!("DROP TABLE {}", partition.name.quoted());
-        self.control.execute("drop a detached partition", &statement).await
+        let statements = format!("SET LOCAL lock_timeout = '100ms'; DROP TABLE {}", partition.quoted());
+        self.control.execute("drop a detached partition", &statements).await
     }
 }

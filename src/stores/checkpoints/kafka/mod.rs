@@ -9,6 +9,8 @@ mod read;
 mod record;
 mod writer;
 
+pub(in crate::stores) use read::each_record;
+
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -217,7 +219,6 @@ impl CheckpointStore for KafkaStore {
             blocking(move || own.claim(&kafka, &topic)).await?;
         }
         let read = self.read().await?;
-        self.heading.admit(read.as_ref())?;
         let position = self.gap.loaded(read);
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {

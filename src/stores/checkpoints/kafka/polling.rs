@@ -26,11 +26,11 @@ pub(super) enum Polled {
 }
 
 /// A record, copied out of librdkafka's memory.
-pub(super) struct PolledRecord {
-    pub(super) offset: i64,
-    pub(super) key: Option<Vec<u8>>,
+pub(in crate::stores) struct PolledRecord {
+    pub(in crate::stores) offset: i64,
+    pub(in crate::stores) key: Option<Vec<u8>>,
     /// The record's value; `None` for a tombstone.
-    pub(super) value: Option<Vec<u8>>,
+    pub(in crate::stores) value: Option<Vec<u8>>,
 }
 
 /// A consumer together with its event queue. Only this type may poll the consumer.

@@ -29,7 +29,7 @@ use crate::clients::kafka::service::KafkaService;
 use crate::config;
 
 use super::KafkaStoreError;
-use super::polling::{self, Polled};
+use super::polling::{self, Polled, PolledRecord};
 use super::record::PARTITION;
 
 const REQUEST: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ const REQUEST: Duration = Duration::from_secs(10);
 const STABLE: Duration = Duration::from_secs(15);
 const LOOK: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(100);
-/// Time limit for reading one window of offsets.
+/// How long the next record of a window may take.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The number of offsets in the first window that is read, and the factor by which each further window grows.
 const FIRST_WINDOW: i64 = 1000;
@@ -61,10 +61,7 @@ pub(super) fn last_value(kafka: &config::Kafka, topic: &str, key: &str) -> Resul
 pub(super) fn last_written(kafka: &config::Kafka, topic: &str, key: &str) -> Result<Option<Vec<u8>>, KafkaStoreError> {
     let plain = consumer(kafka, topic, "read_uncommitted")?;
     let read = || {
-        let metadata = plain.consumer().fetch_metadata(Some(topic), REQUEST);
-        let metadata = metadata.map_err(|error| failed(kafka, topic, &error))?;
-        let error = metadata.topics().first().and_then(|topic| topic.error());
-        if error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART) {
+        if is_missing(kafka, &plain, topic)? {
             return Ok(None);
         }
         let (low, end) = watermarks(kafka, &plain, topic)?;
@@ -75,12 +72,40 @@ pub(super) fn last_written(kafka: &config::Kafka, topic: &str, key: &str) -> Res
     value
 }
 
+fn is_missing(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &str) -> Result<bool, KafkaStoreError> {
+    let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST);
+    let metadata = metadata.map_err(|error| failed(kafka, topic, &error))?;
+    let error = metadata.topics().first().and_then(|topic| topic.error());
+    Ok(error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART))
+}
+
+/// Passes on the records between these offsets, and returns the topic's end. A missing topic is empty. This call blocks.
+pub(in crate::stores) fn each_record(
+    kafka: &config::Kafka,
+    topic: &str,
+    offsets: Range<i64>,
+    take: impl FnMut(PolledRecord),
+) -> Result<i64, KafkaStoreError> {
+    let plain = consumer(kafka, topic, "read_uncommitted")?;
+    let read = || {
+        if is_missing(kafka, &plain, topic)? {
+            return Ok(0);
+        }
+        let (low, end) = watermarks(kafka, &plain, topic)?;
+        let (from, upto) = (low.max(offsets.start), end.min(offsets.end));
+        Window { from, upto }.each(kafka, &plain, topic, take).map(|()| end)
+    };
+    let end = read();
+    close(plain);
+    end
+}
+
 /// The last committed value of each key, up to the first open transaction. This call blocks.
 pub(super) fn all_values(kafka: &config::Kafka, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
     let committed = consumer(kafka, topic, "read_committed")?;
     let mut values = HashMap::new();
     let read = watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
-        Window { from, upto }.each(kafka, &committed, topic, |key, value| {
+        Window { from, upto }.each(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
             if values.len() < MOST_KEYS || values.contains_key(&key) {
                 values.insert(key, value);
             }
@@ -108,7 +133,7 @@ fn last_before(
     while upto > low {
         let from = upto.saturating_sub(size).max(low);
         let mut last = None;
-        Window { from, upto }.each(kafka, reader, topic, |found, value| {
+        Window { from, upto }.each(kafka, reader, topic, |PolledRecord { key: found, value, .. }| {
             if found.as_deref() == Some(key.as_bytes()) {
                 last = Some(value);
             }
@@ -145,6 +170,7 @@ fn consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<Check
         .set("allow.auto.create.topics", "false")
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "earliest")
+        .set("queued.max.messages.kbytes", "8192")
         // Keep this wait short: the end of the partition is only detected by a fetch that returns nothing.
         .set("fetch.wait.max.ms", "5");
     let made: BaseConsumer<_> =
@@ -197,13 +223,13 @@ struct Window {
 }
 
 impl Window {
-    /// Passes on the key and the value of each record in the window. A tombstone has no value.
+    /// Passes on each record in the window.
     fn each(
         &self,
         kafka: &config::Kafka,
         reader: &CheckpointConsumer,
         topic: &str,
-        mut take: impl FnMut(Option<Vec<u8>>, Option<Vec<u8>>),
+        mut take: impl FnMut(PolledRecord),
     ) -> Result<(), KafkaStoreError> {
         if self.from >= self.upto {
             return Ok(());
@@ -213,7 +239,7 @@ impl Window {
             .add_partition_offset(topic, PARTITION, Offset::Offset(self.from))
             .and_then(|()| reader.consumer().assign(&assignment));
         assigned.map_err(|error| failed(kafka, topic, &error))?;
-        let deadline = Instant::now() + WINDOW;
+        let mut deadline = Instant::now() + WINDOW;
         while Instant::now() < deadline {
             match reader.poll(POLL) {
                 Polled::Nothing => {}
@@ -228,7 +254,10 @@ impl Window {
                     );
                 }
                 Polled::Record(record) if record.offset >= self.upto => return Ok(()),
-                Polled::Record(record) => take(record.key, record.value),
+                Polled::Record(record) => {
+                    take(record);
+                    deadline = Instant::now() + WINDOW;
+                }
                 // Ignore this error: the consumer group is not used.
                 Polled::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
                 Polled::Failed(code) if may_pass(code) => {

@@ -1,0 +1,120 @@
+//! `tailpost cleanup`: counts or deletes the old outbox rows that the pipeline's clean-up keeps.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::output::say;
+use super::position::{PositionError, peek};
+use crate::config::Pipeline;
+use crate::model::error_text::error_chain;
+use crate::model::position::Position;
+use crate::observe::logs::{self, LogFormat};
+use crate::relay::{status_of, unpublished};
+use crate::sources::SourceError;
+use crate::sources::cleanup::{CleanupContext, Sweep};
+
+#[derive(Debug, Args)]
+pub(super) struct CleanupArguments {
+    /// The pipeline file.
+    #[arg(value_name = "PATH")]
+    path: PathBuf,
+    /// The pipeline's directory for checkpoints.
+    #[arg(long, value_name = "DIR", default_value = "./data")]
+    state_dir: PathBuf,
+    /// Only this outbox table. Can be given more than once.
+    #[arg(long = "table", value_name = "SCHEMA.TABLE")]
+    tables: Vec<String>,
+    /// Only count the rows. This is the default.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Delete the rows. Their events are lost unless the target has them.
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CleanupError {
+    #[error(
+        "the pipeline file has no `cleanup`, which says how long rows are kept: add `cleanup: {{after: 1h}}` to `spec`"
+    )]
+    NoCleanup,
+    #[error("`{0}` is no outbox table of the pipeline: give --table a name such as public.outbox")]
+    NoTable(String),
+    #[error("the pipeline has no checkpoint, so it may still publish the rows: check --state-dir")]
+    NoCheckpoint,
+    #[error("the pipeline is in its backfill, which needs the rows: try again when the backfill is complete")]
+    InBackfill,
+    #[error(transparent)]
+    Checkpoint(#[from] PositionError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+}
+
+pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
+    logs::start(LogFormat::Text);
+    let loaded = super::load_one(&arguments.path).and_then(|pipeline| Ok((pipeline, super::runtime()?)));
+    let (pipeline, runtime) = match loaded {
+        Ok(loaded) => loaded,
+        Err(code) => return code,
+    };
+    let ended = runtime.block_on(Box::pin(arguments.clean(&pipeline)));
+    runtime.shutdown_background();
+    ended.unwrap_or_else(|error| {
+        complain!("error: {}", error_chain(&error));
+        ExitCode::from(match error {
+            CleanupError::NoCleanup | CleanupError::NoTable(_) => super::BAD_CONFIG,
+            _ => super::FAILURE,
+        })
+    })
+}
+
+impl CleanupArguments {
+    async fn clean(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
+        let (context, keeping) =
+            CleanupContext::new(pipeline, &self.state_dir, &status_of(pipeline)).ok_or(CleanupError::NoCleanup)?;
+        let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+        let checkpoint = self.checkpoint(pipeline).await?;
+        let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
+        let mut sweep = Sweep::scan(context, is_wanted).await?;
+        if let Some(unknown) = self.tables.iter().find(|table| !sweep.has_table(table)) {
+            return Err(CleanupError::NoTable(unknown.clone()));
+        }
+        unpublished::each_batch(pipeline, checkpoint, |batch| sweep.spare(&batch)).await?;
+        let counts = sweep.count().await?;
+        for (table, rows) in &counts {
+            say(format!("{table}: {rows} old rows have no note of their delivery\n"));
+        }
+        let (rows, mut code): (u64, _) = (counts.iter().map(|(_, rows)| rows).sum(), super::SUCCESS);
+        if self.dry_run || !self.yes {
+            let advice = if rows > 0 {
+                ": add --yes to do so. Their events are lost unless the target has them"
+            } else {
+                ""
+            };
+            say(format!("would delete {rows} rows{advice}\n"));
+        } else {
+            let deleted = sweep.delete().await?;
+            say(format!("deleted {deleted} rows\n"));
+            if deleted < rows {
+                complain!(
+                    "error: {} rows were locked, changed or already gone: run the command again",
+                    rows - deleted
+                );
+                code = ExitCode::from(super::FAILURE);
+            }
+        }
+        sweep.close().await;
+        Ok(code)
+    }
+
+    async fn checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {
+        match peek(pipeline, &self.state_dir).await? {
+            None => Err(CleanupError::NoCheckpoint),
+            Some(saved) if saved.backfill().is_some() => Err(CleanupError::InBackfill),
+            Some(saved) => Ok(saved),
+        }
+    }
+}

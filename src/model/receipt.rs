@@ -1,0 +1,93 @@
+//! The evidence that one outbox row was delivered. The clean-up deletes no row without it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::row::Value;
+
+/// An outbox table, and the columns that a [`RowPrint`] is made of.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PrintedTable {
+    /// The table, as `schema.table`.
+    pub name: String,
+    pub key: Vec<String>,
+    /// The columns that make up the event.
+    pub content: Vec<String>,
+}
+
+/// A row's key and a checksum of its event. The checksum tells the row from another row that gets the same key later.
+///
+/// The bytes are stored: the checksum has four, and each cell of the key follows after two bytes with its length.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RowPrint(pub Vec<u8>);
+
+impl RowPrint {
+    /// `key` and `content` are indexes into `values`. `None` if a cell of the key is not known.
+    pub(crate) fn new(values: &[Value], key: &[usize], content: &[usize]) -> Option<Self> {
+        let mut checksum = crc32fast::Hasher::new();
+        for at in content {
+            checksum.update(values.get(*at)?.bytes().map_or(b"\xFF", |bytes| &bytes[..]));
+            checksum.update(b"\0");
+        }
+        let mut bytes = Vec::with_capacity(48);
+        bytes.extend(checksum.finalize().to_be_bytes());
+        for at in key {
+            push_counted(&mut bytes, values.get(*at)?.bytes()?)?;
+        }
+        Some(Self(bytes))
+    }
+
+    /// The bytes of the checksum, and those of the key.
+    pub(crate) fn parts(&self) -> (&[u8], &[u8]) {
+        self.0.split_at_checked(size_of::<u32>()).unwrap_or_default()
+    }
+
+    /// The cells of the key.
+    pub(crate) fn key(&self) -> impl Iterator<Item = &[u8]> {
+        counted_parts(self.parts().1)
+    }
+}
+
+/// Appends the length of `part` in two bytes, and then `part`. `None` if it is too long.
+pub(crate) fn push_counted(bytes: &mut Vec<u8>, part: &[u8]) -> Option<()> {
+    bytes.extend(u16::try_from(part.len()).ok()?.to_be_bytes());
+    bytes.extend_from_slice(part);
+    Some(())
+}
+
+/// The parts that [`push_counted`] has appended.
+pub(crate) fn counted_parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let part;
+        (part, bytes) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+        Some(part)
+    })
+}
+
+/// The times of some rows, in microseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowTimes {
+    /// No row is older, by its time column or by its commit.
+    pub earliest_us: i64,
+    /// No row was committed later.
+    pub committed_us: i64,
+}
+
+/// Travels with a row's event to the sinks. Each sink signs it when the event is settled there.
+#[derive(Debug)]
+pub struct Receipt {
+    pub(crate) table: Arc<PrintedTable>,
+    pub(crate) print: RowPrint,
+    pub(crate) times: RowTimes,
+    pub(crate) signatures: AtomicUsize,
+}
+
+impl Receipt {
+    /// Returns the number of signatures, with this one.
+    pub(crate) fn sign(&self) -> usize {
+        self.signatures.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}

@@ -1,0 +1,92 @@
+//! Signs the receipt of each outbox row whose event is settled, so that the clean-up may delete the row.
+//!
+//! A row must stay if its table has the only usable copy: its dead letter cannot restore it, or the target dropped it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::model::acks::{Acks, Seq};
+use crate::model::outgoing::Outgoing;
+use crate::model::position::Position;
+use crate::model::receipt::Receipt;
+use crate::relay::news::News;
+use crate::stores::delivered::{DeliveryNotes, PreparedNotes};
+
+#[derive(Debug)]
+pub(super) struct ReceiptGate {
+    notes: Arc<DeliveryNotes>,
+    acks: Acks,
+    /// The receipt of the event that is being processed.
+    pub(super) current: Option<Arc<Receipt>>,
+    in_flight: VecDeque<(Seq, Arc<Receipt>)>,
+    prepared: Option<PreparedNotes>,
+}
+
+impl ReceiptGate {
+    pub(super) fn new(notes: Arc<DeliveryNotes>, acks: Acks) -> Self {
+        acks.take_dropped();
+        Self {
+            notes,
+            acks,
+            current: None,
+            in_flight: VecDeque::new(),
+            prepared: None,
+        }
+    }
+
+    pub(super) fn hear(&mut self, news: &News<'_>) {
+        match news {
+            News::Sent(sent) => {
+                let is_whole = match sent.outgoing {
+                    Outgoing::Record(_) => true,
+                    Outgoing::DeadLetter(dead_letter) => dead_letter.can_restore,
+                };
+                let receipt = self.current.take().filter(|_| is_whole);
+                self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
+            }
+            News::GivenBack(seq) => self.current = self.withdraw(*seq),
+            News::Skipped(_) => self.skipped(),
+            // A refused record is skipped by the file's policy, or its dead letter has all of it.
+            News::Refused(_) => {}
+            News::Taken(_)
+            | News::BatchHandled { .. }
+            | News::Rejected
+            | News::Failed(_)
+            | News::Reached(_)
+            | News::Ended => {}
+        }
+    }
+
+    /// The pipeline file's own filter or policy has skipped the current event.
+    pub(super) fn skipped(&mut self) {
+        self.notes.sign(self.current.take().into_iter());
+    }
+
+    fn withdraw(&mut self, seq: Seq) -> Option<Arc<Receipt>> {
+        let at = self.in_flight.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
+        self.in_flight.remove(at).map(|(_, receipt)| receipt)
+    }
+
+    /// Signs the receipts of the records below `low`.
+    pub(super) fn settle(&mut self, low: Seq) {
+        for seq in self.acks.take_dropped() {
+            self.withdraw(seq);
+        }
+        let settled = self.in_flight.partition_point(|(seq, _)| *seq < low);
+        self.notes
+            .sign(self.in_flight.drain(..settled).map(|(_, receipt)| receipt));
+    }
+
+    /// Returns true if the commit of `position` must wait for [`Self::is_prepared`].
+    pub(super) fn prepare(&mut self, position: &Position) -> bool {
+        let receipts = self.in_flight.iter().map(|(_, receipt)| &**receipt);
+        self.prepared = self.notes.prepare(receipts, position, self.acks.clone());
+        self.prepared.is_some()
+    }
+
+    pub(super) fn is_prepared(&self) -> bool {
+        self.prepared
+            .as_ref()
+            .is_none_or(|prepared| self.notes.is_prepared(prepared))
+    }
+}

@@ -1,0 +1,89 @@
+//! `cleanup.delete_unpublished`: writes a note for each row that the tables have at the first start with that key.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::CleanupContext;
+use super::table::{CleanedTable, Scan};
+use crate::model::error_text::error_chain;
+use crate::model::receipt::{Receipt, RowTimes};
+use crate::sources::stored::TableConnection;
+use crate::sources::{OperatorWord, SourceError};
+
+/// How long the start waits for the notes. Larger tables are read beside the stream.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The means to start that work, once.
+#[derive(Debug)]
+pub(crate) struct GiveUp {
+    start: oneshot::Sender<OperatorWord>,
+    done: oneshot::Receiver<()>,
+}
+
+impl GiveUp {
+    /// Also returns the work, which ends at once if `Self` is dropped.
+    pub(crate) fn new(context: CleanupContext) -> (Self, impl Future<Output = ()>) {
+        let ((start, started), (working, done)) = (oneshot::channel(), oneshot::channel());
+        let work = async move {
+            let Ok(word) = started.await else { return };
+            // The key may be left from earlier days, so it says nothing about this gap.
+            if word != OperatorWord::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
+                return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
+            }
+            match Box::pin(note_all_rows(&context)).await {
+                Ok(rows) => tracing::info!(
+                    rows,
+                    "`cleanup.delete_unpublished` has given up the rows that are there now"
+                ),
+                Err(error) => tracing::warn!(
+                    error = error_chain(&error),
+                    "`cleanup.delete_unpublished` could not give up all rows: run `tailpost cleanup` for the others"
+                ),
+            }
+            drop(working);
+        };
+        (Self { start, done }, work)
+    }
+
+    pub(in crate::sources) async fn apply(self, word: OperatorWord) {
+        if self.start.send(word).is_ok() {
+            let _ = timeout(PATIENCE, self.done).await;
+        }
+    }
+}
+
+/// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.
+async fn note_all_rows(context: &CleanupContext) -> Result<usize, SourceError> {
+    let mut connection = TableConnection::connect(&context.source).await?;
+    let (now_us, mut count) = (Timestamp::now().as_microsecond(), 0);
+    for table in CleanedTable::all(&mut connection, &context.source, &context.cleanup)
+        .await?
+        .into_iter()
+        .flatten()
+    {
+        let mut scan = Scan::default();
+        while !context.is_crowded()
+            && let Some(rows) = table.next_page(&mut connection, &table.ours, &mut scan).await?
+        {
+            count += rows.len();
+            for row in rows {
+                context.notes.give_up(&Receipt {
+                    table: Arc::clone(&table.prints.named),
+                    print: row.print,
+                    times: RowTimes {
+                        earliest_us: row.time_us.unwrap_or(now_us).min(now_us),
+                        committed_us: now_us,
+                    },
+                    signatures: 0.into(),
+                });
+            }
+            context.notes.flush().await;
+        }
+    }
+    connection.close().await;
+    Ok(count)
+}

@@ -1,0 +1,144 @@
+//! The old rows that have no note: the running pipeline counts them, and `tailpost cleanup` deletes them.
+
+use std::sync::Arc;
+
+use super::table::CleanedTable;
+use super::unnoted::UnnotedRows;
+use super::{Cleaner, CleanupContext, ago, index_of};
+use crate::model::batch::LogBatch;
+use crate::model::status::KeptRows;
+use crate::sources::SourceError;
+use crate::sources::stored::TableConnection;
+
+/// The most old rows of a table that are compared with the notes one by one.
+const MOST_COMPARED: u64 = 100_000;
+const MOST_NAMED_TABLES: usize = 5;
+
+impl Cleaner {
+    pub(super) async fn count_kept_rows(
+        &mut self,
+        connection: &mut TableConnection,
+        tables: &[CleanedTable],
+    ) -> Result<(), SourceError> {
+        let (mut unnoted, mut old_rows) = (UnnotedRows::new(tables.to_vec())?, Vec::new());
+        let until = ago(self.context.cleanup.after);
+        for (at, cleaned) in tables.iter().enumerate() {
+            let condition = cleaned.old_rows(until);
+            let count = connection.count(&cleaned.table, &condition).await?;
+            if count > 0 {
+                let clauses = format!("{condition} LIMIT {MOST_COMPARED}");
+                unnoted.add(at, &cleaned.select(connection, &cleaned.prints, &clauses).await?.0)?;
+            }
+            old_rows.push(count);
+        }
+        if old_rows.iter().any(|count| *count > 0) {
+            if !connection.is_all_logged().await? || !self.has_caught_up(connection).await? {
+                return Ok(());
+            }
+            unnoted.latest_us = unnoted.latest_us.max(until.as_microsecond());
+            unnoted.subtract(&self.context.notes).await?;
+        }
+        let counts = old_rows.iter().enumerate().map(|(at, old)| match *old > MOST_COMPARED {
+            true => unnoted.counts[at].max(old.saturating_sub(unnoted.noted[at])),
+            false => unnoted.counts[at],
+        });
+        self.report_kept_rows(&named(tables, counts));
+        Ok(())
+    }
+
+    fn report_kept_rows(&self, counts: &[(Arc<str>, u64)]) {
+        let (rows, arguments) = (counts.iter().map(|(_, count)| count).sum(), &self.arguments);
+        let tables = counts
+            .iter()
+            .take(MOST_NAMED_TABLES)
+            .map(|(name, count)| format!("{count} in `{name}`"));
+        let text = (rows > 0).then(|| {
+            format!(
+                "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: if the \
+                 target lacks them, send them with `tailpost replay {arguments} --from rows --since TIME --before-start`. \
+                 Then run `tailpost cleanup {arguments}`, which counts them, and deletes them with --yes",
+                tables.collect::<Vec<_>>().join(", ")
+            )
+        });
+        let before = self.context.status.keeps_rows(Some(KeptRows {
+            rows,
+            text: text.clone(),
+        }));
+        if let Some(text) = text.filter(|_| before.is_none_or(|before| before.rows == 0)) {
+            tracing::warn!("{text}");
+        }
+    }
+}
+
+/// The name and the count of each table whose count is not 0.
+fn named(tables: &[CleanedTable], counts: impl Iterator<Item = u64>) -> Vec<(Arc<str>, u64)> {
+    let names = tables.iter().map(|cleaned| Arc::clone(&cleaned.table.name));
+    names.zip(counts).filter(|(_, count)| *count > 0).collect()
+}
+
+/// The work of `tailpost cleanup`. Its methods are called in their order.
+pub(crate) struct Sweep {
+    context: CleanupContext,
+    connection: TableConnection,
+    rows: UnnotedRows,
+}
+
+impl Sweep {
+    /// Reads the old rows of the tables that `is_wanted` accepts by their names.
+    pub(crate) async fn scan(context: CleanupContext, is_wanted: impl Fn(&str) -> bool) -> Result<Self, SourceError> {
+        let mut connection = TableConnection::connect(&context.source).await?;
+        let tables = CleanedTable::all(&mut connection, &context.source, &context.cleanup).await?;
+        let mut tables: Vec<CleanedTable> = tables.into_iter().collect::<Result<_, _>>()?;
+        tables.retain(|cleaned| is_wanted(&cleaned.table.name));
+        let (mut rows, until) = (UnnotedRows::new(tables)?, ago(context.cleanup.after));
+        for at in 0..rows.tables.len() {
+            rows.scan(&mut connection, at, &rows.tables[at].old_rows(until)).await?;
+        }
+        Ok(Self {
+            context,
+            connection,
+            rows,
+        })
+    }
+
+    pub(crate) fn has_table(&self, name: &str) -> bool {
+        index_of(&self.rows.tables, name).is_some()
+    }
+
+    /// Leaves the rows of a batch alone, because the pipeline will deliver them.
+    pub(crate) fn spare(&mut self, batch: &LogBatch) -> Result<(), SourceError> {
+        for receipt in batch.events.iter().filter_map(|event| event.receipt.as_ref()) {
+            if let Some(at) = index_of(&self.rows.tables, &receipt.table.name) {
+                self.rows.remove(at, &receipt.print)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Each table that has rows without a note, with their number.
+    pub(crate) async fn count(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
+        self.rows.subtract(&self.context.notes).await?;
+        Ok(named(&self.rows.tables, self.rows.counts.iter().copied()))
+    }
+
+    /// Deletes the counted rows, except those that were locked or changed since. Returns their number.
+    pub(crate) async fn delete(&mut self) -> Result<u64, SourceError> {
+        let mut deleted = 0;
+        for at in 0..self.rows.tables.len() {
+            while self.rows.counts[at] > 0 {
+                let (rows, table) = (
+                    self.rows.take(at, self.context.rows_in_statement())?,
+                    &self.rows.tables[at],
+                );
+                deleted += table
+                    .delete(&mut self.connection, &table.prints, &rows, &self.context.cleanup)
+                    .await?;
+            }
+        }
+        Ok(deleted)
+    }
+
+    pub(crate) async fn close(self) {
+        self.connection.close().await;
+    }
+}

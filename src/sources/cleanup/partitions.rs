@@ -1,0 +1,117 @@
+//! Drops an old partition if all its rows have notes, and none of them is new.
+
+use std::sync::Arc;
+
+use super::table::CleanedTable;
+use super::unnoted::UnnotedRows;
+use super::{Cleaner, ago};
+use crate::sources::SourceError;
+use crate::sources::postgres::{Attachment, OldPartition};
+use crate::sources::stored::{TableConnection, TableError};
+
+impl Cleaner {
+    /// Also decides whether the table's rows wait for the drop of their partitions.
+    pub(super) async fn drop_partitions(
+        &mut self,
+        connection: &mut TableConnection,
+        cleaned: &CleanedTable,
+    ) -> Result<(), SourceError> {
+        let (table, until) = (&cleaned.table, ago(self.context.cleanup.after));
+        let Some(postgres) = connection.postgres() else {
+            return Ok(());
+        };
+        let partitions = match postgres.old_partitions(table, cleaned.time.as_ref(), until).await {
+            Ok(Some(partitions)) => partitions,
+            without @ (Ok(None) | Err(SourceError::Table(_))) => {
+                self.delete_rows_of(cleaned);
+                return without.map(drop);
+            }
+            Err(error) => return Err(error),
+        };
+        let mut has_detached = false;
+        for mut partition in partitions {
+            match self.drop_partition(connection, cleaned, &mut partition).await {
+                Ok(true) => {
+                    self.postponed.clear();
+                    continue;
+                }
+                Ok(false) => {}
+                Err(error) => self.fail(&error),
+            }
+            has_detached |= partition.attachment != Attachment::Attached;
+        }
+        // A partition may have more rows than the notes can hold.
+        match self.context.is_crowded() {
+            true => self.delete_rows_of(cleaned),
+            false => drop(self.by_partition.insert(Arc::clone(&table.name), has_detached)),
+        }
+        Ok(())
+    }
+
+    fn delete_rows_of(&mut self, cleaned: &CleanedTable) {
+        if self.by_partition.remove(&cleaned.table.name).is_some() {
+            self.postponed.clear();
+        }
+    }
+
+    /// Returns true if the partition was dropped.
+    async fn drop_partition(
+        &mut self,
+        connection: &mut TableConnection,
+        cleaned: &CleanedTable,
+        partition: &mut OldPartition,
+    ) -> Result<bool, SourceError> {
+        let name = partition.name();
+        if partition.attachment == Attachment::Attached {
+            let old_us = ago(self.context.cleanup.after).as_microsecond();
+            let rows = self.unnoted_rows(connection, cleaned, partition).await?;
+            if rows.is_none_or(|rows| rows.counts != [0] || rows.last_commit_us > old_us) {
+                return Ok(false);
+            }
+        }
+        if let Some(postgres) = connection
+            .postgres()
+            .filter(|_| partition.attachment != Attachment::Detached)
+        {
+            postgres.detach(&cleaned.table, partition).await?;
+            tracing::info!(partition = name, "old partition detached");
+        }
+        // A row with an old time may have come just before the detach.
+        let rows = self.unnoted_rows(connection, cleaned, partition).await?;
+        let (Some(rows), Some(postgres)) = (rows.map(|rows| rows.counts[0]), connection.postgres()) else {
+            return Ok(false);
+        };
+        if rows > 0 {
+            let reason = format!(
+                "nothing shows that {rows} rows of the detached `{name}` were delivered; attach it again, or drop it"
+            );
+            return Err(TableError::Partitions {
+                table: cleaned.table.name.to_string(),
+                reason,
+            }
+            .into());
+        }
+        postgres.drop_detached(partition).await?;
+        self.context.status.count(|totals| totals.dropped_partitions += 1);
+        tracing::info!(partition = name, "old partition dropped");
+        Ok(true)
+    }
+
+    /// `None` if the pipeline is no longer ready.
+    async fn unnoted_rows(
+        &mut self,
+        connection: &mut TableConnection,
+        cleaned: &CleanedTable,
+        partition: &OldPartition,
+    ) -> Result<Option<UnnotedRows>, SourceError> {
+        let mut alone = cleaned.clone();
+        alone.table.quoted = partition.quoted();
+        let mut rows = UnnotedRows::new(vec![alone])?;
+        rows.scan(connection, 0, "TRUE").await?;
+        if !self.has_caught_up(connection).await? {
+            return Ok(None);
+        }
+        rows.subtract(&self.context.notes).await?;
+        Ok(Some(rows))
+    }
+}

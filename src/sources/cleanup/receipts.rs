@@ -1,0 +1,153 @@
+//! Gives a receipt to each row that the stream or a backfill inserts into an outbox.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::config::OutboxFields;
+use crate::config::pipeline::find_column;
+use crate::model::batch::LogBatch;
+use crate::model::event::{ChangeEvent, Selection};
+use crate::model::moment::EarliestTime;
+use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes};
+use crate::model::row::{ColumnKind, Table, Value};
+use crate::sources::layouts;
+
+/// MariaDB adds this hidden column to the key of a table with system versioning.
+const ROW_END: &str = "row_end";
+
+/// The columns of a table from which its rows' prints are made.
+#[derive(Debug, Clone)]
+pub(super) struct PrintColumns {
+    pub(super) named: Arc<PrintedTable>,
+    pub(super) key: Vec<usize>,
+    pub(super) content: Vec<usize>,
+}
+
+impl PrintColumns {
+    /// The columns for new prints. `is_known` says which cells a row has.
+    pub(super) fn choose(table: &Table, fields: &OutboxFields, is_known: impl Fn(usize) -> bool) -> Self {
+        let (mut key, mut content) = (Vec::new(), Vec::new());
+        for (at, column) in table
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| column.name != ROW_END)
+        {
+            // The log and a query may print a float differently.
+            let is_exact = column.kind != ColumnKind::Float;
+            if column.key {
+                key.push(at);
+            } else if is_exact && is_known(at) && fields.is_of_event(table, &column.name) {
+                content.push(at);
+            }
+        }
+        // The order of the columns may differ between partitions.
+        let names = |columns: &mut Vec<usize>| {
+            columns.sort_by_key(|at| &table.columns[*at].name);
+            columns.iter().map(|at| table.columns[*at].name.clone()).collect()
+        };
+        let named = Arc::new(PrintedTable {
+            name: format!("{}.{}", table.schema, table.name),
+            key: names(&mut key),
+            content: names(&mut content),
+        });
+        Self { named, key, content }
+    }
+
+    /// The columns of earlier prints; `None` if the table has lost one of them.
+    pub(super) fn find(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
+        let indexes = |names: &[String]| names.iter().map(|name| table.column_index(name)).collect::<Option<_>>();
+        Some(Self {
+            key: indexes(&named.key)?,
+            content: indexes(&named.content)?,
+            named: Arc::clone(named),
+        })
+    }
+
+    pub(super) fn print(&self, values: &[Value]) -> Option<RowPrint> {
+        RowPrint::new(values, &self.key, &self.content)
+    }
+}
+
+#[derive(Debug)]
+pub(in crate::sources) struct ReceiptMaker {
+    fields: OutboxFields,
+    /// The tables that were seen, by the addresses of their descriptions.
+    tables: HashMap<usize, ReceiptTable>,
+    batches: u64,
+}
+
+#[derive(Debug)]
+struct ReceiptTable {
+    /// Keeps another table from getting this address.
+    _description: Arc<Table>,
+    /// `None` if the table's rows get no receipts.
+    columns: Option<PrintColumns>,
+    time_column: Option<usize>,
+    /// The earliest time among the table's rows in the batch with the number `batch`.
+    earliest: EarliestTime,
+    batch: u64,
+}
+
+impl ReceiptMaker {
+    const MOST_TABLES: usize = 10_000;
+
+    pub(in crate::sources) fn new(fields: &OutboxFields) -> Self {
+        Self {
+            fields: fields.clone(),
+            tables: HashMap::new(),
+            batches: 0,
+        }
+    }
+
+    pub(in crate::sources) fn issue(&mut self, batch: &mut LogBatch) {
+        self.batches += 1;
+        if self.tables.len() > Self::MOST_TABLES {
+            self.tables.clear();
+        }
+        for event in &mut batch.events {
+            event.receipt = self.receipt(event).map(Arc::new);
+        }
+    }
+
+    fn receipt(&mut self, event: &ChangeEvent) -> Option<Receipt> {
+        let (table, row) = event
+            .change
+            .inserted()
+            .filter(|_| event.selection == Selection::Outbox)?;
+        let known = self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
+            let own = self.fields.of_table(table);
+            let is_cleaned = table.keyed && own.layout.is_none_or(layouts::may_delete_rows);
+            ReceiptTable {
+                _description: Arc::clone(table),
+                columns: is_cleaned.then(|| PrintColumns::choose(table, &self.fields, |_| true)),
+                time_column: find_column(table, own.time_column),
+                earliest: EarliestTime::new(own.time_form),
+                batch: 0,
+            }
+        });
+        let (mut columns, is_known) = (known.columns.as_ref()?, |at| {
+            !matches!(row.values.get(at), Some(Value::Absent))
+        });
+        let fewer;
+        if !columns.content.iter().copied().all(is_known) {
+            fewer = PrintColumns::choose(table, &self.fields, is_known);
+            columns = &fewer;
+        }
+        if std::mem::replace(&mut known.batch, self.batches) != self.batches {
+            known.earliest.reset();
+        }
+        if let Some(text) = known.time_column.and_then(|at| row.values.get(at)?.bytes()) {
+            known.earliest.see(text);
+        }
+        Some(Receipt {
+            table: Arc::clone(&columns.named),
+            print: columns.print(&row.values)?,
+            times: RowTimes {
+                earliest_us: known.earliest.micros().unwrap_or(i64::MAX).min(event.commit_time_us),
+                committed_us: event.commit_time_us,
+            },
+            signatures: 0.into(),
+        })
+    }
+}

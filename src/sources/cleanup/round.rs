@@ -1,0 +1,198 @@
+//! One round of the clean-up: finds the rows of the earliest notes, and deletes those that are old enough.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use super::receipts::PrintColumns;
+use super::table::{CleanedTable, FoundRow};
+use super::{Cleaner, ago, index_of};
+use crate::model::receipt::{RowPrint, RowTimes};
+use crate::sources::SourceError;
+use crate::sources::stored::{TableConnection, TableError};
+use crate::stores::delivered::{DeliveryNote, NoteId, NoteSection};
+
+/// A round has the rows for about this many seconds of deleting, because each round waits for a checkpoint.
+const ROUND_SECONDS: usize = 10;
+const MOST_ROWS: usize = 100_000;
+const KEYS_IN_QUERY: usize = 1000;
+/// The log has a commit a moment before a query sees it. So a row that is not found keeps its note for this long.
+const UNSEEN: Duration = Duration::from_secs(10);
+/// How long after `cleanup.after` a note waits for a table that is gone or cannot be read.
+const WITHOUT_TABLE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The time between two looks at rows that wait for the drop of their partition.
+const PARTITION_PAUSE: Duration = Duration::from_secs(3600);
+
+/// A note that this round works on.
+struct NoteVisit<'a> {
+    id: NoteId,
+    rows: usize,
+    old: Vec<OldRows<'a>>,
+    /// The rows that still need their note.
+    rest: DeliveryNote,
+    /// When one of those rows needs the next look.
+    wait: Duration,
+}
+
+struct OldRows<'a> {
+    table: &'a CleanedTable,
+    columns: PrintColumns,
+    times: RowTimes,
+    rows: Vec<FoundRow>,
+}
+
+impl NoteVisit<'_> {
+    fn keep(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowPrint>, wait: Duration) {
+        for print in prints {
+            self.rest.add(&section.table, section.times, &print);
+            self.wait = self.wait.min(wait);
+        }
+    }
+}
+
+impl Cleaner {
+    /// Returns true if more notes are due.
+    pub(super) async fn delete_round(
+        &mut self,
+        connection: &mut TableConnection,
+        tables: &[CleanedTable],
+        due: Vec<NoteId>,
+    ) -> Result<bool, SourceError> {
+        let limit = (self.context.cleanup.rows_per_second as usize * ROUND_SECONDS).min(MOST_ROWS);
+        let (mut due, mut visits, mut rows) = (due.into_iter(), Vec::new(), 0);
+        while rows < limit
+            && let Some(id) = due.next()
+        {
+            let visit = self.visit(connection, tables, id).await?;
+            rows += visit.rows;
+            visits.push(visit);
+        }
+        // The application may have inserted the same row again, and that event may still be on its way.
+        if visits.iter().any(|visit| !visit.old.is_empty()) && !self.has_caught_up(connection).await? {
+            return Ok(false);
+        }
+        for mut visit in visits {
+            self.delete(connection, &mut visit).await;
+            if visit.rows > 0 && visit.rest.sections.iter().flat_map(NoteSection::prints).count() == visit.rows {
+                self.postponed.insert(visit.id, Instant::now() + visit.wait);
+            } else {
+                self.postponed.insert(visit.id, Instant::now() + self.pause);
+                self.context
+                    .notes
+                    .replace(visit.id, visit.rest)
+                    .await
+                    .map_err(TableError::Notes)?;
+            }
+        }
+        Ok(due.len() > 0)
+    }
+
+    async fn visit<'a>(
+        &mut self,
+        connection: &mut TableConnection,
+        tables: &'a [CleanedTable],
+        id: NoteId,
+    ) -> Result<NoteVisit<'a>, TableError> {
+        let note = self.context.notes.read(id).await.map_err(TableError::Notes)?;
+        let mut visit = NoteVisit {
+            id,
+            rows: 0,
+            old: Vec::new(),
+            rest: DeliveryNote::default(),
+            wait: PARTITION_PAUSE,
+        };
+        for section in &note.sections {
+            visit.rows += section.prints().count();
+            let table = index_of(tables, &section.table.name).map(|at| &tables[at]);
+            let columns = table.and_then(|table| PrintColumns::find(&table.table.table, &section.table));
+            if let Some((table, columns)) = table.zip(columns) {
+                match self.sort_rows(connection, table, columns, section, &mut visit).await {
+                    Ok(()) => continue,
+                    Err(error) => self.fail(&error),
+                }
+            } else if section.times.committed_us < ago(self.context.cleanup.after + WITHOUT_TABLE).as_microsecond() {
+                continue;
+            }
+            visit.keep(section, section.prints(), 5 * self.pause);
+        }
+        Ok(visit)
+    }
+
+    /// Sorts the section's rows into old ones, ones that keep their note, and ones that are gone.
+    async fn sort_rows<'a>(
+        &self,
+        connection: &mut TableConnection,
+        table: &'a CleanedTable,
+        columns: PrintColumns,
+        section: &NoteSection,
+        visit: &mut NoteVisit<'a>,
+    ) -> Result<(), SourceError> {
+        let (prints, mut found): (Vec<RowPrint>, _) = (section.prints().collect(), Vec::new());
+        let has_detached = self.by_partition.get(&table.table.name);
+        for keys in prints.chunks(KEYS_IN_QUERY) {
+            found.extend(table.find(connection, &columns, keys).await?);
+            if has_detached.is_some_and(|has_detached| *has_detached || !found.is_empty()) {
+                visit.keep(section, section.prints(), PARTITION_PAUSE);
+                return Ok(());
+            }
+        }
+        let (after, times) = (self.context.cleanup.after, section.times);
+        let (now_us, old_us) = (Timestamp::now().as_microsecond(), ago(after).as_microsecond());
+        let (mut unseen, mut rows) = (HashSet::<RowPrint>::from_iter(prints), Vec::new());
+        for row in found.into_iter().filter(|row| unseen.remove(&row.print)) {
+            let time_us = row.time_us.unwrap_or(times.committed_us);
+            if time_us <= old_us || after.is_zero() {
+                rows.push(row);
+            } else {
+                // A time in the future may be corrected.
+                let earliest_us = time_us.min(now_us);
+                visit
+                    .rest
+                    .add(&section.table, RowTimes { earliest_us, ..times }, &row.print);
+                visit.wait = visit.wait.min(Duration::from_micros(earliest_us.abs_diff(old_us)));
+            }
+        }
+        if times.committed_us > ago(UNSEEN).as_microsecond() {
+            visit.keep(section, unseen.into_iter(), UNSEEN / 2);
+        }
+        if !rows.is_empty() {
+            visit.old.push(OldRows {
+                table,
+                columns,
+                times,
+                rows,
+            });
+        }
+        Ok(())
+    }
+
+    /// The rows of a statement that did not delete all of them keep their note.
+    async fn delete(&mut self, connection: &mut TableConnection, visit: &mut NoteVisit<'_>) {
+        for OldRows {
+            table,
+            columns,
+            times,
+            rows,
+        } in &visit.old
+        {
+            let mut has_failed = false;
+            for batch in rows.chunks(self.context.rows_in_statement()) {
+                let deleted = match has_failed {
+                    true => Ok(0),
+                    false => table.delete(connection, columns, batch, &self.context.cleanup).await,
+                };
+                has_failed |= deleted.is_err();
+                let deleted = deleted.inspect_err(|error| self.fail(error)).unwrap_or(0);
+                self.context.status.count(|totals| totals.cleaned_rows += deleted);
+                if deleted < batch.len() as u64 {
+                    batch
+                        .iter()
+                        .for_each(|row| visit.rest.add(&columns.named, *times, &row.print));
+                    visit.wait = visit.wait.min(self.pause);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Finds the rows that have no note. Their number has no bound, so SQLite keeps them in a temporary file.
+//!
+//! The order of the steps matters. The rows are read first. When the checkpoint has passed them, each row that came
+//! through the log has its note. Only then are the notes subtracted.
+
+use rusqlite::{Connection, params};
+
+use super::index_of;
+use super::table::{CleanedTable, FoundRow, Scan};
+use crate::model::receipt::RowPrint;
+use crate::sources::SourceError;
+use crate::sources::stored::{TableConnection, TableError, temporary_database};
+use crate::stores::delivered::DeliveryNotes;
+
+pub(super) struct UnnotedRows {
+    pub(super) tables: Vec<CleanedTable>,
+    database: Connection,
+    /// For each table, the number of its rows in `database`.
+    pub(super) counts: Vec<u64>,
+    /// For each table, the number of rows in the notes that were read.
+    pub(super) noted: Vec<u64>,
+    /// No row in `database` is later. A row without a time may be as late as any.
+    pub(super) latest_us: i64,
+    /// The last commit among the notes that had one of the rows.
+    pub(super) last_commit_us: i64,
+}
+
+impl UnnotedRows {
+    pub(super) fn new(tables: Vec<CleanedTable>) -> Result<Self, TableError> {
+        // The key comes before the checksum, so that the rows are near the order of their table.
+        let columns = "(outbox INT, key BLOB, checksum BLOB, version INT, PRIMARY KEY (outbox, key, checksum))";
+        Ok(Self {
+            database: temporary_database(columns)?,
+            counts: vec![0; tables.len()],
+            noted: vec![0; tables.len()],
+            tables,
+            latest_us: 0,
+            last_commit_us: 0,
+        })
+    }
+
+    /// Adds all rows that meet the condition, from the table with this index.
+    pub(super) async fn scan(
+        &mut self,
+        connection: &mut TableConnection,
+        at: usize,
+        condition: &str,
+    ) -> Result<(), SourceError> {
+        let mut scan = Scan::default();
+        while let Some(rows) = self.tables[at].next_page(connection, condition, &mut scan).await? {
+            self.add(at, &rows)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, at: usize, rows: &[FoundRow]) -> Result<(), TableError> {
+        let mut insert = self
+            .database
+            .prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1, ?2, ?3, ?4)")?;
+        for row in rows {
+            let (checksum, key) = row.print.parts();
+            self.counts[at] += insert.execute(params![at as i64, key, checksum, row.version])? as u64;
+            self.latest_us = self.latest_us.max(row.time_us.unwrap_or(i64::MAX));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the row was there.
+    pub(super) fn remove(&mut self, at: usize, print: &RowPrint) -> Result<bool, TableError> {
+        if self.counts[at] == 0 {
+            return Ok(false);
+        }
+        let statement = "DELETE FROM rows WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
+        let (checksum, key) = print.parts();
+        let removed = self
+            .database
+            .prepare_cached(statement)?
+            .execute(params![at as i64, key, checksum])?;
+        self.counts[at] -= removed as u64;
+        Ok(removed > 0)
+    }
+
+    pub(super) async fn subtract(&mut self, notes: &DeliveryNotes) -> Result<(), TableError> {
+        let (ids, latest_us) = (notes.list().await.map_err(TableError::Notes)?, self.latest_us);
+        for id in ids.into_iter().take_while(|id| id.earliest_us() <= latest_us) {
+            for section in notes.read(id).await.map_err(TableError::Notes)?.sections {
+                let Some(at) = index_of(&self.tables, &section.table.name) else {
+                    continue;
+                };
+                for print in section.prints() {
+                    self.noted[at] += 1;
+                    if self.remove(at, &print)? {
+                        self.last_commit_us = self.last_commit_us.max(section.times.committed_us);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes up to `most` rows of the table with this index.
+    pub(super) fn take(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
+        let found = |row: &rusqlite::Row<'_>| {
+            let print = RowPrint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat());
+            Ok(FoundRow {
+                print,
+                version: row.get(2)?,
+                time_us: None,
+            })
+        };
+        let statement = "SELECT checksum, key, version FROM rows WHERE outbox = ?1 LIMIT ?2";
+        let rows: Vec<FoundRow> = self
+            .database
+            .prepare_cached(statement)?
+            .query_map([at as i64, most as i64], found)?
+            .collect::<Result<_, _>>()?;
+        for row in &rows {
+            self.remove(at, &row.print)?;
+        }
+        Ok(rows)
+    }
+}

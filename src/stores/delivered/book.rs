@@ -1,0 +1,217 @@
+//! All stored notes of a pipeline. A note goes to the best place that works, and is found in any of them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::note::{BLOCK_BYTES, DeliveryNote, NoteId};
+use super::place::NotePlace;
+use crate::config::{Cleanup, Pipeline};
+use crate::model::delivery::DeliveryError;
+
+/// How long a place that has failed is left alone.
+const RETRY: Duration = Duration::from_secs(10);
+
+pub(super) struct NoteBook {
+    places: Vec<UsedPlace>,
+    /// Each note, with the index of its place.
+    notes: BTreeMap<NoteId, usize>,
+    pub(super) bytes: u64,
+    max_bytes: u64,
+    /// A small note that takes further rows, so that a quiet outbox does not make a note each second.
+    open: Option<OpenNote>,
+    /// How long a note stays open. Rows without a time column are as young as the last row of their note.
+    open_for: Duration,
+    /// The text of the position at which the session began; `None` if there is none.
+    began_at: Option<String>,
+    /// False in a process that only reads the notes.
+    has_begun: bool,
+    /// The last failure that nobody has reported.
+    pub(super) failure: Option<DeliveryError>,
+}
+
+struct UsedPlace {
+    place: NotePlace,
+    is_listed: bool,
+    rests_until: Instant,
+}
+
+struct OpenNote {
+    id: NoteId,
+    note: DeliveryNote,
+    since: Instant,
+}
+
+impl NoteBook {
+    pub(super) fn new(pipeline: &Pipeline, cleanup: &Cleanup, state_dir: &Path) -> Self {
+        let places = NotePlace::all(pipeline, state_dir).into_iter();
+        let used = |place| UsedPlace {
+            place,
+            is_listed: false,
+            rests_until: Instant::now(),
+        };
+        Self {
+            places: places.map(used).collect(),
+            notes: BTreeMap::new(),
+            bytes: 0,
+            max_bytes: cleanup.max_notes_bytes,
+            open: None,
+            open_for: (cleanup.after / 10).max(Duration::from_secs(1)),
+            began_at: None,
+            has_begun: false,
+            failure: None,
+        }
+    }
+
+    /// Starts a session. Another instance may have changed the notes since the last one.
+    pub(super) fn begin(&mut self, at: Option<String>) {
+        (self.began_at, self.has_begun, self.open) = (at, true, None);
+        for used in &mut self.places {
+            (used.is_listed, used.rests_until) = (false, Instant::now());
+        }
+    }
+
+    /// Lists each place that this session has not listed.
+    pub(super) async fn list(&mut self) {
+        for at in 0..self.places.len() {
+            if !self.places[at].is_listed && self.places[at].rests_until <= Instant::now() {
+                let listed = self.list_place(at).await;
+                self.places[at].is_listed = self.has_worked(at, listed);
+            }
+        }
+    }
+
+    async fn list_place(&mut self, at: usize) -> Result<(), DeliveryError> {
+        let place = &mut self.places[at].place;
+        let (waiting, mut ids): (Vec<_>, Vec<_>) = place.ids().await?.into_iter().partition(|id| id.0 < 0);
+        for id in waiting.into_iter().filter(|_| self.has_begun) {
+            let note = place.read(id).await?.and_then(|text| DeliveryNote::parse(&text));
+            // The checkpoint proves that the commit has succeeded.
+            if let Some(mut note) = note.filter(|note| note.awaits.is_some() && note.awaits == self.began_at) {
+                note.awaits = None;
+                let text = note.to_text();
+                let delivered = NoteId::new(note.earliest_us(), text.len());
+                place.put(delivered, text).await?;
+                ids.push(delivered);
+            }
+            place.remove(id).await?;
+        }
+        self.notes.retain(|_, place| *place != at);
+        self.notes.extend(ids.into_iter().map(|id| (id, at)));
+        self.bytes = self.notes.keys().map(|id| id.bytes()).sum();
+        Ok(())
+    }
+
+    fn has_worked(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
+        let Err(error) = result else { return true };
+        self.places[at].rests_until = Instant::now() + RETRY;
+        self.failure = Some(error);
+        false
+    }
+
+    /// The notes, the earliest first.
+    pub(super) fn ids(&self) -> Vec<NoteId> {
+        self.notes.keys().copied().collect()
+    }
+
+    /// Stores the rows of a note. Returns false if no place takes them.
+    pub(super) async fn add(&mut self, note: &DeliveryNote) -> bool {
+        if let Some(mut open) = self.open.take()
+            && open.since.elapsed() < self.open_for
+            && open.id.earliest_us() <= note.earliest_us()
+            && note.bytes < BLOCK_BYTES
+            && let Some(&at) = self.notes.get(&open.id)
+        {
+            open.note.merge(note);
+            let text = open.note.to_text();
+            if text.len() <= BLOCK_BYTES && self.put_in(at, open.id, &text).await {
+                self.open = Some(open);
+                return true;
+            }
+        }
+        if self.bytes >= self.max_bytes {
+            let text = "the notes have reached `cleanup.max_notes_bytes`: raise it, or lower `cleanup.after`";
+            self.failure = Some(DeliveryError::refused(text.to_owned()));
+            return false;
+        }
+        let Some(id) = self.put(note).await else { return false };
+        self.open = (note.bytes < BLOCK_BYTES).then(|| OpenNote {
+            id,
+            note: note.clone(),
+            since: Instant::now(),
+        });
+        true
+    }
+
+    /// Stores notes that count only if a session begins at `position`. They replace those of the last commit.
+    pub(super) async fn prepare(&mut self, notes: Vec<DeliveryNote>, position: &str) {
+        for (mut note, number) in notes.into_iter().zip(1..) {
+            note.awaits = Some(position.to_owned());
+            self.put_anywhere(NoteId(-number), &note.to_text()).await;
+        }
+    }
+
+    async fn put(&mut self, note: &DeliveryNote) -> Option<NoteId> {
+        let text = note.to_text();
+        let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_us(), text.len()));
+        let id = ids.find(|id| !self.notes.contains_key(id))?;
+        let at = self.put_anywhere(id, &text).await?;
+        self.notes.insert(id, at);
+        self.bytes += id.bytes();
+        Some(id)
+    }
+
+    /// Returns the index of the place that took the note.
+    async fn put_anywhere(&mut self, id: NoteId, text: &str) -> Option<usize> {
+        for at in 0..self.places.len() {
+            if self.put_in(at, id, text).await {
+                return Some(at);
+            }
+        }
+        None
+    }
+
+    async fn put_in(&mut self, at: usize, id: NoteId, text: &str) -> bool {
+        let used = &mut self.places[at];
+        if !used.is_listed || used.rests_until > Instant::now() {
+            return false;
+        }
+        let written = used.place.put(id, text.to_owned()).await;
+        self.has_worked(at, written)
+    }
+
+    /// A missing or damaged note has no rows. The note takes no further rows afterwards.
+    pub(super) async fn read(&mut self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
+        if let Some(open) = self.open.take_if(|open| open.id == id) {
+            return Ok(open.note);
+        }
+        let text = match self.notes.get(&id) {
+            Some(at) => self.places[*at].place.read(id).await?,
+            None => None,
+        };
+        let parse = |text: String| {
+            DeliveryNote::parse(&text).unwrap_or_else(|| {
+                tracing::warn!(
+                    note = id.0,
+                    "a note of delivered rows is damaged, so the clean-up keeps those rows"
+                );
+                DeliveryNote::default()
+            })
+        };
+        Ok(text.map(parse).unwrap_or_default())
+    }
+
+    /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays.
+    pub(super) async fn replace(&mut self, id: NoteId, rest: &DeliveryNote) -> Result<(), DeliveryError> {
+        if let Some(&at) = self.notes.get(&id)
+            && (rest.sections.is_empty() || self.put(rest).await.is_some())
+        {
+            self.places[at].place.remove(id).await?;
+            self.notes.remove(&id);
+            self.bytes -= id.bytes();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! A checkpoint store that writes the notes of delivered rows before it saves each checkpoint.
+
+use std::sync::Arc;
+
+use super::DeliveryNotes;
+use crate::model::position::Position;
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
+
+#[derive(Debug)]
+pub(crate) struct WithNotes<S> {
+    pub(crate) store: S,
+    /// `None` if the pipeline has no clean-up.
+    pub(crate) notes: Option<Arc<DeliveryNotes>>,
+}
+
+impl<S: CheckpointStore> CheckpointStore for WithNotes<S> {
+    fn is_shared(&self) -> bool {
+        self.store.is_shared()
+    }
+
+    async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
+        self.store.load().await
+    }
+
+    async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
+        if let Some(notes) = &self.notes {
+            notes.flush().await;
+        }
+        self.store.save(position).await
+    }
+
+    async fn flush(&mut self) {
+        if let Some(notes) = &self.notes {
+            notes.flush().await;
+        }
+        self.store.flush().await;
+    }
+
+    fn gap_accepted(&mut self) -> bool {
+        self.store.gap_accepted()
+    }
+}

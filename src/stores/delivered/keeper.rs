@@ -1,0 +1,127 @@
+//! The task that owns the stored notes, and answers one request after another.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::DeliveryNotes;
+use super::book::NoteBook;
+use super::note::{DeliveryNote, NoteId};
+use crate::model::acks::Acks;
+use crate::model::delivery::DeliveryError;
+use crate::model::status::PipelineStatus;
+
+/// The time between two warnings about the same failure.
+const REMINDER: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+pub(super) enum NoteRequest {
+    /// Stores the unwritten notes.
+    Flush(oneshot::Sender<()>),
+    /// Stores the unwritten notes, and the notes that wait for the commit of a position. Then wakes the relay.
+    Prepare {
+        notes: Vec<DeliveryNote>,
+        position: String,
+        done: oneshot::Sender<()>,
+        relay: Acks,
+    },
+    /// Stores the unwritten notes, and lists all notes.
+    List(oneshot::Sender<Vec<NoteId>>),
+    Read(NoteId, oneshot::Sender<Result<DeliveryNote, DeliveryError>>),
+    Replace(NoteId, DeliveryNote, oneshot::Sender<Result<(), DeliveryError>>),
+}
+
+pub(super) struct NoteKeeper {
+    pub(super) book: NoteBook,
+    pub(super) shared: Arc<DeliveryNotes>,
+    pub(super) status: Arc<PipelineStatus>,
+    pub(super) warned: Option<(String, Instant)>,
+}
+
+impl NoteKeeper {
+    /// Never returns.
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
+        while let Some(request) = requests.recv().await {
+            let begun = Instant::now();
+            let session = self.shared.unwritten().new_session.take();
+            if let Some(at) = session {
+                self.book.begin(at);
+            }
+            Box::pin(self.book.list()).await;
+            Box::pin(self.answer(request)).await;
+            self.shared
+                .is_slow
+                .store(begun.elapsed() >= super::PATIENCE, Ordering::Relaxed);
+            self.report();
+        }
+    }
+
+    async fn answer(&mut self, request: NoteRequest) {
+        // Nobody may be waiting for an answer any more.
+        match request {
+            NoteRequest::Flush(done) => {
+                self.flush().await;
+                let _ = done.send(());
+            }
+            NoteRequest::Prepare {
+                notes,
+                position,
+                done,
+                relay,
+            } => {
+                self.flush().await;
+                // A commit that no longer waits may belong to an earlier session.
+                if !done.is_closed() {
+                    self.book.prepare(notes, &position).await;
+                }
+                let _ = done.send(());
+                relay.wake();
+            }
+            NoteRequest::List(answer) => {
+                self.flush().await;
+                let _ = answer.send(self.book.ids());
+            }
+            NoteRequest::Read(id, answer) => drop(answer.send(self.book.read(id).await)),
+            NoteRequest::Replace(id, rest, answer) => drop(answer.send(self.book.replace(id, &rest).await)),
+        }
+    }
+
+    async fn flush(&mut self) {
+        let mut notes = {
+            let mut unwritten = self.shared.unwritten();
+            unwritten.being_written = unwritten.notes.len();
+            std::mem::take(&mut unwritten.notes).into_iter().peekable()
+        };
+        while let Some(note) = notes.peek()
+            && self.book.add(note).await
+        {
+            notes.next();
+        }
+        let mut unwritten = self.shared.unwritten();
+        unwritten.notes.splice(..0, notes);
+        unwritten.being_written = 0;
+    }
+
+    fn report(&mut self) {
+        self.status.notes_take(self.book.bytes);
+        let has_overflown = std::mem::take(&mut self.shared.unwritten().has_overflown);
+        let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
+        let Some(error) = self.book.failure.take().map(|error| error.text).or_else(too_slow) else {
+            return;
+        };
+        self.status.count(|totals| totals.cleanup_failures += 1);
+        let is_due =
+            |(last, at): &(String, Instant)| at.elapsed() >= if *last == error { REMINDER } else { REMINDER / 10 };
+        if self.warned.as_ref().is_none_or(is_due) {
+            tracing::warn!(
+                error,
+                "the notes of delivered rows cannot be kept with the checkpoint, so the clean-up may keep those rows; \
+                 events are not affected"
+            );
+            self.warned = Some((error, Instant::now()));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The notes of delivered outbox rows. The clean-up deletes only rows that have a note.
+//!
+//! Notes are kept beside the checkpoint, and are written before it. If that fails or takes long, the delivery goes on,
+//! and the rows stay in their table.
+
+mod book;
+mod checkpoint;
+mod keeper;
+mod note;
+mod place;
+mod topic;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use crate::config::{Cleanup, CommitPolicy, Pipeline};
+use crate::model::acks::Acks;
+use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
+use crate::model::position::Position;
+use crate::model::receipt::Receipt;
+use crate::model::status::PipelineStatus;
+use keeper::{NoteKeeper, NoteRequest};
+
+pub(crate) use checkpoint::WithNotes;
+pub(crate) use note::{DeliveryNote, NoteId, NoteSection};
+
+/// How long a checkpoint waits for the notes. After one such wait, none waits until the notes are quick again.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The most notes in memory: 32 MiB.
+const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
+
+/// The handle to a pipeline's notes.
+#[derive(Debug)]
+pub struct DeliveryNotes {
+    /// The number of sinks that must sign a row's receipt.
+    signatures: usize,
+    unwritten: Mutex<Unwritten>,
+    requests: mpsc::Sender<NoteRequest>,
+    is_slow: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Unwritten {
+    notes: Vec<DeliveryNote>,
+    /// The number of notes that the keeper has taken out of `notes`.
+    being_written: usize,
+    has_overflown: bool,
+    /// The text of the start position of a session that the keeper does not know yet.
+    new_session: Option<Option<String>>,
+}
+
+impl Unwritten {
+    fn count(&self) -> usize {
+        self.notes.len() + self.being_written
+    }
+
+    fn add(&mut self, receipt: &Receipt) {
+        match self.count() < MOST_UNWRITTEN {
+            true => note::append(&mut self.notes, receipt),
+            false => self.has_overflown = true,
+        }
+    }
+}
+
+/// The notes for a commit, while they are written.
+#[derive(Debug)]
+pub(crate) struct PreparedNotes {
+    done: oneshot::Receiver<()>,
+    deadline: Instant,
+}
+
+impl DeliveryNotes {
+    /// Returns the handle, and the task that must run for it. That task never ends.
+    pub(crate) fn new(
+        pipeline: &Pipeline,
+        cleanup: &Cleanup,
+        state_dir: &Path,
+        status: &Arc<PipelineStatus>,
+    ) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
+        let (requests, received) = mpsc::channel(8);
+        let notes = Arc::new(Self {
+            signatures: match pipeline.commit_policy {
+                CommitPolicy::Required => 1 + pipeline.further_sinks.iter().filter(|sink| sink.required).count(),
+                CommitPolicy::Quorum(size) => size,
+            },
+            unwritten: Mutex::default(),
+            requests,
+            is_slow: AtomicBool::new(false),
+        });
+        let keeper = NoteKeeper {
+            book: book::NoteBook::new(pipeline, cleanup, state_dir),
+            shared: Arc::clone(&notes),
+            status: Arc::clone(status),
+            warned: None,
+        };
+        (notes, keeper.run(received))
+    }
+
+    fn unwritten(&self) -> MutexGuard<'_, Unwritten> {
+        self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Called when a session starts, with its checkpoint.
+    pub(crate) fn begin(&self, from: Option<&Position>) {
+        self.unwritten().new_session = Some(from.map(Position::to_string));
+        // Any request makes the keeper begin, so a full queue does no harm.
+        let _ = self.requests.try_send(NoteRequest::Flush(oneshot::channel().0));
+    }
+
+    /// Signs the receipts for one sink, and notes each row that now has all its signatures.
+    pub(crate) fn sign(&self, receipts: impl Iterator<Item = Arc<Receipt>>) {
+        let mut unwritten = self.unwritten();
+        let complete = receipts.filter(|receipt| receipt.sign() == self.signatures);
+        complete.for_each(|receipt| unwritten.add(&receipt));
+    }
+
+    /// Notes a row that the operator has given up.
+    pub(crate) fn give_up(&self, receipt: &Receipt) {
+        self.unwritten().add(receipt);
+    }
+
+    /// Waits a short time for the notes so far to be stored.
+    pub(crate) async fn flush(&self) {
+        let (done, flushed) = oneshot::channel();
+        if self.unwritten().count() > 0
+            && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
+            && !self.is_slow.load(Ordering::Relaxed)
+            && timeout(PATIENCE, flushed).await.is_err()
+        {
+            self.is_slow.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Starts to store the rows that the commit of `position` delivers. They count only if a session begins at that
+    /// position, because the process may end before it hears of the commit. `None` if the commit need not wait.
+    pub(crate) fn prepare<'r>(
+        &self,
+        receipts: impl Iterator<Item = &'r Receipt>,
+        position: &Position,
+        relay: Acks,
+    ) -> Option<PreparedNotes> {
+        let mut notes = Vec::new();
+        receipts.for_each(|receipt| note::append(&mut notes, receipt));
+        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.unwritten().count() == 0 {
+            return None;
+        }
+        let ((done, prepared), position) = (oneshot::channel(), position.to_string());
+        self.requests
+            .try_send(NoteRequest::Prepare {
+                notes,
+                position,
+                done,
+                relay,
+            })
+            .ok()?;
+        Some(PreparedNotes {
+            done: prepared,
+            deadline: Instant::now() + PATIENCE,
+        })
+    }
+
+    /// Whether the commit may begin.
+    pub(crate) fn is_prepared(&self, prepared: &PreparedNotes) -> bool {
+        let (is_done, is_late) = (!prepared.done.is_empty(), prepared.deadline <= Instant::now());
+        if is_late && !is_done {
+            self.is_slow.store(true, Ordering::Relaxed);
+        }
+        is_done || is_late
+    }
+
+    /// Stores the notes so far, and lists all notes, the earliest first.
+    pub(crate) async fn list(&self) -> Result<Vec<NoteId>, DeliveryError> {
+        self.ask(NoteRequest::List).await
+    }
+
+    pub(crate) async fn read(&self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
+        self.ask(|answer| NoteRequest::Read(id, answer)).await?
+    }
+
+    /// Replaces a note that was read by those of its rows that still need it.
+    pub(crate) async fn replace(&self, id: NoteId, rest: DeliveryNote) -> Result<(), DeliveryError> {
+        self.ask(|answer| NoteRequest::Replace(id, rest, answer)).await?
+    }
+
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> NoteRequest) -> Result<T, DeliveryError> {
+        let (answer, answered) = oneshot::channel();
+        // A failure to send drops `answer`.
+        let _ = self.requests.send(request(answer)).await;
+        answered
+            .await
+            .map_err(|_| DeliveryError::unavailable("the pipeline is stopping".to_owned()))
+    }
+}
+
+/// The warning of `tailpost check` if the notes cannot be kept beside the checkpoint topic.
+pub(crate) async fn preflight(pipeline: &Pipeline) -> Option<Finding> {
+    pipeline.cleanup.as_ref()?;
+    let error = topic::NoteTopic::of(pipeline)?.check().await.err()?;
+    let text =
+        format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
+    Some(Finding::warning("clean-up", text))
+}

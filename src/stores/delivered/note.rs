@@ -1,0 +1,217 @@
+//! A note: the prints of some delivered rows, and the form in which they are stored.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes, counted_parts, push_counted};
+
+const VERSION: u32 = 1;
+/// A note takes no more rows from this size on, so that it fits a Kafka record.
+pub(super) const FULL_BYTES: usize = 256 << 10;
+/// About the size of a section without its rows.
+const SECTION_BYTES: usize = 256;
+/// A stored note counts as a multiple of this size. That also bounds the number of notes.
+pub(super) const BLOCK_BYTES: usize = 8 << 10;
+
+/// The name of a stored note. It holds the note's earliest time and its size, so a list of names is a whole index.
+///
+/// From the highest bit: seconds since 1970, seven bits for the number of blocks, and 22 random bits. A negative name
+/// belongs to a note that waits for a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct NoteId(pub(super) i64);
+
+impl NoteId {
+    pub(super) fn new(earliest_us: i64, bytes: usize) -> Self {
+        let seconds = (earliest_us / 1_000_000).clamp(0, (1 << 34) - 1);
+        let blocks = bytes.div_ceil(BLOCK_BYTES).min(127) as i64;
+        Self(seconds << 29 | blocks << 22 | rand::random_range(0..1 << 22))
+    }
+
+    pub(crate) fn earliest_us(self) -> i64 {
+        (self.0 >> 29) * 1_000_000
+    }
+
+    pub(super) fn bytes(self) -> u64 {
+        (self.0 >> 22 & 127).unsigned_abs() * BLOCK_BYTES as u64
+    }
+}
+
+/// The rows of one table in a note.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NoteSection {
+    pub(crate) table: Arc<PrintedTable>,
+    pub(crate) times: RowTimes,
+    prints: Vec<u8>,
+}
+
+impl NoteSection {
+    pub(crate) fn prints(&self) -> impl Iterator<Item = RowPrint> {
+        counted_parts(&self.prints).map(|bytes| RowPrint(bytes.to_vec()))
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DeliveryNote {
+    pub(crate) sections: Vec<NoteSection>,
+    /// The index of each table's section.
+    places: HashMap<Arc<PrintedTable>, usize>,
+    pub(super) bytes: usize,
+    /// The position whose commit delivers the rows; `None` if they are delivered.
+    pub(super) awaits: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredNote {
+    version: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    awaits: Option<String>,
+    sections: Vec<StoredSection>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredSection {
+    table: Arc<PrintedTable>,
+    times: RowTimes,
+    /// Compressed with zstd, in Base64.
+    prints: String,
+}
+
+impl DeliveryNote {
+    pub(crate) fn add(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowPrint) {
+        self.bytes += print.0.len() + size_of::<u16>();
+        // A row whose print is too long gets no note, and stays.
+        let _ = push_counted(&mut self.section(table, times).prints, &print.0);
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        for NoteSection { table, times, prints } in &other.sections {
+            self.bytes += prints.len();
+            self.section(table, *times).prints.extend_from_slice(prints);
+        }
+    }
+
+    /// The table's section, widened to these times.
+    fn section(&mut self, table: &Arc<PrintedTable>, times: RowTimes) -> &mut NoteSection {
+        let at = match self.sections.last() {
+            Some(last) if Arc::ptr_eq(&last.table, table) => self.sections.len() - 1,
+            _ => *self.places.entry(Arc::clone(table)).or_insert(self.sections.len()),
+        };
+        if at == self.sections.len() {
+            let (table, prints) = (Arc::clone(table), Vec::new());
+            self.sections.push(NoteSection { table, times, prints });
+            self.bytes += SECTION_BYTES;
+        }
+        let section = &mut self.sections[at];
+        section.times.earliest_us = section.times.earliest_us.min(times.earliest_us);
+        section.times.committed_us = section.times.committed_us.max(times.committed_us);
+        section
+    }
+
+    pub(crate) fn earliest_us(&self) -> i64 {
+        self.sections
+            .iter()
+            .map(|section| section.times.earliest_us)
+            .min()
+            .unwrap_or(0)
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let sections = self.sections.iter().map(|section| StoredSection {
+            table: Arc::clone(&section.table),
+            times: section.times,
+            prints: STANDARD.encode(zstd::bulk::compress(&section.prints, 1).expect("any bytes can be compressed")),
+        });
+        let stored = StoredNote {
+            version: VERSION,
+            awaits: self.awaits.clone(),
+            sections: sections.collect(),
+        };
+        serde_json::to_string(&stored).expect("texts and numbers can be written as JSON")
+    }
+
+    /// `None` if the text is damaged, or has a later version.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let stored = serde_json::from_str(text)
+            .ok()
+            .filter(|stored: &StoredNote| stored.version == VERSION)?;
+        let mut note = Self {
+            awaits: stored.awaits,
+            ..Self::default()
+        };
+        for StoredSection { table, times, prints } in stored.sections {
+            let room = (2 * FULL_BYTES).checked_sub(note.bytes)?;
+            let prints = zstd::bulk::decompress(&STANDARD.decode(prints).ok()?, room).ok()?;
+            note.bytes += prints.len();
+            note.section(&table, times).prints.extend_from_slice(&prints);
+        }
+        Some(note)
+    }
+}
+
+/// Adds the row to the last note, or to a new one if that is full.
+pub(crate) fn append(notes: &mut Vec<DeliveryNote>, receipt: &Receipt) {
+    if notes.last().is_none_or(|last| last.bytes >= FULL_BYTES) {
+        notes.push(DeliveryNote::default());
+    }
+    if let Some(last) = notes.last_mut() {
+        last.add(&receipt.table, receipt.times, &receipt.print);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::model::row::Value;
+
+    fn note_of(rows: &[(bool, Vec<u8>, i64)]) -> DeliveryNote {
+        let mut note = DeliveryNote::default();
+        for (table, key, time) in rows {
+            let table = Arc::new(PrintedTable {
+                name: table.to_string(),
+                key: vec!["id".to_owned()],
+                content: Vec::new(),
+            });
+            let print = RowPrint::new(&[Value::Bytes(key.clone().into())], &[0], &[0]).unwrap();
+            assert_eq!(print.key().collect::<Vec<_>>(), [key]);
+            note.add(
+                &table,
+                RowTimes {
+                    earliest_us: *time,
+                    committed_us: *time,
+                },
+                &print,
+            );
+        }
+        note
+    }
+
+    proptest! {
+        #[test]
+        fn a_stored_note_has_the_same_rows(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
+            let note = note_of(&rows);
+            let read = DeliveryNote::parse(&note.to_text()).unwrap();
+            prop_assert_eq!(read.sections.iter().flat_map(NoteSection::prints).count(), rows.len());
+            prop_assert_eq!(read.sections, note.sections);
+        }
+
+        #[test]
+        fn a_damaged_note_stays_within_its_bound(at in any::<prop::sample::Index>(), byte in 0..128_u8) {
+            let mut text = note_of(&[(true, vec![7; 300], 5)]).to_text().into_bytes();
+            *at.get_mut(&mut text) = byte;
+            let read = DeliveryNote::parse(str::from_utf8(&text).unwrap());
+            prop_assert!(read.is_none_or(|read| read.bytes <= 3 * FULL_BYTES));
+        }
+
+        #[test]
+        fn a_name_is_never_later_or_smaller_than_its_note(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
+            let id = NoteId::new(time, bytes);
+            prop_assert!(id.0 > 0 && id.earliest_us() <= time && id.bytes() >= bytes as u64);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The places that can keep notes: beside a shared checkpoint, beside a checkpoint topic, and in the state folder.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::note::NoteId;
+use super::topic::NoteTopic;
+use crate::config::{Checkpoint, Pipeline};
+use crate::model::delivery::DeliveryError;
+use crate::stores::checkpoints::file;
+use crate::stores::shared::{SharedState, Shelf};
+
+pub(super) enum NotePlace {
+    /// A folder with one file for each note.
+    Folder(PathBuf),
+    Shared(SharedState),
+    Topic(NoteTopic),
+}
+
+impl NotePlace {
+    /// The pipeline's places, the best one first.
+    pub(super) fn all(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
+        let on_server = match &pipeline.checkpoint {
+            Checkpoint::Shared(place) => Some(Self::Shared(SharedState::new(place, &pipeline.name))),
+            Checkpoint::Kafka(_) | Checkpoint::File => NoteTopic::of(pipeline).map(Self::Topic),
+        };
+        let folder = Self::Folder(state_dir.join(format!("{}.cleanup", pipeline.name)));
+        on_server.into_iter().chain([folder]).collect()
+    }
+
+    pub(super) async fn ids(&mut self) -> Result<Vec<NoteId>, DeliveryError> {
+        let ids = match self {
+            Self::Folder(folder) => {
+                let list = |folder: &Path| {
+                    let entries = unless_missing(fs::read_dir(folder))?.into_iter().flatten().flatten();
+                    Ok(entries
+                        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+                        .collect())
+                };
+                in_folder(folder, list).await?
+            }
+            Self::Shared(state) => state.ids(Shelf::DeliveredRows).await?,
+            Self::Topic(topic) => topic.ids().await?,
+        };
+        Ok(ids.into_iter().map(NoteId).collect())
+    }
+
+    pub(super) async fn read(&mut self, NoteId(id): NoteId) -> Result<Option<String>, DeliveryError> {
+        match self {
+            Self::Folder(folder) => {
+                let read = in_folder(folder, move |folder| {
+                    unless_missing(fs::read(folder.join(id.to_string())))
+                });
+                Ok(read.await?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+            }
+            Self::Shared(state) => state.document(Shelf::DeliveredRows, id).await,
+            Self::Topic(topic) => topic.read(id).await,
+        }
+    }
+
+    /// Adds or replaces a note durably.
+    pub(super) async fn put(&mut self, NoteId(id): NoteId, text: String) -> Result<(), DeliveryError> {
+        match self {
+            Self::Folder(folder) => {
+                let write = move |folder: &Path| {
+                    fs::create_dir_all(folder)?;
+                    let path = folder.join(id.to_string());
+                    // A full disk must not fill up further with the halves of notes.
+                    file::write(folder, &path, text.as_bytes())
+                        .inspect_err(|_| drop(fs::remove_file(path.with_extension("new"))))
+                };
+                in_folder(folder, write).await
+            }
+            Self::Shared(state) => state.put(Shelf::DeliveredRows, &[(id, text)]).await,
+            Self::Topic(topic) => topic.write(id, Some(text)).await,
+        }
+    }
+
+    pub(super) async fn remove(&mut self, NoteId(id): NoteId) -> Result<(), DeliveryError> {
+        match self {
+            Self::Folder(folder) => {
+                let remove = move |folder: &Path| unless_missing(fs::remove_file(folder.join(id.to_string())));
+                in_folder(folder, remove).await.map(drop)
+            }
+            Self::Shared(state) => state.remove(Shelf::DeliveredRows, &[id]).await,
+            Self::Topic(topic) => topic.write(id, None).await,
+        }
+    }
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn in_folder<T: Send + 'static>(
+    folder: &Path,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, DeliveryError> {
+    let folder = folder.to_owned();
+    blocking(move || work(&folder).map_err(|error| format!("cannot use `{}`: {error}", folder.display()))).await
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, DeliveryError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|panic| Err(panic.to_string()))
+        .map_err(DeliveryError::unavailable)
+}
