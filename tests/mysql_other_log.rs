@@ -5,7 +5,9 @@ use std::fs;
 
 use tailpost::model::position::MysqlBase;
 
-use crate::support::binlog::{Binlog, insert, over_each_binlog, wait_for_the_next_second, wait_saved_to_the_end};
+use crate::support::binlog::{
+    Binlog, insert, over_each_binlog, purge_all, wait_for_the_next_second, wait_saved_to_the_end,
+};
 use crate::support::mysql::Script;
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
@@ -143,4 +145,16 @@ fn a_position_by_file_takes_up_gtids_once_the_server_has_them() {
     for bed in [&bed, &other_bed] {
         assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
     }
+}
+
+over_each_binlog!(a_reset_is_noticed_although_the_file_of_the_checkpoint_is_purged: gtids, mariadb);
+fn a_reset_is_noticed_although_the_file_of_the_checkpoint_is_purged(binlog: Binlog) {
+    let (_server, bed, mut relay) = two_read(binlog);
+    reset(&bed);
+    purge_all(&bed);
+    insert(&bed, 3);
+    relay.start();
+    relay.wait_halted(&[OTHER_LOG, "--accept-gap"]);
+    relay.start_with(&["--accept-gap"]);
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
 }

@@ -94,6 +94,12 @@ pub(super) async fn compare(
         if is_same_server && place.file_number() >= server.oldest().file_number() {
             return Ok(mismatch(format!("the server has no binlog file {}", place.file)));
         }
+        if is_same_server && saved.mark.last_file.is_some() && has_unpurged(server, &saved.base) {
+            return Ok(mismatch(format!(
+                "the server has purged the binlog file {}, but not all transactions that tailpost had read by then",
+                place.file
+            )));
+        }
         return by_gtid(endpoint, server, saved).await;
     };
     let is_short = file_end.pos < place.pos;
@@ -141,6 +147,20 @@ fn starts_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
     match (base, &server.gtids) {
         (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.is_empty() && done == purged,
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, .. }) => !done.is_empty() && done == oldest,
+        _ => false,
+    }
+}
+
+/// Whether one of these GTIDs comes after the start of the server's binlog.
+fn has_unpurged(server: &MysqlFacts, base: &MysqlBase) -> bool {
+    match (base, &server.gtids) {
+        (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.difference(purged).is_empty(),
+        (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, newest, .. }) => {
+            done.iter().any(|gtid| match oldest.get(gtid.domain) {
+                Some(purged) => purged.server == gtid.server && purged.sequence < gtid.sequence,
+                None => newest.get(gtid.domain).is_some(),
+            })
+        }
         _ => false,
     }
 }
