@@ -277,8 +277,10 @@ fn reachable(done: &MariadbGtids, server: &MysqlFacts) -> MariadbGtids {
         match newest.get(gtid.domain) {
             // Resume after the last transaction that the checkpoint and the server share. Later transactions were never
             // read, whichever server wrote them.
-            Some(newest) if !has(&server.gtids, &gtid) => {
-                reachable.insert(last_of_server(state, &gtid).unwrap_or(newest));
+            Some(_) if !has(&server.gtids, &gtid) => {
+                if let Some(shared) = last_of_server(state, &gtid) {
+                    reachable.insert(shared);
+                }
             }
             Some(_) if !before_log => reachable.insert(gtid),
             _ => {}

@@ -233,7 +233,7 @@ fn mariadb_domains_are_compared_one_by_one() {
     let then = refused(&position("0-1-12,1-1-3"), &server, &["does not have (0-1-12)"]);
     assert_eq!(then.base, MysqlBase::Mariadb("0-1-9,1-1-3".parse().unwrap()));
     let then = refused(&position("0-9-4,1-1-3"), &server, &["does not have (0-9-4)"]);
-    assert_eq!(then.base, MysqlBase::Mariadb("0-1-9,1-1-3".parse().unwrap()));
+    assert_eq!(then.base, MysqlBase::Mariadb("0-1-3,1-1-3".parse().unwrap()));
 }
 
 #[test]
@@ -388,4 +388,12 @@ fn a_checkpoint_can_be_set_aside() {
     let plan = go(Some(&position), &server, OperatorWord::FromSlot).unwrap();
     assert_eq!(plan.position.base, MysqlBase::Gtids(set("A:1-7")));
     assert!(plan.gap.unwrap().contains("set aside"));
+}
+
+#[test]
+fn a_mariadb_that_never_had_the_checkpoints_server_is_read_from_its_start() {
+    let server = mariadb("0-2-3", "0-2-9");
+    let saved = saved(&server, MysqlBase::Mariadb("0-1-5".parse().unwrap()), server.oldest());
+    let accepted = refused(&saved, &server, &["the transactions that this server has"]);
+    assert_eq!(accepted.base, MysqlBase::Mariadb("0-2-3".parse().unwrap()));
 }
