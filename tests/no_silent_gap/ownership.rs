@@ -372,3 +372,20 @@ fn a_stand_by_whose_shared_checkpoint_is_lost_makes_no_first_start() {
     active.sigkill();
     other.wait_halted(&["has run before"]);
 }
+
+#[test]
+fn a_checkpoint_with_other_events_and_another_slot_does_not_advise_that_slot() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(crate::support::OUTBOX);
+    relay.run_once();
+    relay.rewrite(
+        &bed.fill(
+            &crate::support::OUTBOX
+                .replace("<slot>", "<slot>2")
+                .replace("[outbox]", "[invoices]"),
+        ),
+    );
+    relay.start();
+    let halt = relay.wait_halted(&["another `metadata.name`", "prefix `invoices`"]);
+    assert!(!halt.contains("set `slot`"), "{halt}");
+}

@@ -157,15 +157,17 @@ fn refuse_foreign(
         let (saved, own) = (saved.to_owned(), own.to_owned());
         return Err(Box::new(OwnershipError::OtherDsnDatabase { place, saved, own }));
     }
+    let has_shared_events = saved.selected.overlaps(&own.selected);
     Err(Box::new(match saved.slot.clone().zip(own.slot.clone()) {
         Some((saved, own)) if !saved.is_same_database(&own) => OwnershipError::OtherDatabase { place, saved, own },
-        Some((saved, own)) if !saved.is_same(&own) => OwnershipError::OtherSlot {
+        // The slot of a pipeline with other events is no remedy for this pipeline.
+        Some((saved, own)) if !saved.is_same(&own) && has_shared_events => OwnershipError::OtherSlot {
             place,
             saved,
             own: own.name,
         },
         None if saved.slot.is_some() || own.slot.is_some() => OwnershipError::OtherKind { place },
-        _ if saved.selected.overlaps(&own.selected) => return Ok(()),
+        _ if has_shared_events => return Ok(()),
         _ => OwnershipError::OtherScope {
             place,
             saved: saved.selected.clone(),
