@@ -245,6 +245,15 @@ fn started_at_an_lsn_it_leaves_out_what_is_before_it() {
 }
 
 #[test]
+fn a_start_beyond_the_end_of_the_log_halts() {
+    let bed = TestBed::new();
+    let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", "start: {lsn: FFFF/0}, slot: <slot>"));
+    relay.checked(1, &["the server's log ends at"]);
+    relay.start();
+    relay.wait_halted(&["FFFF/0", "would be skipped"]);
+}
+
+#[test]
 fn a_start_before_what_the_slot_has_halts_and_names_both() {
     let bed = TestBed::new();
     let mut app = bed.app();

@@ -312,6 +312,11 @@ pub enum PostgresError {
          from the pipeline file, or set a later position"
     )]
     StartTooEarly { slot: String, start: Lsn, confirmed: Lsn },
+    #[error(
+        "`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped: remove \
+         `start` from the pipeline file, or set a position of this server"
+    )]
+    StartTooLate { start: Lsn, end: Lsn },
     #[error("PostgreSQL sent a protocol message with tag `{}` of {length} bytes, which is over the limit of {limit} bytes", char::from(*tag))]
     Frame { tag: u8, length: u64, limit: u64 },
     #[error("PostgreSQL protocol error: the server sent {found}, expected {expected}")]

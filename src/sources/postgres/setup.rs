@@ -66,6 +66,15 @@ pub(super) fn plan(
         OperatorWord::AcceptGap => Ok(Some(error.to_string())),
         _ => Err(error),
     };
+    if let (None, Start::Lsn(start), OperatorWord::Nothing | OperatorWord::AcceptGap) =
+        (saved, wanted.start, wanted.word)
+        && start > server.log_end
+    {
+        return Err(PostgresError::StartTooLate {
+            start,
+            end: server.log_end,
+        });
+    }
     let mut gap = None;
     // The earliest LSN to resume from after an accepted gap. The log before it is already processed.
     let mut done = Lsn::ZERO;
