@@ -389,3 +389,14 @@ fn a_checkpoint_with_other_events_and_another_slot_does_not_advise_that_slot() {
     let halt = relay.wait_halted(&["another `metadata.name`", "prefix `invoices`"]);
     assert!(!halt.contains("set `slot`"), "{halt}");
 }
+
+#[test]
+fn another_default_topic_is_told() {
+    let bed = Bed::new(Db::Postgres);
+    let sending_to =
+        |topic: &str| crate::support::OUTBOX.replace("topic: '<topic>'", &format!("default_topic: {topic}"));
+    let mut relay = bed.relay(&sending_to("production"));
+    relay.run_once();
+    relay.rewrite(&bed.fill(&sending_to("staging")));
+    relay.checked(0, &["has sent its events to other topics"]);
+}

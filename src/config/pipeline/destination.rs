@@ -9,6 +9,10 @@ impl Pipeline {
     /// addresses change.
     pub fn destination_hashes(&self) -> BTreeSet<String> {
         let outboxes = self.processors.iter().filter_map(Processor::outbox);
+        let without_topic = outboxes.clone().filter(|outbox| outbox.topic.is_none());
+        let defaults: Vec<_> = without_topic
+            .filter_map(|outbox| outbox.default_topic.as_ref())
+            .collect();
         let topics: Vec<_> = outboxes
             .filter_map(|outbox| outbox.topic.as_ref()?.template())
             .collect();
@@ -23,6 +27,7 @@ impl Pipeline {
             };
             let place = format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default());
             places.extend(topics.iter().map(|topic| format!("{place} {topic}")));
+            places.extend(defaults.iter().map(|topic| format!("{place} {topic}")));
             places.extend(topics.is_empty().then_some(place));
         }
         places.into_iter().map(hash).collect()
