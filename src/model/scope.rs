@@ -8,6 +8,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::row::NameCase;
+
 /// The patterns that select a pipeline's events, as its file has them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -53,6 +55,15 @@ impl Scope {
             patterns.any(|(schema, table)| meet(own.0, schema) && meet(own.1, table))
         };
         self.prefixes.iter().any(shares_prefix) || self.table_patterns().any(shares_table)
+    }
+
+    pub fn has_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
+        let matches = |pattern: &str, text: &str| match case {
+            NameCase::Sensitive => includes(pattern, text),
+            NameCase::Insensitive => includes(&pattern.to_lowercase(), &text.to_lowercase()),
+        };
+        self.table_patterns()
+            .any(|pattern| matches(pattern.0, schema) && matches(pattern.1, name))
     }
 
     /// The patterns of both scopes.

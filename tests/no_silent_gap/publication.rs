@@ -50,9 +50,10 @@ fn a_running_pipeline_tells_of_a_table_that_came_back_but_not_of_a_table_that_it
     bed.app()
         .run("CREATE TABLE outbox2 (LIKE outbox); INSERT INTO outbox2 VALUES (1, '1')");
     relay.wait_published(1);
+    let newest = bed.app().text("SELECT max(oid)::text FROM pg_publication_rel");
     eventually(DEADLINE, "a checkpoint that knows both tables", || {
         let revision = relay.saved().and_then(|saved| saved.read_by?.slot.as_ref()?.revision);
-        revision.is_some_and(|revision| revision.entries == 2)
+        revision.is_some_and(|revision| revision.newest_entry.to_string() == newest)
     });
     relay.stop();
     relay.start_ready();
@@ -77,4 +78,21 @@ fn another_table_in_the_publication_does_not_hide_a_changed_option() {
          ALTER PUBLICATION <publication> SET (publish = 'insert')",
     );
     relay.checked(0, &[DOUBT]);
+}
+
+#[test]
+fn a_replaced_outbox_is_told_unless_it_was_in_the_publication_from_its_creation() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    for (old, between, warnings) in [("first", "", 0), ("second", "COMMIT; BEGIN;", 1)] {
+        let swap = format!("ALTER TABLE outbox RENAME TO {old}; CREATE TABLE outbox (LIKE {old})");
+        as_admin(
+            &bed,
+            &format!("BEGIN; {swap}; {between} ALTER PUBLICATION <publication> ADD TABLE outbox; COMMIT"),
+        );
+        relay.run_once();
+        assert_eq!(relay.count_log(DOUBT), warnings, "{old}");
+    }
 }

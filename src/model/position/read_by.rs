@@ -104,9 +104,7 @@ pub struct PublicationRevision {
     pub id: u32,
     /// The transaction that set the publication's options; `None` if tailpost is about to set them itself.
     pub set_by: Option<u32>,
-    /// The number of the publication's entries for tables and schemas.
-    pub entries: usize,
-    /// The highest OID among those entries.
+    /// The highest OID among the publication's entries for tables and schemas.
     pub newest_entry: u32,
 }
 

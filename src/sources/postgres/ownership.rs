@@ -16,6 +16,7 @@ use crate::model::error_text::error_chain;
 use crate::model::position::{
     Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
 };
+use crate::model::scope::Scope;
 use crate::sources::OperatorWord;
 use crate::sources::ownership::{
     Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
@@ -43,6 +44,8 @@ pub(super) struct SlotAdmission {
     pub(super) gap: Option<String>,
     /// The publication's state when the pipeline last looked.
     pub(super) revision: Option<PublicationRevision>,
+    /// The patterns of that time.
+    pub(super) selected: Option<Scope>,
 }
 
 /// The position of a mark.
@@ -79,6 +82,9 @@ impl SlotClaimant<'_> {
             revision: earlier_slot
                 .and_then(|slot| slot.revision)
                 .filter(|_| !self.identity.is_visitor()),
+            selected: evidence
+                .and_then(Evidence::read_by)
+                .map(|earlier| earlier.selected.clone()),
             terms,
         };
         if admission.terms.word == OperatorWord::FromSlot {

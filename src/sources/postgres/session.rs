@@ -291,7 +291,7 @@ impl Opening<'_> {
         for warning in notice
             .flatten()
             .into_iter()
-            .chain(survey.doubt_since(admission.revision))
+            .chain(survey.doubt_since(admission.revision, admission.selected.as_ref()))
         {
             tracing::warn!("{warning}");
         }

@@ -73,7 +73,7 @@ impl<'a> TableWatch<'a> {
             return Ok(());
         }
         let survey = Survey::read(control, &starter.config, selector).await?;
-        if let Some(doubt) = survey.doubt_since(std::mem::replace(&mut self.revision, survey.revision())) {
+        if let Some(doubt) = survey.doubt_since(std::mem::replace(&mut self.revision, survey.revision()), None) {
             tracing::warn!("{doubt}");
         }
         let mut comparison = survey.comparison();

@@ -56,7 +56,7 @@ pub(super) async fn look(
     if let Some(beginning) = beginning {
         let admission = claimant.admit(from, beginning.marks.found.clone(), wanted.word).await?;
         findings.extend(admission.terms.findings());
-        let doubt = survey.doubt_since(admission.revision);
+        let doubt = survey.doubt_since(admission.revision, admission.selected.as_ref());
         findings.extend(doubt.map(|text| Finding::warning("publication", text)));
         if let (None, Some(slot)) = (from, slot) {
             wanted.start = claimant.start_in(slot, &admission, connect).await?;

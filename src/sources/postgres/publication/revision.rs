@@ -5,10 +5,13 @@
 
 use super::super::control::{Control, column};
 use super::super::error::PostgresError;
+use super::super::relation::RelationName;
 use super::catalog::PARTS_OF_TABLES;
 use super::statements::names;
 use super::survey::Survey;
 use crate::model::position::PublicationRevision;
+use crate::model::row::NameCase;
+use crate::model::scope::Scope;
 
 /// A publication's row in the catalog, and its entries.
 #[derive(Debug)]
@@ -25,6 +28,10 @@ struct PublicationEntry {
     member: u32,
     /// `None` for a table.
     schema: Option<String>,
+    /// The transaction that made the entry.
+    added_by: u32,
+    /// Whether that transaction also created the table or schema.
+    is_from_creation: bool,
 }
 
 impl PublicationRows {
@@ -33,14 +40,16 @@ impl PublicationRows {
         const ACTION: &str = "read the publication's entries";
         let schemas = match control.version() >= PARTS_OF_TABLES {
             true => {
-                "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text FROM pg_publication_namespace s \
+                "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text, s.xmin, n.xmin FROM pg_publication_namespace s \
                  JOIN pg_namespace n ON n.oid = pnnspid"
             }
             false => "",
         };
         let sql = format!(
-            "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema FROM pg_publication p LEFT JOIN \
-             (SELECT prpubid, oid, prrelid, NULL::text AS schema FROM pg_publication_rel {schemas}) e \
+            "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema, e.added::text::oid, e.added = e.created \
+             FROM pg_publication p LEFT JOIN (SELECT prpubid, r.oid, prrelid, NULL::text AS schema, r.xmin AS added, \
+             d.xmin AS created FROM pg_publication_rel r JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass \
+             AND d.refobjid = prrelid AND d.classid = 'pg_type'::regclass AND d.deptype = 'i' {schemas}) e \
              ON e.prpubid = p.oid WHERE pubname = $1"
         );
         let rows = control.rows(ACTION, &sql, &[&publication]).await?;
@@ -49,7 +58,13 @@ impl PublicationRows {
         for row in &rows {
             if let Some(id) = column(row, 2, ACTION)? {
                 let (member, schema) = (column(row, 3, ACTION)?, column(row, 4, ACTION)?);
-                entries.push(PublicationEntry { id, member, schema });
+                entries.push(PublicationEntry {
+                    id,
+                    member,
+                    schema,
+                    added_by: column(row, 5, ACTION)?,
+                    is_from_creation: column(row, 6, ACTION)?,
+                });
             }
         }
         let (id, set_by) = (column(first, 0, ACTION)?, column(first, 1, ACTION)?);
@@ -64,28 +79,29 @@ impl Survey<'_> {
         Some(PublicationRevision {
             id: rows.id,
             set_by: (!self.needs_adoption()).then_some(rows.set_by),
-            entries: rows.entries.len(),
             newest_entry: rows.entries.iter().map(|entry| entry.id).max().unwrap_or(0),
         })
     }
 
     /// A warning if the publication may have left out selected rows since it was as `before`.
-    pub(crate) fn doubt_since(&self, before: Option<PublicationRevision>) -> Option<String> {
+    /// `selected` is the selection of that time; `None` if it is the present one.
+    pub(crate) fn doubt_since(&self, before: Option<PublicationRevision>, selected: Option<&Scope>) -> Option<String> {
         let (before, rows) = before.zip(self.rows.as_ref())?;
-        let (new, kept): (Vec<_>, Vec<_>) = rows.entries.iter().partition(|entry| entry.id > before.newest_entry);
+        let adoptions = &self.publication.as_ref()?.journal.transactions;
+        let new = rows.entries.iter().filter(|entry| entry.id > before.newest_entry);
+        let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
         let mut returned = self.listed();
-        // tailpost sets an option itself after it has added a table.
-        let has_added = self.is_ours()
-            && new
-                .iter()
-                .any(|entry| returned.iter().any(|table| table.oid == entry.member));
         returned.retain(|table| {
-            let mut of_old_members = new.iter().filter(|entry| entry.member < before.newest_entry);
-            of_old_members.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+            let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
+            let RelationName { schema, name } = table.selected_as(self.selector).unwrap_or(&table.name);
+            late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+                && selected.is_none_or(|selected| selected.has_table(NameCase::Sensitive, schema, name))
         });
+        // tailpost sets an option itself after it has added a table.
+        let has_added = !adopted.is_empty();
         let change = if rows.id != before.id {
             "has replaced the publication that was read before".to_owned()
-        } else if kept.len() < before.entries && !returned.is_empty() {
+        } else if !returned.is_empty() {
             format!("has been given {} anew", names(&returned))
         } else if before.set_by.is_some_and(|set_by| set_by != rows.set_by) && !has_added {
             "has been altered".to_owned()
@@ -95,7 +111,7 @@ impl Survey<'_> {
         Some(format!(
             "publication `{}` {change}, so events may be missing: the server sends no row that was written while the \
              publication lacked its table or its operation. If there was such a time, send its rows with `tailpost \
-             replay --from rows --since TIME`, before a clean-up deletes them",
+             replay --from rows --since TIME`",
             self.config.publication
         ))
     }
