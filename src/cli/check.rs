@@ -133,9 +133,7 @@ async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, stat
             sources::mysql::preflight(mysql, identity, first_start, beginning).await
         }
     };
-    if is_first_start != Some(false) || saved.is_some_and(|saved| saved.backfill().is_some()) {
-        findings.extend(sources::backfill::findings(pipeline).await);
-    }
+    findings.extend(sources::backfill::findings(pipeline, saved).await);
     findings.extend(sources::cleanup::findings(pipeline).await);
     findings.extend(delivered::preflight(pipeline).await);
     findings.extend(sinks::preflight(pipeline).await);

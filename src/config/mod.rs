@@ -52,13 +52,13 @@ pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
     Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,
     CheckpointTopic, Cleanup, CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig,
-    DeadLetterFile, DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy, File,
-    Filter, FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka, KafkaLogin, KeyAs, Method,
-    Mysql, MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced, OnMissing, OnNull, OnUpdate,
-    Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs, Pipeline, Postgres, Processor,
-    QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisTopology,
-    RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace, SinkConfig, SinkPayload, SourceConfig, Ssl,
-    SslMode, Start, StateTable, StatusSet, Stdout, TableLayout, TopicRule, hash_tag,
+    DeadLetterFile, DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy,
+    ExistingRows, File, Filter, FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka,
+    KafkaLogin, KeyAs, Method, Mysql, MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced,
+    OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs,
+    Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
+    RedisEntry, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace, SinkConfig,
+    SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout, TopicRule, hash_tag,
 };
 pub use reload::PipelineFiles;
 pub use route::{Rewrite, Route};

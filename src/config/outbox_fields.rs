@@ -38,6 +38,8 @@ pub struct TableFields<'a> {
     /// The column that tells a row's age. The table may not have it.
     pub time_column: &'a str,
     pub time_form: TimeForm,
+    /// The column that names an event's aggregate; `None` if that is inside a library's message.
+    pub aggregate: Option<&'a str>,
 }
 
 #[derive(Debug, Clone)]
@@ -130,11 +132,18 @@ impl OutboxFields {
         time_form.unit = cleanup
             .and_then(|cleanup| cleanup.unit)
             .or(time_form.unit.filter(|_| time_column == own_time));
+        let mut plain_fields = processor
+            .iter()
+            .filter(|processor| processor.layout.is_none())
+            .flat_map(|processor| &processor.fields);
         TableFields {
             layout: processor.and_then(|processor| processor.layout),
             id: self.id_of(table.name_case, &table.schema, &table.name),
             time_column,
             time_form,
+            aggregate: plain_fields
+                .find(|field| field.setting == "columns.aggregate_id")
+                .map(|field| field.name.as_str()),
         }
     }
 

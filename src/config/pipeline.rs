@@ -36,7 +36,7 @@ pub use outbox::{
     Columns, EventIdField, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing,
     OnNull, OnUpdate, Outbox, PayloadAs, RetryColumns, TimeUnit, TimestampColumn, TopicRule,
 };
-pub use past::{Backfill, Cleanup};
+pub use past::{Backfill, Cleanup, ExistingRows};
 pub use queue::{
     AwsConfig, AwsService, HostPort, NatsConfig, NatsLogin, QueueConfig, QueueSending, QueueServers, QueueTarget,
     RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag,
@@ -86,6 +86,8 @@ pub struct Pipeline {
     pub delivery: Delivery,
     pub restart: Restart,
     pub backfill: Option<Backfill>,
+    /// `None` if the file leaves it to the defaults. With `Publish`, `backfill` is set too.
+    pub existing_rows: Option<ExistingRows>,
     pub cleanup: Option<Cleanup>,
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use backfill::{BackfillPosition, BackfilledRow, DatabaseKind, RowIdentity, TableCursor};
+pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
 pub use landmark::Landmark;
 pub use mysql::{

@@ -57,6 +57,11 @@ impl Scope {
         self.prefixes.iter().any(shares_prefix) || self.table_patterns().any(shares_table)
     }
 
+    /// Whether this scope can select a table that `other` does not select.
+    pub fn has_tables_beyond(&self, other: &Self) -> bool {
+        self.beyond(other).table_patterns().next().is_some()
+    }
+
     pub fn has_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         let matches = |pattern: &str, text: &str| match case {
             NameCase::Sensitive => includes(pattern, text),

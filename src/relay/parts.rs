@@ -97,7 +97,11 @@ impl PipelineParts {
         Self {
             sinks: sinks.collect(),
             pipeline: pipeline.clone(),
-            source: SourceMaker::new(identity, &pipeline.source, BackfillPurpose::of(pipeline)),
+            source: SourceMaker::new(
+                identity,
+                &pipeline.source,
+                BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
+            ),
             sequences: pipeline
                 .keeps_sequences()
                 .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),

@@ -21,7 +21,7 @@ use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, Position};
 use crate::model::status::{PipelineStatus, Totals};
 use crate::processors::Chain;
 use crate::sinks::{SinkError, SinkParts};
-use crate::sources::backfill::BackfillPurpose;
+use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::{LogChannel, PublishedSpan, SourceError, SourceOptions, TimeRange};
 use crate::stores::checkpoints::CheckpointError;
 
@@ -70,7 +70,15 @@ pub(crate) async fn replay(
         // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
         ReplayOrigin::Rows { time_column } => {
             let from = Position::Backfill(Box::new(BackfillPosition::before(published.in_log().into())));
-            (BackfillPurpose::Replay { times, time_column }, Some(from), None)
+            (
+                BackfillPurpose::Replay(Box::new(RowReplay {
+                    times,
+                    time_column,
+                    order_by: Vec::new(),
+                })),
+                Some(from),
+                None,
+            )
         }
         ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {
             (BackfillPurpose::None, None, Some(PublishedSpan { times, published }))

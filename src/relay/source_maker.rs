@@ -76,7 +76,7 @@ impl SourceMaker {
             if !backfilled.restore(log, streamed)? {
                 return Ok(());
             }
-            if matches!(self.backfill.purpose, BackfillPurpose::Replay { .. }) {
+            if self.backfill.replay().is_some() {
                 log.batches.close();
                 return Ok(());
             }

@@ -113,6 +113,7 @@ pub(super) fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
         delivery: spec.delivery,
         restart: spec.restart,
         backfill: spec.backfill,
+        existing_rows: spec.existing_rows,
         cleanup: spec.cleanup,
     })
 }

@@ -1,4 +1,4 @@
-//! The keys `start.backfill`, `spec.replay` and `spec.cleanup`.
+//! The keys `start.backfill`, `spec.existing_rows`, `spec.replay` and `spec.cleanup`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::config::key::{
     size, words,
 };
 use crate::config::pattern::NamePattern;
-use crate::config::pipeline::{Backfill, Cleanup, Postgres, SourceConfig, TimeUnit};
+use crate::config::pipeline::{Backfill, Cleanup, ExistingRows, Postgres, SourceConfig, TimeUnit};
 use crate::config::reader::{FileReader, Read};
 
 /// A hundred years.
@@ -72,6 +72,10 @@ pub(super) fn backfill() -> ValueType<()> {
     })
 }
 
+pub(super) fn existing_rows() -> ValueType<ExistingRows> {
+    words([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
+}
+
 pub(super) fn replay() -> ValueType<Duration> {
     mapping(ReplayKeys::section().then(|_, _, keys| keys.keep.value))
 }
@@ -81,11 +85,19 @@ pub(super) fn cleanup() -> ValueType<Cleanup> {
 }
 
 /// Takes the recorded backfill, and checks it against the source.
-pub(super) fn take_backfill(reader: &mut FileReader<'_>, source: &SourceConfig) -> Read<Option<Backfill>> {
+pub(super) fn take_backfill(
+    reader: &mut FileReader<'_>,
+    source: &SourceConfig,
+    existing_rows: &KeyValue<Option<ExistingRows>>,
+) -> Read<Option<Backfill>> {
+    let has_tables = source.selects_tables() || source.selects_outbox_tables();
+    if let Some(at) = existing_rows.at().filter(|_| !has_tables) {
+        return Err(reader.refuse(at, "has no effect, because the source selects only messages: remove it"));
+    }
     let Some((at, backfill)) = reader.facts.backfill.take() else {
-        return Ok(None);
+        return Ok(matches!(existing_rows.value, Ok(Some(ExistingRows::Publish))).then(Backfill::default));
     };
-    if source.selects_tables() || source.selects_outbox_tables() {
+    if has_tables {
         return Ok(Some(backfill));
     }
     let message =

@@ -12,7 +12,7 @@ use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
     Audit, Backfill, Checkpoint, Cleanup, CommitPolicy, DeadLetterConfig, DeadLetterPlace, Delivery, Dispatches,
-    ErrorPolicies, ErrorPolicy, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
+    ErrorPolicies, ErrorPolicy, ExistingRows, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
 };
 use crate::config::reader::{FileReader, KeyLocation, Read};
 
@@ -40,6 +40,11 @@ keys! {
         delivery: Delivery = mapping(delivery::delivery()).or_defaults(),
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
         restart: Restart = mapping(delivery::restart()).or_defaults(),
+        /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
+        existing_rows: Option<ExistingRows> = past::existing_rows()
+            .optional()
+            .only_tailpost()
+            .default_text("[see Backfill](backfill.md#the-rows-that-a-table-already-has)"),
         /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
         replay: Option<Duration> = past::replay().optional().only_tailpost(),
         /// [Deletes delivered rows](#speccleanup) from the outbox tables.
@@ -72,6 +77,7 @@ pub(super) struct Spec {
     pub(super) delivery: Delivery,
     pub(super) restart: Restart,
     pub(super) backfill: Option<Backfill>,
+    pub(super) existing_rows: Option<ExistingRows>,
     pub(super) cleanup: Option<Cleanup>,
 }
 
@@ -99,7 +105,7 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     let (source_at, dispatches_at) = (keys.source.at().cloned(), keys.dispatches.at().cloned());
     let (mut source, processors) = (keys.source.value?, keys.processors.value?);
     check_processor_source(reader, &mut source)?;
-    let backfill = past::take_backfill(reader, &source);
+    let backfill = past::take_backfill(reader, &source, &keys.existing_rows);
     let replay = past::apply_replay(reader, keys.replay, &mut source);
     let cleanup = past::check_cleanup(reader, keys.cleanup, &source);
     replay?;
@@ -151,6 +157,7 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
         delivery: keys.delivery.value?,
         restart: keys.restart.value?,
         backfill: backfill?,
+        existing_rows: keys.existing_rows.value?,
         cleanup: cleanup?,
     })
 }

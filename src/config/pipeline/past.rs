@@ -16,11 +16,11 @@ pub struct Backfill {
     pub order_by: Vec<String>,
 }
 
-impl Backfill {
-    /// Whether the backfill may leave rows out.
-    pub fn is_limited(&self) -> bool {
-        !self.tables.is_empty() || self.condition.is_some()
-    }
+/// What happens to the rows that a table has when the pipeline begins to select it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExistingRows {
+    Publish,
+    Skip,
 }
 
 /// Deletes delivered rows from the outbox tables.

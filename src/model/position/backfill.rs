@@ -1,11 +1,15 @@
-//! Positions in a backfill, which publishes the rows that tables had before the pipeline's first start.
+//! Positions in a backfill, which publishes the rows that tables had before the pipeline selected them.
 
 use std::fmt;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::{LogPosition, MysqlBase, Position};
+use crate::model::row::NameCase;
+use crate::model::scope::Scope;
 
 /// The text before the digits of a backfilled row's position.
 const ROW_PREFIX: &str = "backfill-";
@@ -23,6 +27,30 @@ pub struct BackfillPosition {
     /// The number of rows at the start; `None` until they are counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
+    /// The number of those rows that certainly do not come from the log instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub least: Option<u64>,
+    /// The number of rows that a snapshot counted and did not read. The backfill halts until an operator acts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unread: Option<u64>,
+    /// `None` if an earlier version of tailpost began the backfill, which then reads all tables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Arc<BackfillScope>>,
+}
+
+/// The tables of one backfill.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackfillScope {
+    /// The pipeline's patterns when the backfill began.
+    pub selected: Scope,
+    /// The patterns that the pipeline had before; empty at a first start.
+    pub earlier: Scope,
+}
+
+impl BackfillScope {
+    pub(crate) fn has(&self, case: NameCase, schema: &str, name: &str) -> bool {
+        self.selected.has_table(case, schema, name) && !self.earlier.has_table(case, schema, name)
+    }
 }
 
 /// A row's place in the order in which its table is read.
@@ -32,8 +60,54 @@ pub struct TableCursor {
     pub table: Arc<str>,
     /// The columns that give the order. They include the primary key.
     pub columns: Arc<[String]>,
-    /// The row's values in these columns. Binary values are hexadecimal digits.
+    /// The row's values in these columns. Binary values are hexadecimal digits. Empty at the start of the table.
     pub values: Vec<String>,
+    /// Whether `values` is one text that holds the values encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sealed: bool,
+    /// The rows after `values` that are done too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tied: Option<TiedRows>,
+}
+
+/// The first rows of a group that is sent in another order than it is read in. They are listed, because an UPDATE or a
+/// rewrite of the table can change that order before the next snapshot.
+#[derive(Debug, Clone, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct TiedRows {
+    /// The short identities of the whole group, which the cursors of all its rows share.
+    pub(crate) group: Arc<[[u8; 8]]>,
+    pub(crate) count: usize,
+}
+
+impl TiedRows {
+    pub(crate) fn done(&self) -> &[[u8; 8]] {
+        &self.group[..self.count]
+    }
+}
+
+impl PartialEq for TiedRows {
+    fn eq(&self, other: &Self) -> bool {
+        self.done() == other.done()
+    }
+}
+
+impl From<TiedRows> for String {
+    fn from(rows: TiedRows) -> Self {
+        STANDARD.encode(rows.done().as_flattened())
+    }
+}
+
+impl TryFrom<String> for TiedRows {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let group: Arc<[[u8; 8]]> = STANDARD.decode(text)?.as_chunks().0.into();
+        Ok(Self {
+            count: group.len(),
+            group,
+        })
+    }
 }
 
 impl fmt::Display for BackfillPosition {
@@ -48,6 +122,10 @@ impl fmt::Display for BackfillPosition {
 pub struct RowIdentity(pub u128);
 
 impl RowIdentity {
+    pub(crate) fn short(self) -> [u8; 8] {
+        (self.0 as u64).to_be_bytes()
+    }
+
     /// Parses the text of a backfilled row's position.
     pub fn parse(text: &str) -> Option<Self> {
         u128::from_str_radix(text.strip_prefix(ROW_PREFIX)?, 16).ok().map(Self)
@@ -105,6 +183,9 @@ impl BackfillPosition {
             after: None,
             rows: 0,
             total: None,
+            least: None,
+            unread: None,
+            scope: None,
         }
     }
 
@@ -113,7 +194,8 @@ impl BackfillPosition {
             log: self.log.clone(),
             after: row.cursor.clone(),
             rows: row.number,
-            total: self.total,
+            scope: self.scope.clone(),
+            ..*self
         }
     }
 }

@@ -13,6 +13,7 @@ impl Position {
             (Self::InRow(inside), event) => inside.covers(event),
             (_, EventPosition::Part(part)) => self.covers(&part.row),
             (Self::Backfill(backfill), EventPosition::Backfill(row)) => row.number <= backfill.rows,
+            (Self::Backfill(backfill), event) => backfill.log.covers(event),
             // The log follows a complete backfill.
             (_, EventPosition::Backfill(_)) => true,
             _ => false,

@@ -33,6 +33,9 @@ pub struct ReadBy {
     /// Whether `cleanup.delete_unpublished` has applied. It applies again only after a run without it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_given_up_rows: bool,
+    /// Whether the pipeline is past its backfill. A start without a checkpoint then does not begin another one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_past_backfill: bool,
 }
 
 impl ReadBy {

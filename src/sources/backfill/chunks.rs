@@ -1,104 +1,103 @@
-//! Reads a table in chunks of bounded size. Each chunk is one query, so no lock is held while the sink is slow.
+//! Fetches rows by their keys, in chunks of bounded size. Each chunk is one query, so no lock is held while the sink is slow.
 
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use super::inserted::identity;
+use super::keys::RowKey;
 use super::plan::PlannedTable;
 use crate::model::event::{Change, Flaw, Operation, Origin, Oversized, RowChange};
-use crate::model::position::{RowIdentity, TableCursor};
 use crate::model::row::{Row, Value};
 use crate::sources::SourceError;
-use crate::sources::stored::{Cells, TableConnection, TableError};
+use crate::sources::stored::{Cells, TableConnection};
 
-/// A chunk keeps rows until it has this many bytes.
+/// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;
 /// The memory that a cell takes beside its bytes.
 const CELL_BYTES: usize = 64;
 const FIRST_ROWS: usize = 64;
-const MOST_ROWS: usize = 16_384;
+/// With more keys in a statement, MySQL runs out of memory for its ranges, and reads the whole table.
+const MOST_ROWS: usize = 2048;
 
 /// One row of a snapshot.
-#[derive(Debug)]
 pub(super) struct SnapshotRow {
-    pub(super) identity: RowIdentity,
-    pub(super) cursor: TableCursor,
+    pub(super) key: RowKey,
+    /// The row's own time, if its event must have it.
+    pub(super) time_us: Option<i64>,
     pub(super) change: Change,
 }
 
 /// The reader of one table.
-#[derive(Debug)]
 pub(super) struct Chunks<'a> {
     planned: &'a PlannedTable,
     max_row_bytes: u64,
-    /// The last row that was read.
-    cursor: Option<TableCursor>,
     /// The number of rows to ask for. It adapts to the size of the rows.
     limit: usize,
-    is_at_end: bool,
 }
 
 impl<'a> Chunks<'a> {
-    pub(super) fn new(planned: &'a PlannedTable, cursor: Option<TableCursor>, max_row_bytes: u64) -> Self {
+    pub(super) fn new(planned: &'a PlannedTable, max_row_bytes: u64) -> Self {
         Self {
             planned,
             max_row_bytes,
-            cursor,
             limit: FIRST_ROWS,
-            is_at_end: false,
         }
     }
 
-    /// The next rows; empty at the end of the table.
-    pub(super) async fn next(&mut self, connection: &mut TableConnection) -> Result<Vec<SnapshotRow>, SourceError> {
-        if self.is_at_end {
-            return Ok(Vec::new());
-        }
-        let table = &self.planned.table;
+    /// Takes at least one of the keys, from the front, and returns their rows in that order.
+    pub(super) async fn next(
+        &mut self,
+        connection: &mut TableConnection,
+        keys: &mut VecDeque<RowKey>,
+    ) -> Result<Vec<SnapshotRow>, SourceError> {
+        let (table, mut count) = (&self.planned.table, keys.len().min(self.limit));
+        let (all, asked) = (Vec::from_iter(0..table.columns.len()), keys.range(..count));
+        let places: HashMap<_, usize> = asked.clone().map(|key| key.identity).zip(0..).collect();
         let statement = format!(
-            "{} WHERE {} ORDER BY {} LIMIT {}",
-            table.select(&Vec::from_iter(0..table.columns.len()), &[]),
-            self.planned.remaining(self.cursor.as_ref())?,
-            table.list(&self.planned.order),
-            self.limit
+            "{} WHERE {}",
+            table.select(&all, &[]),
+            table.among(&table.key, asked.map(|key| &key.key))
         );
-        let (mut kept, mut bytes, mut is_cut) = (Vec::new(), 0, false);
-        // Rows beyond the size limit are dropped, and the next chunk reads them again.
+        let (mut kept, mut bytes, mut filled) = (BTreeMap::new(), 0, Ok(()));
+        let size = |row: &Row| row.values.len() * CELL_BYTES + row.byte_len();
         let mut take = |cells: Cells| {
-            is_cut = bytes >= CHUNK_BYTES;
-            if !is_cut {
-                bytes += cells.len() * CELL_BYTES + cells.iter().flatten().map(|cell| cell.len()).sum::<usize>();
-                kept.push(cells);
+            let mut row = Row {
+                values: vec![Value::Absent; all.len()],
+            };
+            if filled.is_ok() {
+                filled = table.fill(&mut row.values, &all, cells);
+            }
+            let place = places.get(&identity(table, table.key.iter().map(|at| &row.values[*at])));
+            if let Some(place) = place.filter(|place| **place < count) {
+                bytes += size(&row);
+                kept.insert(*place, row);
+            }
+            // The last rows are dropped if there are too many bytes, and the next chunk reads them again.
+            while bytes > 2 * CHUNK_BYTES
+                && kept.len() > 1
+                && let Some((place, row)) = kept.pop_last()
+            {
+                (count, bytes) = (place, bytes - size(&row));
             }
         };
         connection.each_row(&statement, &mut take).await?;
         connection.release(table).await?;
-        self.is_at_end = !is_cut && kept.len() < self.limit;
-        let fitting = kept.len() * CHUNK_BYTES / bytes.max(1);
-        self.limit = fitting.min(self.limit * 4).clamp(1, MOST_ROWS);
-        let rows = kept.into_iter().map(|cells| self.row(cells));
-        let rows = rows.collect::<Result<Vec<_>, _>>()?;
-        self.cursor = rows.last().map(|row| row.cursor.clone());
-        Ok(rows)
-    }
-
-    fn row(&self, cells: Cells) -> Result<SnapshotRow, TableError> {
-        let PlannedTable { table, order, .. } = self.planned;
-        if cells.len() != table.columns.len() {
-            return Err(table.unexpected("one cell for each column"));
+        filled?;
+        if kept.len() < count {
+            return Err(table.unexpected("a row for each key that the snapshot has").into());
         }
-        let values = cells.into_iter().enumerate().map(|(at, cell)| table.value(at, cell));
-        let row = Row {
-            values: values.collect::<Result<_, _>>()?,
-        };
-        Ok(SnapshotRow {
-            identity: identity(table, table.key.iter().map(|at| &row.values[*at])),
-            cursor: TableCursor {
-                table: Arc::clone(&table.name),
-                columns: Arc::clone(&self.planned.order_names),
-                values: table.key_texts(order, &row.values)?,
-            },
-            change: self.change(row),
-        })
+        self.limit = (count * CHUNK_BYTES / bytes.max(1))
+            .min(self.limit * 4)
+            .clamp(1, MOST_ROWS);
+        let rows = keys
+            .drain(..count)
+            .zip(kept.into_values())
+            .map(|(key, row)| SnapshotRow {
+                key,
+                time_us: self.planned.time.as_ref().and_then(|time| time.micros(&row.values)),
+                change: self.change(row),
+            });
+        Ok(rows.collect())
     }
 
     fn change(&self, mut row: Row) -> Change {

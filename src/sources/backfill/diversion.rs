@@ -1,19 +1,20 @@
 //! Gives a source's batches to the backfill, and the pipeline's channel to the backfill's rows.
 
 use std::mem;
+use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::{BackfillPlan, OldRows};
 use crate::model::batch::LogBatch;
-use crate::model::position::{BackfillPosition, Position};
+use crate::model::position::{BackfillPosition, BackfillScope, Position};
 use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord};
 
 /// The request to divert a connection's batches, if a backfill is due.
 #[derive(Debug)]
 pub struct Diversion {
-    /// Whether a first start begins a backfill.
-    is_wanted: bool,
+    pub(in crate::sources) plan: Arc<BackfillPlan>,
     to: oneshot::Sender<Diverted>,
 }
 
@@ -26,8 +27,8 @@ pub(super) struct Diverted {
     /// Ends the source's connection.
     pub(super) stop: CancellationToken,
     pub(super) position: BackfillPosition,
-    /// Whether an earlier connection began the backfill.
-    pub(super) is_resumed: bool,
+    /// The tables that were added to the pipeline file during this backfill. They get the next one.
+    pub(super) next: Option<Arc<BackfillScope>>,
     pub(super) word: OperatorWord,
 }
 
@@ -40,18 +41,29 @@ pub(super) struct DivertedStream {
 }
 
 impl Diversion {
-    pub(super) fn new(is_wanted: bool) -> (Self, oneshot::Receiver<Diverted>) {
+    pub(super) fn new(plan: Arc<BackfillPlan>) -> (Self, oneshot::Receiver<Diverted>) {
         let (to, diverted) = oneshot::channel();
-        (Self { is_wanted, to }, diverted)
+        (Self { plan, to }, diverted)
     }
 
     /// Replaces `log` by a channel to the backfill, if one is due. The stream starts at `start`.
     pub(in crate::sources) fn apply(self, log: &mut LogChannel, start: &Position, word: OperatorWord) -> bool {
-        let resumed = match log.batches.last().filter(|_| word != OperatorWord::FromSlot) {
-            None if self.is_wanted => None,
-            saved => match saved.and_then(Position::backfill) {
-                Some(saved) => Some(saved.clone()),
-                None => return false,
+        let is_past_backfill = start.read_by().is_some_and(|read_by| read_by.is_past_backfill);
+        if is_past_backfill && log.batches.last().is_none() {
+            tracing::info!("an earlier run was past the backfill; to backfill again, start once with --from-slot");
+        }
+        let old_rows = OldRows::new(&self.plan, log.batches.last(), word, is_past_backfill);
+        let mut next = old_rows.next_backfill().cloned().map(Arc::new);
+        let position = match old_rows.resumed {
+            // The start may differ from the saved position after a fail-over or an accepted gap.
+            Some(saved) => BackfillPosition {
+                log: start.clone(),
+                ..saved
+            },
+            None if next.is_none() => return false,
+            None => BackfillPosition {
+                scope: next.take(),
+                ..BackfillPosition::before(start.clone())
             },
         };
         let (sender, batches) = mpsc::channel(1);
@@ -76,15 +88,8 @@ impl Diversion {
                 _confirmed: confirmed_sender,
             },
             stop,
-            is_resumed: resumed.is_some(),
-            // The start may differ from the saved position after a fail-over or an accepted gap.
-            position: match resumed {
-                Some(saved) => BackfillPosition {
-                    log: start.clone(),
-                    ..saved
-                },
-                None => BackfillPosition::before(start.clone()),
-            },
+            position,
+            next,
             word,
         };
         match self.to.send(diverted) {

@@ -13,14 +13,14 @@ use crate::sources::stored::{StoredTable, TableError, temporary_database};
 #[derive(Debug)]
 pub(super) struct InsertedRows {
     database: Connection,
-    is_empty: bool,
+    pub(super) count: u64,
 }
 
 impl InsertedRows {
     pub(super) fn new() -> Result<Self, TableError> {
         Ok(Self {
             database: temporary_database("(identity BLOB PRIMARY KEY)")?,
-            is_empty: true,
+            count: 0,
         })
     }
 
@@ -30,14 +30,14 @@ impl InsertedRows {
         for event in &batch.events {
             if let Some(identity) = inserted_identity(&event.change, tables) {
                 insert.execute([identity.0.to_be_bytes()])?;
-                self.is_empty = false;
+                self.count += 1;
             }
         }
         Ok(())
     }
 
     pub(super) fn has(&self, identity: RowIdentity) -> Result<bool, TableError> {
-        if self.is_empty {
+        if self.count == 0 {
             return Ok(false);
         }
         let mut find = self.database.prepare_cached("SELECT 1 FROM rows WHERE identity = ?1")?;

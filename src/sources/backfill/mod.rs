@@ -1,4 +1,4 @@
-//! Publishes the rows that the selected tables had before the pipeline's first start. Then the log follows, from the
+//! Publishes the rows that the selected tables had before the start that first selects them. Then the log follows, from the
 //! position of that start.
 //!
 //! The rows come from a snapshot, which is always younger than that position: much younger after a restart. So the source
@@ -6,11 +6,18 @@
 //! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. The diverted
 //! stream also holds the pipeline's lock, and it confirms nothing.
 
+mod choice;
 mod chunks;
 mod diversion;
 mod inserted;
+mod keys;
+mod order;
 mod plan;
+mod preflight;
 mod reading;
+mod replay;
+mod seal;
+mod snapshot;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +30,12 @@ use crate::model::batch::LogBatch;
 use crate::model::position::{BackfillPosition, Position};
 use crate::model::skip::SkipCounts;
 
+pub(super) use choice::OldRows;
 pub use diversion::Diversion;
 use diversion::Diverted;
-pub(crate) use plan::{BackfillPlan, BackfillPurpose, findings};
+pub(crate) use plan::{BackfillPlan, BackfillPurpose};
+pub(crate) use preflight::findings;
+pub(crate) use replay::RowReplay;
 
 /// A backfill that waits for one connection of the source to start streaming.
 pub(crate) struct Backfill {
@@ -45,7 +55,7 @@ pub(crate) struct BackfillEnd {
 impl Backfill {
     /// Makes the source's next connection divert its batches if a backfill is due.
     pub(crate) fn prepare(plan: &Arc<BackfillPlan>, options: SourceOptions, log: &mut LogChannel) -> Self {
-        let (diversion, diverted) = Diversion::new(plan.purpose.is_wanted());
+        let (diversion, diverted) = Diversion::new(Arc::clone(plan));
         log.diversion = Some(diversion);
         Self {
             plan: Arc::clone(plan),
@@ -91,29 +101,45 @@ impl BackfillEnd {
 
 /// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
 async fn read(plan: &BackfillPlan, diverted: &mut Diverted, stall_timeout: Duration) -> Result<bool, SourceError> {
-    match (&plan.purpose, diverted.word) {
-        (BackfillPurpose::None, word) if diverted.is_resumed => {
-            if word != OperatorWord::AcceptGap {
-                return Err(TableError::Abandoned.into());
-            }
-            tracing::warn!(
-                rows = diverted.position.rows,
-                "a gap was accepted by the operator; the remaining rows of the backfill are not published"
-            );
-            diverted.log.view.gap_accepted();
-        }
-        _ => {
-            if !reading::rows(plan, diverted, stall_timeout).await? {
-                return Ok(false);
-            }
-        }
+    let is_abandoned = plan.backfill().is_none() && plan.replay().is_none();
+    if let Some(unread) = diverted.position.unread.take() {
+        diverted.accept(TableError::Unread { rows: unread })?;
     }
-    let mut end = Some(empty_batch(diverted.position.log.clone()));
+    if is_abandoned {
+        diverted.accept(TableError::Abandoned)?;
+    } else if !reading::rows(plan, diverted, stall_timeout).await? {
+        return Ok(false);
+    }
+    let (log, rows) = (diverted.position.log.clone(), diverted.position.rows);
+    let mut end = Some(empty_batch(match diverted.next.take() {
+        None => log,
+        scope => position_of(&BackfillPosition {
+            rows,
+            scope,
+            ..BackfillPosition::before(log)
+        }),
+    }));
     Ok(diverted
         .stream
         .beside(diverted.log.batches.hand_over(&mut end))
         .await
         .is_some())
+}
+
+impl Diverted {
+    /// Returns the error, unless the operator has accepted that rows are missing.
+    fn accept(&self, gap: TableError) -> Result<(), TableError> {
+        if self.word != OperatorWord::AcceptGap {
+            return Err(gap);
+        }
+        tracing::warn!(
+            rows = self.position.rows,
+            %gap,
+            "a gap was accepted by the operator; some rows of the backfill are not published"
+        );
+        self.log.view.gap_accepted();
+        Ok(())
+    }
 }
 
 fn empty_batch(end: Position) -> LogBatch {

@@ -1,14 +1,13 @@
-//! Decides which rows of which tables a backfill reads, and in which order.
+//! Decides which rows of which tables a backfill reads.
 
-use std::sync::Arc;
-
-use crate::config::{Backfill, Pipeline, SourceConfig};
-use crate::model::error_text::error_chain;
+use super::order::RowOrder;
+use super::replay::RowReplay;
+use super::seal::{self, CursorSeal};
+use crate::config::{Backfill, NamePattern, Pipeline, SourceConfig};
 use crate::model::event::Selection;
-use crate::model::finding::Finding;
-use crate::model::position::TableCursor;
+use crate::model::position::{BackfillScope, TableCursor, TiedRows};
 use crate::sources::SourceError;
-use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeRange, all_of};
+use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, all_of};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";
@@ -23,166 +22,196 @@ pub(crate) struct BackfillPlan {
 #[derive(Debug)]
 pub(crate) enum BackfillPurpose {
     None,
-    Publish(Backfill),
-    /// Publish the outbox rows of a time again. `time_column` overrides the outbox processor's column.
-    Replay {
-        times: TimeRange,
-        time_column: Option<String>,
-    },
-}
-
-impl BackfillPurpose {
-    pub(crate) fn of(pipeline: &Pipeline) -> Self {
-        pipeline.backfill.clone().map_or(Self::None, Self::Publish)
-    }
-
-    pub(super) fn is_wanted(&self) -> bool {
-        !matches!(self, Self::None)
-    }
+    /// Publish the old rows, if the pipeline file asks for that.
+    Pipeline(Box<Pipeline>),
+    Replay(Box<RowReplay>),
 }
 
 /// One table of a backfill.
-#[derive(Debug)]
 pub(super) struct PlannedTable {
     pub(super) table: StoredTable,
-    /// The indexes of the columns that give the order. They include the primary key.
-    pub(super) order: Vec<usize>,
-    pub(super) order_names: Arc<[String]>,
+    pub(super) order: RowOrder,
     /// The SQL condition for the table's wanted rows.
-    condition: String,
+    pub(super) wanted: String,
+    /// The column that gives a replayed event its time.
+    pub(super) time: Option<TimeColumn>,
+    /// Whether a mask hides a column of the order.
+    pub(super) is_masked: bool,
+    pub(super) seal: Option<CursorSeal>,
+    /// The values of the last row that an earlier snapshot has done; empty at the start of the table.
+    pub(super) after: Vec<String>,
+    pub(super) tied: Option<TiedRows>,
 }
 
 impl PlannedTable {
-    /// The SQL condition for the wanted rows after the cursor, which may be in an earlier table.
-    pub(super) fn remaining(&self, cursor: Option<&TableCursor>) -> Result<String, TableError> {
-        let cursor = cursor.filter(|cursor| cursor.table == self.table.name);
-        if let Some(cursor) = cursor.filter(|cursor| cursor.columns != self.order_names) {
-            return Err(TableError::OtherOrder {
-                table: self.table.name.to_string(),
-                before: cursor.columns.join(", "),
-                now: self.order_names.join(", "),
-            });
-        }
-        let after = cursor.map(|cursor| self.table.after(&self.order, &cursor.values));
-        Ok(all_of([Some(self.condition.clone()), after]))
+    /// The SQL condition for the wanted rows after the row with these values.
+    pub(super) fn remaining(&self, after: &[String]) -> String {
+        let after = (!after.is_empty()).then(|| self.table.after(&self.order.columns, after));
+        all_of([Some(self.wanted.clone()), after])
     }
 
-    /// Whether nothing suggests that the order is the order in which the rows were written.
-    pub(super) fn has_arbitrary_order(&self) -> bool {
-        self.table.selection == Selection::Outbox && self.order == self.table.key && !self.table.has_counting_key()
+    pub(super) fn cursor(&self, values: &[String], tied: Option<TiedRows>) -> Result<TableCursor, TableError> {
+        let seal = self.seal.as_ref().filter(|_| self.is_masked);
+        Ok(TableCursor {
+            table: self.table.name.clone(),
+            columns: self.order.names.clone(),
+            values: match seal {
+                Some(seal) => vec![seal.close(values).ok_or(TableError::Sealed)?],
+                None => values.to_vec(),
+            },
+            is_sealed: seal.is_some(),
+            tied,
+        })
     }
+
+    /// Continues after the cursor, and in its order. `is_named` says whether the pipeline file names an order.
+    fn resume(&mut self, cursor: &TableCursor, is_named: bool) -> Result<(), TableError> {
+        if cursor.columns != self.order.names {
+            let columns = cursor.columns.iter().map(|name| self.table.table.column_index(name));
+            let earlier = columns
+                .collect::<Option<_>>()
+                .and_then(|columns| RowOrder::by(&self.table, columns).ok());
+            self.order = earlier
+                .filter(|earlier| !is_named && earlier.names == cursor.columns)
+                .ok_or_else(|| TableError::OtherOrder {
+                    table: self.table.name.to_string(),
+                    before: cursor.columns.join(", "),
+                    now: self.order.names.join(", "),
+                })?;
+        }
+        self.tied.clone_from(&cursor.tied);
+        self.after = match cursor.is_sealed {
+            true => self
+                .seal
+                .as_ref()
+                .and_then(|seal| seal.open(cursor.values.first()?))
+                .ok_or(TableError::Sealed)?,
+            false => cursor.values.clone(),
+        };
+        Ok(())
+    }
+}
+
+pub(super) fn matches(pattern: &NamePattern, stored: &StoredTable) -> bool {
+    pattern.matches_in(stored.table.name_case, &stored.table.schema, &stored.table.name)
 }
 
 impl BackfillPlan {
-    /// Chooses among the selected tables.
-    pub(super) fn tables(&self, mut tables: Vec<StoredTable>) -> Result<Vec<PlannedTable>, TableError> {
+    /// The pipeline file's settings; `None` if it asks for no backfill.
+    pub(super) fn backfill(&self) -> Option<&Backfill> {
         match &self.purpose {
-            BackfillPurpose::Publish(backfill) if !backfill.tables.is_empty() => {
-                let matches = |pattern: &crate::config::NamePattern, stored: &StoredTable| {
-                    pattern.matches_in(stored.table.name_case, &stored.table.schema, &stored.table.name)
-                };
-                let mut patterns = backfill.tables.iter();
-                if let Some(pattern) = patterns.find(|pattern| !tables.iter().any(|table| matches(pattern, table))) {
-                    let pattern = pattern.as_str().to_owned();
-                    return Err(TableError::NoTable { pattern });
-                }
-                tables.retain(|table| backfill.tables.iter().any(|pattern| matches(pattern, table)));
-            }
-            BackfillPurpose::Publish(_) => {}
-            _ => tables.retain(|table| table.selection == Selection::Outbox),
+            BackfillPurpose::Pipeline(pipeline) => pipeline.backfill.as_ref(),
+            BackfillPurpose::None | BackfillPurpose::Replay(_) => None,
         }
-        tables.into_iter().map(|table| self.table(table)).collect()
     }
 
-    fn table(&self, table: StoredTable) -> Result<PlannedTable, TableError> {
+    pub(crate) fn replay(&self) -> Option<&RowReplay> {
+        match &self.purpose {
+            BackfillPurpose::Replay(replay) => Some(replay),
+            BackfillPurpose::None | BackfillPurpose::Pipeline(_) => None,
+        }
+    }
+
+    /// The patterns that limit a backfill of this scope; empty if there is no limit.
+    pub(super) fn only(&self, scope: Option<&BackfillScope>) -> &[NamePattern] {
+        let is_first = scope.is_none_or(|scope| scope.earlier.is_empty());
+        self.backfill()
+            .filter(|_| is_first)
+            .map_or(&[], |backfill| &backfill.tables)
+    }
+
+    /// Chooses among the selected tables, and leaves out what is before the cursor.
+    pub(super) async fn tables(
+        &self,
+        connection: &mut TableConnection,
+        mut tables: Vec<StoredTable>,
+        scope: Option<&BackfillScope>,
+        cursor: Option<&TableCursor>,
+    ) -> Result<Vec<PlannedTable>, SourceError> {
+        let only = self.only(scope);
+        if let Some(pattern) = only
+            .iter()
+            .find(|pattern| !tables.iter().any(|table| matches(pattern, table)))
+        {
+            return Err(TableError::NoTable {
+                pattern: pattern.as_str().to_owned(),
+            }
+            .into());
+        }
+        tables.retain(|stored| {
+            (only.is_empty() || only.iter().any(|pattern| matches(pattern, stored)))
+                && scope.is_none_or(|scope| scope.has(stored.table.name_case, &stored.table.schema, &stored.table.name))
+                && cursor.is_none_or(|cursor| stored.name >= cursor.table)
+                && (self.replay().is_none() || stored.selection == Selection::Outbox)
+        });
+        let mut planned = Vec::new();
+        for table in tables {
+            planned.push(self.table(connection, table, cursor).await?);
+        }
+        Ok(planned)
+    }
+
+    async fn table(
+        &self,
+        connection: &mut TableConnection,
+        table: StoredTable,
+        cursor: Option<&TableCursor>,
+    ) -> Result<PlannedTable, SourceError> {
         table.demand_fit()?;
         let fields = self.source.outbox_fields().of_table(&table.table);
-        let own_time = (table.selection == Selection::Outbox)
-            .then(|| {
-                table
-                    .time_column(fields.time_column, fields.time_form.clone(), NAME_THE_TIME)
-                    .ok()
-                    .map(|time| time.at)
-            })
-            .flatten();
-        let (mut order, wanted) = match &self.purpose {
-            BackfillPurpose::Publish(backfill) => {
-                let remedy = "correct `start.backfill.order_by`";
-                let order = backfill.order_by.iter().map(|name| table.column(name, remedy));
-                let mut order = order.collect::<Result<Vec<_>, _>>()?;
-                order.extend(own_time.filter(|_| backfill.order_by.is_empty() && !table.has_counting_key()));
-                (order, backfill.condition.clone())
+        let named_time = self.replay().and_then(|replay| replay.time_column.as_deref());
+        let time = table.time_column(
+            named_time.unwrap_or(fields.time_column),
+            fields.time_form.clone(),
+            NAME_THE_TIME,
+        );
+        let (time, wanted, order_by) = match (self.replay(), self.backfill()) {
+            (Some(replay), _) => {
+                let time = time?;
+                let wanted = replay.rows_of(connection, &table, &fields, &time).await?;
+                (Some(time), Some(wanted), &replay.order_by[..])
             }
-            BackfillPurpose::Replay { times, time_column } => {
-                if let Some(id) = fields.id {
-                    let remedy = "without an id of their own, the replayed events would get other ids; name the \
-                                  column in `columns.event_id`, or replay from the log";
-                    let id = id.name().ok_or_else(|| TableError::DerivedIds {
-                        table: table.name.to_string(),
-                    })?;
-                    // A name with a dot is a path into a JSON column.
-                    table.column(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
-                }
-                let time = table.time_column(
-                    time_column.as_deref().unwrap_or(fields.time_column),
-                    fields.time_form,
-                    NAME_THE_TIME,
-                )?;
-                let order = Vec::from_iter((!table.has_counting_key()).then_some(time.at));
-                (order, Some(table.time_condition(&time, *times)))
-            }
-            BackfillPurpose::None => (Vec::new(), None),
+            (None, Some(backfill)) => (time.ok(), backfill.condition.clone(), &backfill.order_by[..]),
+            (None, None) => (None, None, &[][..]),
         };
-        for at in &table.key {
-            if !order.contains(at) {
-                order.push(*at);
-            }
-        }
-        table.demand_order(&order)?;
-        Ok(PlannedTable {
-            condition: all_of([wanted, table.published.clone()]),
-            order_names: table.names(&order).into(),
+        let wanted = all_of([wanted, table.published.clone()]);
+        let named = order_by
+            .iter()
+            .map(|name| table.column(name, "correct `start.backfill.order_by` or --order-by"));
+        let order = match order_by {
+            [] => RowOrder::choose(connection, &table, time.as_ref().map(|time| time.at), &wanted).await?,
+            _ => RowOrder::by(&table, named.collect::<Result<_, _>>()?)?,
+        };
+        let processors = match &self.purpose {
+            BackfillPurpose::Pipeline(pipeline) => &pipeline.processors[..],
+            BackfillPurpose::None | BackfillPurpose::Replay(_) => &[],
+        };
+        let mut planned = PlannedTable {
+            is_masked: seal::is_masked(processors, &table.table, &order.names),
+            seal: CursorSeal::new(processors),
+            time: time.filter(|_| self.replay().is_some()),
+            after: Vec::new(),
+            tied: None,
+            wanted,
             order,
             table,
-        })
+        };
+        if let Some(cursor) = cursor.filter(|cursor| cursor.table == planned.table.name) {
+            planned.resume(cursor, !order_by.is_empty())?;
+        }
+        Ok(planned)
+    }
+
+    /// Says for how many of the table's aggregates the order of writing cannot be known; `None` if there are none.
+    pub(super) async fn doubt(
+        &self,
+        connection: &mut TableConnection,
+        planned: &PlannedTable,
+    ) -> Result<Option<String>, SourceError> {
+        let fields = self.source.outbox_fields().of_table(&planned.table.table);
+        planned
+            .order
+            .doubt(connection, &planned.table, &fields, &planned.wanted)
+            .await
     }
 }
-
-/// The lines of `tailpost check` about the backfill that a first start would run.
-pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
-    const SUBJECT: &str = "backfill";
-    let Some(backfill) = &pipeline.backfill else {
-        return Vec::new();
-    };
-    let plan = BackfillPlan {
-        source: pipeline.source.clone(),
-        purpose: BackfillPurpose::Publish(backfill.clone()),
-    };
-    let checked = async {
-        let mut connection = TableConnection::connect(&plan.source).await?;
-        connection.demand_snapshots()?;
-        let mut findings = Vec::new();
-        for planned in plan.tables(connection.tables().await?)? {
-            let (table, condition) = (&planned.table, planned.remaining(None)?);
-            let select = table.select(&Vec::from_iter(0..table.columns.len()), &[]);
-            let statement = format!("{select} WHERE {condition} LIMIT 0");
-            connection.each_row(&statement, &mut drop).await?;
-            let text = format!(
-                "`{}` is read in the order of {}",
-                table.name,
-                planned.order_names.join(", ")
-            );
-            findings.push(match planned.has_arbitrary_order() && backfill.order_by.is_empty() {
-                true => Finding::warning(SUBJECT, format!("{text}; {ARBITRARY_ORDER}")),
-                false => Finding::good(SUBJECT, text),
-            });
-        }
-        connection.close().await;
-        Ok::<_, SourceError>(findings)
-    };
-    let checked = Box::pin(checked).await;
-    checked.unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error_chain(&error))])
-}
-
-pub(super) const ARBITRARY_ORDER: &str = "that may not be the order in which the events were written: name a counter or \
-                                          a time in `start.backfill.order_by`";

@@ -1,5 +1,6 @@
-//! Takes a snapshot, and hands over its rows as events.
+//! Hands over the rows of a snapshot as events, and checks that they were all.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,15 +8,17 @@ use jiff::Timestamp;
 use tokio::time::{Instant, timeout};
 
 use super::chunks::{Chunks, SnapshotRow};
-use super::diversion::{Diverted, DivertedStream};
+use super::diversion::Diverted;
 use super::inserted::InsertedRows;
-use super::plan::{ARBITRARY_ORDER, BackfillPlan, BackfillPurpose, PlannedTable};
+use super::keys::KeyPages;
+use super::plan::{BackfillPlan, PlannedTable};
+use super::snapshot::Snapshot;
 use super::{empty_batch, position_of};
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
-use crate::model::position::{BackfillPosition, BackfilledRow, EventPosition};
-use crate::sources::stored::{LogEnd, TableConnection, TableError};
-use crate::sources::{BatchSender, SourceError};
+use crate::model::position::{BackfillPosition, BackfilledRow, EventPosition, Position};
+use crate::sources::stored::{TableConnection, TableError};
+use crate::sources::{BatchSender, Recovery, SourceError};
 
 const BATCH_EVENTS: usize = 1024;
 /// The time between two log lines about the progress.
@@ -37,7 +40,10 @@ pub(super) async fn rows(
     if start.is_some() {
         return Ok(false);
     }
-    let mut snapshot = Snapshot::take(plan, position).await?;
+    let mut snapshot = Box::pin(Snapshot::take(plan, diverted)).await?;
+    let Diverted {
+        log, stream, position, ..
+    } = diverted;
     let Some(inserted) = snapshot.inserted_rows(stream, position).await? else {
         return Ok(false);
     };
@@ -49,91 +55,42 @@ pub(super) async fn rows(
         stall_timeout,
         reported: Instant::now(),
     };
-    stream
+    if stream
         .beside(Box::pin(sender.send_all(snapshot)))
         .await
-        .transpose()
-        .map(|sent| sent.is_some())
-}
-
-/// An open snapshot, with the tables that remain to be read.
-struct Snapshot {
-    connection: TableConnection,
-    tables: Vec<PlannedTable>,
-    /// Every transaction in the snapshot is before this place.
-    end: LogEnd,
-}
-
-impl Snapshot {
-    async fn take(plan: &BackfillPlan, position: &BackfillPosition) -> Result<Self, SourceError> {
-        let mut connection = TableConnection::connect(&plan.source).await?;
-        let is_first = position.after.is_none() && matches!(plan.purpose, BackfillPurpose::Publish(_));
-        connection.begin_snapshot(is_first.then_some(&position.log)).await?;
-        let mut tables = plan.tables(connection.tables().await?)?;
-        tables.retain(|planned| {
-            position
-                .after
-                .as_ref()
-                .is_none_or(|after| planned.table.name >= after.table)
-        });
-        let end = connection.log_end().await?;
-        Ok(Self {
-            connection,
-            tables,
-            end,
-        })
+        .transpose()?
+        .is_none()
+    {
+        return Ok(false);
     }
-
-    /// Reads the log from the backfill's position to the snapshot's end. Returns `None` if the stream ended first.
-    async fn inserted_rows(
-        &mut self,
-        stream: &mut DivertedStream,
-        position: &BackfillPosition,
-    ) -> Result<Option<InsertedRows>, TableError> {
-        let mut inserted = InsertedRows::new()?;
-        let tables: Vec<_> = self.tables.iter().map(|planned| &planned.table).collect();
-        let mut is_reached = self.end.is_reached_at(&position.log);
-        while !tables.is_empty() && !is_reached.ok_or(TableError::OtherLog)? {
-            let Some(batch) = stream.next().await else {
-                return Ok(None);
-            };
-            inserted.note(&batch, &tables)?;
-            is_reached = self.end.is_reached_at(&batch.end);
-        }
-        Ok(Some(inserted))
+    if plan.replay().is_some() {
+        return Ok(true);
     }
-
-    /// Counts the remaining rows. Fails if a row has no place in the order, because a later chunk would miss it.
-    async fn count(&mut self, position: &BackfillPosition) -> Result<u64, SourceError> {
-        let mut total = 0;
-        for planned in &self.tables {
-            let table = &planned.table;
-            let nulls = planned
-                .order
-                .iter()
-                .map(|at| format!("{} IS NULL", table.columns[*at].quoted));
-            let statement = format!(
-                "SELECT count(*), count(CASE WHEN {} THEN 1 END) FROM {} WHERE {}",
-                nulls.collect::<Vec<_>>().join(" OR "),
-                table.quoted,
-                planned.remaining(position.after.as_ref())?
-            );
-            let mut counts = Vec::new();
-            let number = |cell: Option<bytes::Bytes>| str::from_utf8(&cell?).ok()?.parse::<u64>().ok();
-            let mut take = |cells: Vec<_>| counts.extend(cells.into_iter().map(number));
-            self.connection.each_row(&statement, &mut take).await?;
-            self.connection.release(table).await?;
-            match counts[..] {
-                [Some(rows), Some(0)] => total += rows,
-                [_, Some(rows)] => {
-                    let (table, columns) = (table.name.to_string(), planned.order_names.join(", "));
-                    return Err(TableError::NullInOrder { table, columns, rows }.into());
-                }
-                _ => return Err(table.unexpected("two counts").into()),
-            }
-        }
-        Ok(total)
+    // The log's position is handed over only afterwards, so that it proves a complete backfill.
+    let (rows, total) = (position.rows, position.total);
+    let has_all = |saved: &Option<Position>| {
+        saved
+            .as_ref()
+            .and_then(Position::backfill)
+            .is_some_and(|saved| saved.rows >= rows)
+    };
+    if stream
+        .beside(async { log.confirmed.wait_for(has_all).await.is_ok() })
+        .await
+        != Some(true)
+    {
+        return Ok(false);
     }
+    match position.least.unwrap_or(0).saturating_sub(rows) {
+        0 => tracing::info!(rows, total, "backfill complete"),
+        missing => tracing::warn!(
+            rows,
+            total,
+            "the backfill has ended without at least {missing} of the rows that it counted at its start: they were \
+             deleted, changed or moved before a later snapshot reached them, and their events are not published"
+        ),
+    }
+    Ok(true)
 }
 
 struct RowSender<'a> {
@@ -171,107 +128,110 @@ impl RowSender<'_> {
     }
 
     async fn send_tables(&mut self, snapshot: &mut Snapshot, unsent: &mut Option<LogBatch>) -> Result<(), SourceError> {
-        if let BackfillPurpose::Publish(backfill) = &self.plan.purpose {
-            if self.position.total.is_none() {
-                self.position.total = Some(self.position.rows + snapshot.count(self.position).await?);
-            }
-            self.report("backfill started");
-            let tables = snapshot.tables.iter().filter(|_| backfill.order_by.is_empty());
-            for planned in tables.filter(|planned| planned.has_arbitrary_order()) {
-                let table = &*planned.table.name;
-                tracing::warn!(
-                    table,
-                    "rows are backfilled in the order of the primary key; {ARBITRARY_ORDER}"
-                );
-            }
+        let counts = snapshot.counts().await?;
+        if self.position.total.is_none() {
+            let total = self.position.rows + counts.iter().sum::<u64>();
+            (self.position.total, self.position.least) = (Some(total), Some(total.saturating_sub(self.inserted.count)));
+            // The count is saved even if the target takes no row.
+            *unsent = Some(empty_batch(position_of(self.position)));
+            self.hand_over(unsent).await?;
         }
+        self.report("backfill started");
         let first = self.position.rows;
-        for planned in &snapshot.tables {
-            let max_row_bytes = self.plan.source.max_message_bytes();
-            let mut chunks = Chunks::new(planned, self.position.after.clone(), max_row_bytes);
-            loop {
-                let rows = match chunks.next(&mut snapshot.connection).await {
-                    Ok(rows) if rows.is_empty() => break,
-                    Ok(rows) => rows,
-                    // A migration may have changed the table. If the error remains, the next snapshot fails at once.
-                    Err(error) if self.position.rows > first => {
-                        return Err(TableError::Interrupted(Box::new(error)).into());
-                    }
-                    Err(error) => return Err(error),
-                };
-                self.send_chunk(planned, rows, unsent).await?;
+        for (planned, counted) in snapshot.tables.iter().zip(counts) {
+            let read = match self.send_table(&mut snapshot.connection, planned, unsent).await {
+                // A migration may have changed the table. If the error remains, the next snapshot fails at once.
+                Err(error) if error.recovery() == Recovery::Halt && self.position.rows > first => {
+                    return Err(TableError::Interrupted(Box::new(error)).into());
+                }
+                read => read?,
+            };
+            if read != counted {
+                // The cursor has passed the missing rows, so a restart must not simply go on.
+                let rows = counted.abs_diff(read);
+                self.position.unread = Some(rows);
+                *unsent = Some(empty_batch(position_of(self.position)));
+                return Err(TableError::Unread { rows }.into());
             }
         }
-        self.report("backfill complete");
+        // This tells the sink that it need not wait to fill a batch.
+        *unsent = Some(empty_batch(position_of(self.position)));
         Ok(())
     }
 
-    async fn send_chunk(
+    /// Sends the table's rows, without those that the log has. Returns the number of rows that were read.
+    async fn send_table(
         &mut self,
+        connection: &mut TableConnection,
         planned: &PlannedTable,
-        rows: Vec<SnapshotRow>,
         unsent: &mut Option<LogBatch>,
-    ) -> Result<(), TableError> {
-        let mut rows = rows.into_iter();
-        while rows.len() > 0 {
-            *unsent = self.batch(planned, &mut rows)?;
-            if unsent.is_some()
-                && timeout(self.stall_timeout, self.batches.hand_over(unsent))
-                    .await
-                    .is_err()
-            {
-                let stalled = self.stall_timeout;
-                return Err(TableError::Stalled { stalled });
+    ) -> Result<u64, SourceError> {
+        let (mut pages, mut chunks) = (
+            KeyPages::new(planned),
+            Chunks::new(planned, self.plan.source.max_message_bytes()),
+        );
+        while let Some(page) = pages.next(connection).await? {
+            let mut keys = VecDeque::new();
+            for key in page {
+                if !self.inserted.has(key.identity)? {
+                    keys.push_back(key);
+                }
+            }
+            while !keys.is_empty() {
+                let mut rows = chunks.next(connection, &mut keys).await?.into_iter();
+                while rows.len() > 0 {
+                    *unsent = Some(self.batch(planned, &mut rows));
+                    self.hand_over(unsent).await?;
+                }
+                if self.reported.elapsed() >= REPORT {
+                    self.report("backfill continues");
+                }
             }
         }
-        if self.reported.elapsed() >= REPORT {
-            self.report("backfill continues");
-        }
-        Ok(())
+        Ok(pages.count)
     }
 
-    /// Makes a batch of the next rows, without those that the log has. `None` if no row remains.
-    fn batch(
-        &mut self,
-        planned: &PlannedTable,
-        rows: &mut impl Iterator<Item = SnapshotRow>,
-    ) -> Result<Option<LogBatch>, TableError> {
+    async fn hand_over(&mut self, unsent: &mut Option<LogBatch>) -> Result<(), TableError> {
+        let stalled = self.stall_timeout;
+        timeout(stalled, self.batches.hand_over(unsent))
+            .await
+            .map_err(|_| TableError::Stalled { stalled })
+    }
+
+    /// Makes a batch of the next rows.
+    fn batch(&mut self, planned: &PlannedTable, rows: &mut impl Iterator<Item = SnapshotRow>) -> LogBatch {
         let (mut events, mut bytes) = (Vec::new(), 0);
         let (now, database) = (Timestamp::now().as_microsecond(), self.position.log.database());
         while events.len() < BATCH_EVENTS && bytes < self.batches.backlog_bytes() {
             let Some(row) = rows.next() else { break };
-            if self.inserted.has(row.identity)? {
-                continue;
-            }
             bytes += row.change.byte_len();
             self.position.rows += 1;
             events.push(ChangeEvent {
                 position: EventPosition::Backfill(Arc::new(BackfilledRow {
-                    identity: row.identity,
+                    identity: row.key.identity,
                     database,
                     number: self.position.rows,
-                    cursor: Some(row.cursor),
+                    cursor: Some(row.key.cursor),
                 })),
-                commit_time_us: now,
+                commit_time_us: row.time_us.unwrap_or(now),
                 selection: planned.table.selection,
                 change: row.change,
                 receipt: None,
                 replicated_from: None,
             });
         }
-        let Some(EventPosition::Backfill(last)) = events.last().map(|event| &event.position) else {
-            return Ok(None);
-        };
-        self.position.after.clone_from(&last.cursor);
-        Ok(Some(LogBatch {
+        if let Some(EventPosition::Backfill(last)) = events.last().map(|event| &event.position) {
+            self.position.after.clone_from(&last.cursor);
+        }
+        LogBatch {
             events,
             more_follows: true,
             ..empty_batch(position_of(self.position))
-        }))
+        }
     }
 
     fn report(&mut self, what: &str) {
-        if matches!(self.plan.purpose, BackfillPurpose::Publish(_)) {
+        if self.plan.replay().is_none() {
             tracing::info!(rows = self.position.rows, total = self.position.total, "{what}");
         }
         self.reported = Instant::now();

@@ -32,7 +32,7 @@ impl Cleaner {
             old_rows.push(count);
         }
         if old_rows.iter().any(|count| *count > 0) {
-            if !connection.is_all_logged().await? || !self.has_caught_up(connection).await? {
+            if !connection.copied_tables().await?.is_empty() || !self.has_caught_up(connection).await? {
                 return Ok(());
             }
             unnoted.latest_us = unnoted.latest_us.max(until.as_microsecond());

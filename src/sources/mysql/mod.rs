@@ -55,6 +55,7 @@ mod setup;
 mod statement;
 mod stored;
 mod stream;
+mod swap_watch;
 mod tables;
 mod xa;
 mod xid;

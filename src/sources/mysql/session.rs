@@ -252,7 +252,7 @@ async fn warn_of_prepared(client: &mut MysqlClient) {
         Ok(prepared) if !prepared.is_empty() => tracing::warn!(
             transactions = prepared.len(),
             "the server has prepared XA transactions; the rows that they wrote before this start are not published, \
-             even if the transactions commit later"
+             even if the transactions commit later, unless a backfill waits for them"
         ),
         Ok(_) => {}
         // On MySQL, XA RECOVER needs an extra privilege, so a failure is expected.

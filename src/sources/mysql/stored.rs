@@ -12,6 +12,7 @@ use super::error::MysqlError;
 use super::lock_watch::{ER_LOCK_WAIT_TIMEOUT, LockWatch};
 use super::schema::{Presence, SchemaConnection, quoted_table};
 use super::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote};
+use super::swap_watch::SwapWatch;
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::gtid::MariadbGtids;
@@ -40,6 +41,7 @@ pub(in crate::sources) struct MysqlTables {
     endpoint: MysqlEndpoint,
     facts: MysqlFacts,
     selector: Selector,
+    swaps: SwapWatch,
 }
 
 impl MysqlTables {
@@ -56,6 +58,7 @@ impl MysqlTables {
             client,
             endpoint,
             facts,
+            swaps: SwapWatch::default(),
         })
     }
 
@@ -179,7 +182,61 @@ impl MysqlTables {
         })
     }
 
-    pub(in crate::sources) async fn begin_snapshot(&mut self, since: Option<&Position>) -> Result<(), SourceError> {
+    pub(in crate::sources) async fn hidden_tables(&self, seen: &[StoredTable]) -> Result<Vec<String>, MysqlError> {
+        let named = self
+            .selector
+            .table_patterns()
+            .filter(|pattern| pattern.names_one())
+            .map(|pattern| pattern.as_str());
+        let unseen: Vec<_> = named
+            .filter(|name| name.contains('.') && !seen.iter().any(|table| table.is_logged_as(name)))
+            .collect();
+        let mut hidden = Vec::new();
+        for name in unseen {
+            let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
+            hidden.extend(matches!(catalog.table(name).await?, Presence::Hidden).then(|| name.to_owned()));
+            catalog.close().await;
+        }
+        Ok(hidden)
+    }
+
+    /// The binlog has the rows of an XA transaction at its XA PREPARE, and a snapshot only after its commit.
+    pub(in crate::sources) async fn wait_for_prepared_transactions(&mut self) -> Result<(), MysqlError> {
+        let mut awaited = match self.prepared_transactions().await {
+            Err(MysqlError::Server { source, .. }) if !source.heals() => {
+                let counters = Variables::show(&mut self.client, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?;
+                if counters.get("com_xa_prepare") != Some("0") {
+                    tracing::warn!(
+                        "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
+                         rows may be missing: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
+                    );
+                }
+                return Ok(());
+            }
+            listed => listed?,
+        };
+        while !awaited.is_empty() {
+            sleep(COMMIT_POLL).await;
+            let prepared = self.prepared_transactions().await?;
+            awaited.retain(|id| prepared.contains(id));
+        }
+        Ok(())
+    }
+
+    async fn prepared_transactions(&mut self) -> Result<Vec<Cells>, MysqlError> {
+        let mut ids = Vec::new();
+        self.each_row("XA RECOVER", &mut |cells| ids.push(cells)).await?;
+        Ok(ids)
+    }
+
+    pub(in crate::sources) async fn begin_snapshot(
+        &mut self,
+        tables: &[&StoredTable],
+        since: Option<&Position>,
+    ) -> Result<(), SourceError> {
+        self.swaps = SwapWatch::begin(&mut self.client, tables).await?;
+        // A condition with NOW() must choose the same rows in each query. MariaDB's `secure_timestamp` forbids this.
+        let _ = self.client.query(READ, "SET timestamp = UNIX_TIMESTAMP(NOW(6))").await;
         let since = match since {
             Some(Position::Mysql(position)) => Some(&position.base),
             _ => None,
@@ -219,12 +276,15 @@ impl MysqlTables {
         }))
     }
 
-    /// The server itself refuses to read a rewritten table in an older snapshot.
-    pub(in crate::sources) async fn release(&mut self) -> Result<(), MysqlError> {
-        self.client
-            .query(READ, "ROLLBACK TO SAVEPOINT unlocked")
-            .await
-            .map(drop)
+    pub(in crate::sources) async fn release(&mut self, table: &StoredTable) -> Result<(), SourceError> {
+        if !self.swaps.is_same(&mut self.client, table).await? {
+            return Err(TableError::Rewritten {
+                table: table.name.to_string(),
+            }
+            .into());
+        }
+        self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await?;
+        Ok(())
     }
 
     /// `None` on MySQL, where [`Self::release`] is enough.

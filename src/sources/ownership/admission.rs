@@ -109,7 +109,13 @@ impl PipelineIdentity {
         if is_redirected && !is_told && !home.only_checks {
             tracing::warn!("{OTHER_DESTINATION}");
         }
+        let is_past_backfill = match checkpoint {
+            _ if home.marks.pipeline.backfill.is_none() || self.scope().has_tables_beyond(&continued.selected) => false,
+            Some(checkpoint) => word != OperatorWord::FromSlot && checkpoint.backfill().is_none(),
+            None => word == OperatorWord::Nothing && continued.is_past_backfill,
+        };
         let read_by = ReadBy {
+            is_past_backfill,
             has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),
             flags,
@@ -221,6 +227,10 @@ impl Admission {
             .is_redirected
             .then(|| Finding::warning("destination", OTHER_DESTINATION));
         selection.into_iter().chain(destination)
+    }
+
+    pub(in crate::sources) fn is_past_backfill(&self) -> bool {
+        self.read_by.as_ref().is_some_and(|read_by| read_by.is_past_backfill)
     }
 
     /// Whether the pipeline file selects less than before.

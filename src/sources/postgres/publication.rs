@@ -16,6 +16,7 @@ mod survey;
 use crate::config;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
+use crate::sources::backfill::OldRows;
 use crate::sources::select::Selector;
 
 use self::survey::Gap;
@@ -72,6 +73,32 @@ pub(super) async fn ensure<'a>(
         Some(error) => Err(error),
         None => Ok(survey),
     }
+}
+
+/// Adds the missing tables whose rows a backfill sends, or the pipeline file skips. The others are left to an adoption.
+/// Returns true if it added any.
+pub(super) async fn add_without_copy(
+    control: &Control,
+    survey: &Survey<'_>,
+    old_rows: &OldRows,
+) -> Result<bool, PostgresError> {
+    let mut tables = survey.addable();
+    tables.retain(|table| {
+        table
+            .selected_as(survey.selector)
+            .is_some_and(|name| old_rows.needs_no_copy(&name.schema, &name.name))
+    });
+    for table in &tables {
+        control
+            .execute("add the table to the publication", &survey.add_statement(table))
+            .await?;
+        tracing::info!(table = %table.name, "a new table was added to the publication");
+    }
+    if !tables.is_empty() {
+        let relations: Vec<u32> = tables.iter().map(|table| table.oid).collect();
+        adoption::outwait_writers(control, &survey.config.publication, &relations).await?;
+    }
+    Ok(!tables.is_empty())
 }
 
 /// The lines of `tailpost check` about the publication and the tables.

@@ -7,6 +7,7 @@ use crate::model::error_text::error_chain;
 use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
+use crate::sources::backfill::{BackfillPlan, OldRows};
 use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, own_position};
 
 use super::assemble::DatabaseFacts;
@@ -64,6 +65,7 @@ pub(super) async fn open(
         config: &source.config,
         selector,
         view: log.view.clone(),
+        backfill: log.diversion.as_ref().map(|diversion| Arc::clone(&diversion.plan)),
     };
     let mut choice = ServerChoice::new(&source.config)?;
     loop {
@@ -80,6 +82,7 @@ struct Opening<'a> {
     source: &'a PostgresSource,
     config: &'a Arc<config::Postgres>,
     view: SourceView,
+    backfill: Option<Arc<BackfillPlan>>,
     selector: &'a Selector,
 }
 
@@ -209,6 +212,11 @@ impl Opening<'_> {
         let admission = claimant
             .admit(from.as_ref(), marks.found, self.source.options.word)
             .await?;
+        let (word, is_past_backfill) = (admission.terms.word, admission.terms.is_past_backfill());
+        let old_rows = self
+            .backfill
+            .as_ref()
+            .map(|plan| OldRows::new(plan, from.as_ref(), word, is_past_backfill));
         let reads_rows = self.config.copy_of.is_some() && from.as_ref().and_then(Position::backfill).is_some();
         let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
         if let Some(from) = &mut from {
@@ -228,7 +236,9 @@ impl Opening<'_> {
                 from.base = from.base.max(slot.confirmed.unwrap_or_default());
             }
         }
-        Ok(self.settle(reached, replication, from.as_ref(), admission).await?)
+        Ok(self
+            .settle(reached, replication, from.as_ref(), admission, old_rows)
+            .await?)
     }
 
     /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
@@ -239,6 +249,7 @@ impl Opening<'_> {
         replication: Replication,
         from: Option<&PostgresPosition>,
         admission: SlotAdmission,
+        old_rows: Option<OldRows>,
     ) -> Result<(StreamLink, StreamStart), PostgresError> {
         let (config, options, word) = (self.config, self.source.options, admission.terms.word);
         let ReachedServer {
@@ -246,7 +257,13 @@ impl Opening<'_> {
         } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
         let may_create = is_first || word != OperatorWord::Nothing;
-        let survey = publication::ensure(control, config, self.selector, may_create, options.again).await?;
+        let mut survey = publication::ensure(control, config, self.selector, may_create, options.again).await?;
+        let doubt = survey.doubt_since(admission.revision, admission.selected.as_ref());
+        if let Some(old_rows) = old_rows
+            && publication::add_without_copy(control, &survey, &old_rows).await?
+        {
+            survey = Survey::read(control, config, self.selector).await?;
+        }
         let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
         let rereads = confirmed.is_some_and(|confirmed| survey.has_adoption_after(confirmed));
         let mut wanted = self.wanted(reached, word);
@@ -288,11 +305,7 @@ impl Opening<'_> {
         let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_visitor();
         let notice = is_unexplained
             .then(|| start_notice::without_checkpoint(config, &survey, &admission, slot.as_ref(), wanted.start));
-        for warning in notice
-            .flatten()
-            .into_iter()
-            .chain(survey.doubt_since(admission.revision, admission.selected.as_ref()))
-        {
+        for warning in notice.flatten().into_iter().chain(doubt) {
             tracing::warn!("{warning}");
         }
         let terms = admission.terms.with_revision(survey.revision());

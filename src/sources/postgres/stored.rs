@@ -4,10 +4,11 @@
 mod catalog;
 mod partitions;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 
 use super::choice::{ReachedServer, ServerChoice};
@@ -15,25 +16,23 @@ use super::client::TEXT_SETTINGS;
 use super::control::{Control, first, lsn};
 use super::error::PostgresError;
 use super::login::{SettingScope, no_timeouts};
+use super::publication::Survey;
 use super::starter::Starter;
 use crate::config;
 use crate::sources::SourceError;
+use crate::sources::select::Selector;
 use crate::sources::stored::{Cells, LogEnd, StoredTable, TableError};
 
 pub(in crate::sources) use partitions::{Attachment, OldPartition};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
-/// How long the wait for open transactions may take before a warning is logged.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Counts the signs that a table was replaced or rewritten since the snapshot began. A rewritten table looks empty in an
-/// older snapshot. `pg_class` shows the snapshot's state, and the functions show the present state.
-const REWRITTEN: &str = "
-WITH RECURSIVE family(oid) AS (
-    SELECT $1::text::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = family.oid)
-SELECT count(*) FROM family LEFT JOIN pg_class c USING (oid)
-WHERE c.oid IS NULL OR c.relkind = 'r' AND c.relfilenode IS DISTINCT FROM pg_relation_filenode(c.oid)";
+/// A text that changes when a table is replaced or rewritten, or gains or loses a partition. An older snapshot would show
+/// too few of its rows. These functions show the present state, also inside a snapshot.
+const SHAPE: &str = "
+SELECT string_agg(concat(id, ':', pg_relation_filenode(id)), ' ' ORDER BY id)
+FROM (SELECT $1::text::regclass::oid AS id UNION SELECT relid FROM pg_partition_tree($1::text::regclass)) family";
 
 /// Makes the operators of types such as `citext` visible. A key that is compared as text could use no index.
 const FIND_OPERATORS: &str = "
@@ -46,6 +45,8 @@ pub(in crate::sources) struct PostgresTables {
     database: String,
     is_standby: bool,
     is_in_snapshot: bool,
+    /// The [`SHAPE`] of each table just before the snapshot.
+    shapes: HashMap<Arc<str>, String>,
 }
 
 impl PostgresTables {
@@ -65,6 +66,7 @@ impl PostgresTables {
             database,
             is_standby: in_recovery,
             is_in_snapshot: false,
+            shapes: HashMap::new(),
         })
     }
 
@@ -101,43 +103,51 @@ impl PostgresTables {
             .await
     }
 
-    pub(in crate::sources) async fn begin_snapshot(&mut self, waits: bool) -> Result<(), PostgresError> {
-        // A standby shows each transaction as soon as it has replayed it.
-        if waits && !self.is_standby {
-            self.wait_for_open_transactions().await?;
+    pub(in crate::sources) async fn copied_tables(&self) -> Result<Vec<String>, PostgresError> {
+        let selector = Selector::of_postgres(&self.starter.config);
+        Ok(Survey::read(&self.control, &self.starter.config, &selector)
+            .await?
+            .awaiting_copy())
+    }
+
+    async fn shape(&self, table: &StoredTable) -> Result<String, PostgresError> {
+        first(&self.control.rows(READ, SHAPE, &[&table.quoted]).await?, READ)
+    }
+
+    pub(in crate::sources) async fn begin_snapshot(&mut self, tables: &[&StoredTable]) -> Result<(), PostgresError> {
+        for table in tables {
+            self.shapes.insert(Arc::clone(&table.name), self.shape(table).await?);
         }
         self.begin("ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         self.is_in_snapshot = true;
         self.control.execute(READ, "SAVEPOINT unlocked").await
     }
 
-    async fn wait_for_open_transactions(&self) -> Result<(), PostgresError> {
+    pub(in crate::sources) async fn wait_for_open_transactions(&self) -> Result<(), PostgresError> {
         const ACTION: &str = "wait for the open transactions";
+        // A standby shows each transaction as soon as it has replayed it.
+        if self.is_standby {
+            return Ok(());
+        }
         let own = self
             .control
             .rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
             .await?;
         let own: String = first(&own, ACTION)?;
         let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
-        let mut warn_at = Some(Instant::now() + COMMIT_PATIENCE);
         while !first::<bool>(&self.control.rows(ACTION, are_over, &[&own]).await?, ACTION)? {
-            if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
-                tracing::warn!(
-                    "the backfill waits for the transactions that were open at its start; end any transaction that hangs"
-                );
-            }
             sleep(COMMIT_POLL).await;
         }
         Ok(())
     }
 
     pub(in crate::sources) async fn release(&self, table: &StoredTable) -> Result<(), SourceError> {
-        let changes: i64 = first(&self.control.rows(READ, REWRITTEN, &[&table.quoted]).await?, READ)?;
+        let is_same = self.shapes.get(&table.name) == Some(&self.shape(table).await?);
         self.control.execute(READ, "ROLLBACK TO unlocked").await?;
         let table = table.name.to_string();
-        match changes {
-            0 => Ok(()),
-            _ => Err(TableError::Rewritten { table }.into()),
+        match is_same {
+            true => Ok(()),
+            false => Err(TableError::Rewritten { table }.into()),
         }
     }
 

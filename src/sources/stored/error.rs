@@ -46,10 +46,31 @@ pub enum TableError {
     #[error("`{pattern}` in `start.backfill.tables` matches no table that the source selects: correct the name")]
     NoTable { pattern: String },
     #[error(
-        "the checkpoint is in a backfill, but the pipeline file has no `start.backfill`: restore that key, or start \
-         once with --accept-gap to leave out the remaining rows"
+        "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: publish`: \
+         restore that key, or start once with --accept-gap to leave out the remaining rows"
     )]
     Abandoned,
+    #[error(
+        "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing. \
+         Remedy: make sure that `start.backfill.where` always chooses the same rows, and start once with --from-slot to \
+         begin the backfill anew. --accept-gap goes on without those rows"
+    )]
+    Unread { rows: u64 },
+    #[error(
+        "the DSN's user cannot see table `{table}`, so its rows cannot be read: run GRANT SELECT ON {table} for that \
+         user. A backfill goes on without those rows if you start once with --accept-gap"
+    )]
+    Hidden { table: String },
+    #[error(
+        "table `{table}` was renamed or dropped before all its rows were read: give it that name again. A backfill goes \
+         on without its remaining rows if you start once with --accept-gap"
+    )]
+    Gone { table: String },
+    #[error(
+        "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has changed: \
+         restore the key, or start once with --from-slot to begin the backfill anew"
+    )]
+    Sealed,
     #[error(
         "the server writes no GTIDs, so a snapshot cannot be placed in its binlog: set gtid_mode = ON and \
          enforce_gtid_consistency = ON"

@@ -4,7 +4,10 @@ mod error;
 mod sql;
 mod table;
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use tokio::time::timeout;
 
 use super::SourceError;
 use super::mysql::{LockWatch, MysqlTables};
@@ -16,6 +19,9 @@ pub use error::TableError;
 pub(crate) use sql::TimeRange;
 pub(super) use sql::{Dialect, all_of};
 pub(super) use table::{ColumnUse, StoredColumn, StoredTable, TimeColumn};
+
+/// How long the wait for open transactions may take before a warning is logged.
+const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
 pub(super) type Cells = Vec<Option<Bytes>>;
@@ -88,12 +94,51 @@ impl TableConnection {
         Ok(tables)
     }
 
-    /// Begins a snapshot. With `since`, the snapshot has every transaction before that position: a transaction is in
-    /// the log a moment before it is visible.
-    pub(super) async fn begin_snapshot(&mut self, since: Option<&Position>) -> Result<(), SourceError> {
+    /// The tables that the pipeline file names in full, and that the DSN's user cannot see.
+    pub(super) async fn hidden_tables(&self, seen: &[StoredTable]) -> Result<Vec<String>, SourceError> {
         match self {
-            Self::Postgres(connection) => Ok(connection.begin_snapshot(since.is_some()).await?),
-            Self::Mysql(connection) => connection.begin_snapshot(since).await,
+            Self::Postgres(_) => Ok(Vec::new()),
+            Self::Mysql(connection) => Ok(connection.hidden_tables(seen).await?),
+        }
+    }
+
+    /// The tables whose rows PostgreSQL's source is about to copy into the log.
+    pub(super) async fn copied_tables(&self) -> Result<Vec<String>, SourceError> {
+        match self {
+            Self::Postgres(connection) => Ok(connection.copied_tables().await?),
+            Self::Mysql(_) => Ok(Vec::new()),
+        }
+    }
+
+    /// Waits for the transactions whose rows may be in the log so far, and would not be in a snapshot yet.
+    pub(super) async fn wait_for_open_transactions(&mut self) -> Result<(), SourceError> {
+        let waiting = async {
+            match self {
+                Self::Postgres(connection) => Ok(connection.wait_for_open_transactions().await?),
+                Self::Mysql(connection) => Ok(connection.wait_for_prepared_transactions().await?),
+            }
+        };
+        let mut waiting = std::pin::pin!(waiting);
+        if let Ok(waited) = timeout(COMMIT_PATIENCE, &mut waiting).await {
+            return waited;
+        }
+        tracing::warn!(
+            "the backfill waits for the transactions that were open at its start; end any transaction that hangs, also a \
+             prepared one"
+        );
+        waiting.await
+    }
+
+    /// Begins a snapshot of these tables. With `since`, the snapshot has every transaction before that position: a
+    /// transaction is in the log a moment before it is visible.
+    pub(super) async fn begin_snapshot(
+        &mut self,
+        tables: &[&StoredTable],
+        since: Option<&Position>,
+    ) -> Result<(), SourceError> {
+        match self {
+            Self::Postgres(connection) => Ok(connection.begin_snapshot(tables).await?),
+            Self::Mysql(connection) => connection.begin_snapshot(tables, since).await,
         }
     }
 
@@ -101,11 +146,11 @@ impl TableConnection {
     /// would wait behind that migration.
     ///
     /// # Errors
-    /// The table was rewritten since the snapshot began, so the rows that were just read are incomplete.
+    /// The table was rewritten or replaced since the snapshot began, so the rows that were just read are incomplete.
     pub(super) async fn release(&mut self, table: &StoredTable) -> Result<(), SourceError> {
         match self {
             Self::Postgres(connection) => connection.release(table).await,
-            Self::Mysql(connection) => Ok(connection.release().await?),
+            Self::Mysql(connection) => connection.release(table).await,
         }
     }
 
@@ -152,6 +197,18 @@ impl TableConnection {
         .await
     }
 
+    /// Like [`Self::count`], but stops at `most`.
+    pub(super) async fn count_up_to(
+        &mut self,
+        table: &StoredTable,
+        condition: &str,
+        most: u64,
+    ) -> Result<u64, SourceError> {
+        let rows = format!("SELECT 1 FROM {} WHERE {condition} LIMIT {most}", table.quoted);
+        self.number(table, &format!("SELECT count(*) FROM ({rows}) counted"))
+            .await
+    }
+
     pub(super) fn postgres(&self) -> Option<&PostgresTables> {
         match self {
             Self::Postgres(connection) => Some(connection),
@@ -174,15 +231,6 @@ impl TableConnection {
             Self::Postgres(connection) => connection.delete(statement).await?,
             Self::Mysql(connection) => connection.delete(statement).await?,
         })
-    }
-
-    /// Whether the log has every row that the selected tables get or have got. PostgreSQL needs a moment to add a new
-    /// table to the publication.
-    pub(super) async fn is_all_logged(&self) -> Result<bool, SourceError> {
-        match self {
-            Self::Postgres(connection) => Ok(connection.is_all_published().await?),
-            Self::Mysql(_) => Ok(true),
-        }
     }
 
     /// Fails if a snapshot cannot be placed in the server's log.

@@ -148,7 +148,7 @@ impl StoredTable {
     }
 
     /// Whether the primary key consists of integers, which usually count the rows as they are written.
-    pub(in crate::sources) fn has_counting_key(&self) -> bool {
+    pub(in crate::sources) fn has_integer_key(&self) -> bool {
         self.key.iter().all(|at| self.kind(*at) == ColumnKind::Integer)
     }
 

@@ -227,8 +227,17 @@ impl Adopter<'_> {
         control.execute(ACTION, "COMMIT").await?;
         *journal = next;
         failpoint::hit("after_add_table");
+        let count = format!(
+            "SELECT count(*) FROM (SELECT FROM {} LIMIT 10000000) counted",
+            table.name.quoted()
+        );
+        let rows = control
+            .rows(ACTION, &count, &[])
+            .await
+            .and_then(|rows| first::<i64>(&rows, ACTION));
         tracing::warn!(
             table = %table.name,
+            rows = rows.ok(),
             publication = self.publication(),
             "a new table was added to the publication; its existing rows are published, but rows that were deleted \
              before are lost"
@@ -245,13 +254,7 @@ impl Adopter<'_> {
         table: &PendingTable,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "finish adding a table to the publication";
-        // PostgreSQL minor versions from before May 2025 can cache the table as "not published" while they decode a
-        // transaction that was open when it was added. Any change of the publication clears that cache.
-        let touch = format!(
-            "ALTER PUBLICATION {} SET (publish_via_partition_root = true)",
-            quote_identifier(self.publication())
-        );
-        control.execute(ACTION, &touch).await?;
+        clear_caches(control, self.publication()).await?;
         let copied = async {
             let Some(copy) = copy::begin(control, table.oid).await? else {
                 return Ok(None);
@@ -320,6 +323,42 @@ impl Adopter<'_> {
     fn publication(&self) -> &str {
         &self.starter.config.publication
     }
+}
+
+/// PostgreSQL minor versions from before May 2025 can cache a table as "not published" while they decode a transaction that
+/// was open when it was added. Any change of the publication clears that cache.
+async fn clear_caches(control: &Control, publication: &str) -> Result<(), PostgresError> {
+    let touch = format!(
+        "ALTER PUBLICATION {} SET (publish_via_partition_root = true)",
+        quote_identifier(publication)
+    );
+    control
+        .execute("finish adding a table to the publication", &touch)
+        .await
+}
+
+/// Finishes the addition of tables that get no copy. Afterwards the log has every new row of them.
+pub(super) async fn outwait_writers(
+    control: &Control,
+    publication: &str,
+    relations: &[u32],
+) -> Result<(), PostgresError> {
+    let mut warn_at = Some(Instant::now() + PATIENCE);
+    for relation in relations {
+        let mut xids = writers(control, *relation).await?;
+        while !xids.is_empty() {
+            if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+                tracing::warn!(
+                    transactions = xids.join(", "),
+                    "the start waits for open transactions that write to a new table"
+                );
+            }
+            sleep(FIRST_PAUSE).await;
+            let open = writers(control, *relation).await?;
+            xids.retain(|xid| open.contains(xid));
+        }
+    }
+    clear_caches(control, publication).await
 }
 
 /// The ids of the open transactions that may have written to the table or its partitions.

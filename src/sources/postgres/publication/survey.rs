@@ -85,6 +85,19 @@ impl<'a> Survey<'a> {
         !self.config.temporary && (self.publication.as_ref().is_some_and(is_unfinished) || !self.addable().is_empty())
     }
 
+    /// The tables whose rows an adoption has still to copy, as `schema.table`.
+    pub(crate) fn awaiting_copy(&self) -> Vec<String> {
+        let pending = self
+            .publication
+            .iter()
+            .flat_map(|found| &found.journal.pending)
+            .map(|table| &table.selected_as);
+        pending
+            .chain(self.addable().into_iter().map(|table| &table.name))
+            .map(ToString::to_string)
+            .collect()
+    }
+
     /// Whether the log after the slot's confirmed position contains a step of adding a table to the publication.
     pub(crate) fn has_adoption_after(&self, confirmed: Lsn) -> bool {
         let journal = self.publication.as_ref().map(|found| &found.journal);

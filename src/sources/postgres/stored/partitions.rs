@@ -5,7 +5,6 @@ use jiff::{SignedDuration, Timestamp};
 use super::super::control::{column, first, quote_literal};
 use super::super::error::PostgresError;
 use super::super::pooler;
-use super::super::publication::Survey;
 use super::super::relation::RelationName;
 use super::PostgresTables;
 use crate::model::row::ColumnKind;
@@ -63,14 +62,6 @@ fn comment(table: &StoredTable) -> String {
 }
 
 impl PostgresTables {
-    /// Whether every selected table is in the publication, with all its rows in the log.
-    pub(in crate::sources) async fn is_all_published(&self) -> Result<bool, PostgresError> {
-        let config = &self.starter.config;
-        let selector = Selector::of_postgres(config);
-        let survey = Survey::read(&self.control, config, &selector).await?;
-        Ok(survey.misfit().is_none() && !survey.needs_adoption())
-    }
-
     /// The partitions that end before `until`, and those that were detached and not dropped. `None` if the table is not
     /// partitioned.
     pub(in crate::sources) async fn old_partitions(

@@ -1,0 +1,75 @@
+//! Decides whether a start begins a backfill, and for which tables. This module does no I/O.
+
+use std::sync::Arc;
+
+use super::plan::{BackfillPlan, BackfillPurpose};
+use crate::config::ExistingRows;
+use crate::model::position::{BackfillPosition, BackfillScope, Position};
+use crate::model::row::NameCase;
+use crate::model::scope::Scope;
+use crate::sources::OperatorWord;
+
+/// What one start does with the rows that the tables already have.
+#[derive(Debug)]
+pub(in crate::sources) struct OldRows {
+    plan: Arc<BackfillPlan>,
+    /// The backfill that the checkpoint is in.
+    pub(super) resumed: Option<BackfillPosition>,
+    /// The tables that the pipeline has not selected before; `None` if there are none, or that is not known.
+    new_tables: Option<BackfillScope>,
+    is_backfill_due: bool,
+}
+
+impl OldRows {
+    pub(in crate::sources) fn new(
+        plan: &Arc<BackfillPlan>,
+        checkpoint: Option<&Position>,
+        word: OperatorWord,
+        is_past_backfill: bool,
+    ) -> Self {
+        let checkpoint = checkpoint.filter(|_| word != OperatorWord::FromSlot);
+        let resumed = checkpoint.and_then(Position::backfill).cloned();
+        let earlier = match (checkpoint, &resumed) {
+            (None, _) => (!is_past_backfill).then(Scope::default),
+            (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.with(&scope.earlier)),
+            (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.selected.clone()),
+        };
+        let selected = plan.source.scope();
+        let earlier = earlier.filter(|earlier| selected.has_tables_beyond(earlier));
+        Self {
+            is_backfill_due: match plan.existing_rows() {
+                _ if plan.backfill().is_none() => false,
+                Some(ExistingRows::Publish) => true,
+                Some(ExistingRows::Skip) => checkpoint.is_none(),
+                None => checkpoint.is_none() || resumed.is_some(),
+            },
+            new_tables: earlier.map(|earlier| BackfillScope { selected, earlier }),
+            resumed,
+            plan: Arc::clone(plan),
+        }
+    }
+
+    /// The tables of the backfill that begins now, or after the resumed one.
+    pub(super) fn next_backfill(&self) -> Option<&BackfillScope> {
+        self.new_tables.as_ref().filter(|_| self.is_backfill_due)
+    }
+
+    pub(super) fn is_new(&self, case: NameCase, schema: &str, name: &str) -> bool {
+        self.new_tables.as_ref().is_some_and(|new| new.has(case, schema, name))
+    }
+
+    /// Whether the pipeline file decides about this table's rows, so that PostgreSQL's source must not copy them.
+    pub(in crate::sources) fn needs_no_copy(&self, schema: &str, name: &str) -> bool {
+        let is_decided = self.is_backfill_due || self.plan.existing_rows() == Some(ExistingRows::Skip);
+        is_decided && self.is_new(NameCase::Sensitive, schema, name)
+    }
+}
+
+impl BackfillPlan {
+    fn existing_rows(&self) -> Option<ExistingRows> {
+        match &self.purpose {
+            BackfillPurpose::Pipeline(pipeline) => pipeline.existing_rows,
+            BackfillPurpose::None | BackfillPurpose::Replay(_) => None,
+        }
+    }
+}

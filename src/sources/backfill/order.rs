@@ -1,0 +1,117 @@
+//! Chooses the order in which a table is read, so that its events come as they were written.
+
+use std::sync::Arc;
+
+use super::keys::PAGE_ROWS;
+use crate::config::TableFields;
+use crate::config::pipeline::find_column;
+use crate::model::event::Selection;
+use crate::sources::SourceError;
+use crate::sources::stored::{ColumnUse, Dialect, StoredTable, TableConnection, TableError};
+
+/// The most rows that are searched for a doubtful order.
+const MOST_SEARCHED: u64 = 1_000_000;
+
+#[derive(Debug)]
+pub(super) struct RowOrder {
+    /// The indexes of the columns that the queries sort by. They end with the primary key.
+    pub(super) columns: Vec<usize>,
+    pub(super) names: Arc<[String]>,
+    /// The number of leading columns that say something about the order of writing. `None` if they say all about it.
+    pub(super) telling: Option<usize>,
+}
+
+impl RowOrder {
+    /// The order of these columns, and then of the primary key.
+    pub(super) fn by(table: &StoredTable, mut columns: Vec<usize>) -> Result<Self, TableError> {
+        let has_counter = columns.iter().any(|at| is_counter(table, *at));
+        let (telling, rest) = (
+            columns.len(),
+            table
+                .key
+                .iter()
+                .filter(|at| !columns.contains(at))
+                .copied()
+                .collect::<Vec<_>>(),
+        );
+        let has_ties = table.selection == Selection::Outbox && !has_counter && !rest.is_empty();
+        columns.extend(rest);
+        table.demand_order(&columns)?;
+        Ok(Self {
+            names: table.names(&columns).into(),
+            columns,
+            telling: has_ties.then_some(telling),
+        })
+    }
+
+    /// Takes a counter of the server, or else the time. An application's own numbers may come in blocks, as Hibernate's do.
+    pub(super) async fn choose(
+        connection: &mut TableConnection,
+        table: &StoredTable,
+        time: Option<usize>,
+        wanted: &str,
+    ) -> Result<Self, SourceError> {
+        let counter = (0..table.columns.len()).find(|at| is_counter(table, *at));
+        let mut best = counter.or(time).filter(|_| table.selection == Selection::Outbox);
+        if let Some(at) = best.filter(|at| !table.key.contains(at) && (counter.is_some() || table.has_integer_key())) {
+            let with_null = format!("{wanted} AND {} IS NULL", table.columns[at].quoted);
+            if connection.count_up_to(table, &with_null, 1).await? > 0 {
+                best = time.filter(|_| !table.has_integer_key());
+            }
+        }
+        Ok(Self::by(table, Vec::from_iter(best))?)
+    }
+
+    /// Says for how many aggregates the order of writing cannot be known; `None` if there are none.
+    pub(super) async fn doubt(
+        &self,
+        connection: &mut TableConnection,
+        table: &StoredTable,
+        fields: &TableFields<'_>,
+        wanted: &str,
+    ) -> Result<Option<String>, SourceError> {
+        let Some(telling) = self.telling.map(|count| &self.columns[..count]) else {
+            return Ok(None);
+        };
+        let aggregate = fields.aggregate.and_then(|name| find_column(&table.table, name));
+        let aggregate = aggregate
+            .map(|at| &table.columns[at])
+            .filter(|column| column.usable_as != ColumnUse::Nothing);
+        let (aggregate, counted, what) = match aggregate {
+            Some(column) => (column.quoted.as_str(), "count(DISTINCT a)", "aggregates"),
+            None => ("0", "coalesce(sum(n), 0)", "rows"),
+        };
+        let tie = if telling.is_empty() {
+            "0".to_owned()
+        } else {
+            format!("concat_ws(',', {})", table.list(telling))
+        };
+        // PostgreSQL knows the order inside one transaction. An UPDATE gives a row another transaction.
+        let (writer, is_unknown) = match table.dialect {
+            Dialect::Postgres => (
+                "xmin::text",
+                format!("min(x) <> max(x) OR sum(count(*)) OVER (PARTITION BY t) > {PAGE_ROWS}"),
+            ),
+            Dialect::Mysql => ("0", "TRUE".to_owned()),
+        };
+        let statement = format!(
+            "SELECT {counted} FROM (SELECT a, count(*) AS n, {is_unknown} AS is_unknown FROM \
+             (SELECT {aggregate} AS a, {tie} AS t, {writer} AS x FROM {} WHERE {wanted} LIMIT {MOST_SEARCHED}) searched \
+             GROUP BY a, t) ties WHERE n > 1 AND is_unknown",
+            table.quoted
+        );
+        let count = connection.number(table, &statement).await?;
+        Ok((count > 0).then(|| {
+            format!(
+                "`{}` is read in the order of {}; for at least {count} {what}, that may not be the order in which the \
+                 events were written: name a counter in `start.backfill.order_by`, or with --order-by for a replay",
+                table.name,
+                self.names.join(", ")
+            )
+        }))
+    }
+}
+
+fn is_counter(table: &StoredTable, column: usize) -> bool {
+    table.columns[column].usable_as == ColumnUse::Counter { is_in_blocks: false }
+}

@@ -1,0 +1,128 @@
+//! The lines of `tailpost check` about the rows that the tables already have.
+
+use std::sync::Arc;
+
+use super::OldRows;
+use super::plan::{BackfillPlan, BackfillPurpose, PlannedTable};
+use crate::config::Pipeline;
+use crate::model::error_text::error_chain;
+use crate::model::finding::Finding;
+use crate::model::position::Position;
+use crate::sources::stored::{StoredTable, TableConnection};
+use crate::sources::{OperatorWord, SourceError};
+
+const BACKFILL: &str = "backfill";
+const EXISTING: &str = "existing rows";
+/// A count stops here, so that a check stays quick.
+const MOST_COUNTED: u64 = 10_000_000;
+
+/// Says what the next start does with the old rows of each table that is new to the pipeline.
+pub(crate) async fn findings(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Vec<Finding> {
+    let (source, mut findings) = (pipeline.source.clone(), Vec::new());
+    if !source.selects_tables() && !source.selects_outbox_tables() {
+        return findings;
+    }
+    let plan = Arc::new(BackfillPlan {
+        source,
+        purpose: BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
+    });
+    let old_rows = OldRows::new(&plan, checkpoint, OperatorWord::Nothing, false);
+    let resumed = old_rows.resumed.iter().filter(|_| plan.backfill().is_some());
+    let resumed = resumed.map(|position| (position.scope.as_deref(), position.after.as_ref()));
+    let backfills: Vec<_> = resumed
+        .chain(old_rows.next_backfill().map(|scope| (Some(scope), None)))
+        .collect();
+    let checked = async {
+        let mut connection = TableConnection::connect(&plan.source).await?;
+        let tables = connection.tables().await?;
+        let mut others: Vec<_> = tables.iter().collect();
+        for &(scope, cursor) in &backfills {
+            connection.demand_snapshots()?;
+            plan.hidden_table(&mut connection, &tables, scope)
+                .await?
+                .map_or(Ok(()), Err)?;
+            for planned in plan.tables(&mut connection, tables.clone(), scope, cursor).await? {
+                findings.extend(of_backfill(&plan, &mut connection, &planned).await?);
+                others.retain(|table| table.name != planned.table.name);
+            }
+        }
+        let copied = connection.copied_tables().await?;
+        for table in others {
+            let is_copied = copied.iter().any(|name| **name == *table.name);
+            findings.extend(without_backfill(&mut connection, table, &old_rows, is_copied).await);
+        }
+        connection.close().await;
+        Ok::<_, SourceError>(())
+    };
+    // Without a backfill, the pipeline needs no access to the rows.
+    if let (Err(error), false) = (Box::pin(checked).await, backfills.is_empty()) {
+        findings.push(Finding::bad(BACKFILL, error_chain(&error)));
+    }
+    findings
+}
+
+async fn of_backfill(
+    plan: &BackfillPlan,
+    connection: &mut TableConnection,
+    planned: &PlannedTable,
+) -> Result<Vec<Finding>, SourceError> {
+    let (table, remaining) = (&planned.table, planned.remaining(&planned.after));
+    let select = table.select(&Vec::from_iter(0..table.columns.len()), &[]);
+    connection.each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
+    let rows = shown(connection.count_up_to(table, &remaining, MOST_COUNTED).await?);
+    let order = format!(
+        "`{}` is read in the order of {}",
+        table.name,
+        planned.order.names.join(", ")
+    );
+    let mut findings = vec![
+        Finding::good(EXISTING, format!("the backfill publishes {rows} of `{}`", table.name)),
+        plan.doubt(connection, planned)
+            .await?
+            .map_or(Finding::good(BACKFILL, order), |doubt| {
+                Finding::warning(BACKFILL, doubt)
+            }),
+    ];
+    if planned.is_masked && planned.seal.is_none() {
+        let text = format!(
+            "the checkpoint holds the last row's {} of `{}` unmasked: keep the checkpoint where the consumers cannot read \
+             it, or add a `hash` rule, whose key then encrypts these values",
+            planned.order.names.join(", "),
+            table.name
+        );
+        findings.push(Finding::warning(BACKFILL, text));
+    }
+    Ok(findings)
+}
+
+/// `None` if the table is not new, is empty, or cannot be read.
+async fn without_backfill(
+    connection: &mut TableConnection,
+    stored: &StoredTable,
+    old_rows: &OldRows,
+    is_copied: bool,
+) -> Option<Finding> {
+    let (table, name) = (&stored.table, &stored.name);
+    let is_new = old_rows.is_new(table.name_case, &table.schema, &table.name);
+    let is_copied = is_copied && !old_rows.needs_no_copy(&table.schema, &table.name);
+    if !is_new && !is_copied {
+        return None;
+    }
+    let rows = connection.count_up_to(stored, "TRUE", MOST_COUNTED).await.ok();
+    let rows = shown(rows.filter(|rows| *rows > 0)?);
+    let published = format!("`{name}` has {rows}, which are published when tailpost adds the table to its publication");
+    Some(match (is_copied, is_new) {
+        (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
+        (true, false) => Finding::good(EXISTING, published),
+        (false, _) => Finding::good(
+            EXISTING,
+            format!(
+                "`{name}` has {rows}; those from before the start position are not published without `existing_rows: publish`"
+            ),
+        ),
+    })
+}
+
+fn shown(rows: u64) -> String {
+    format!("{}{rows} rows", if rows == MOST_COUNTED { "at least " } else { "" })
+}

@@ -1,0 +1,85 @@
+//! Encrypts a cursor whose values a mask hides, because the checkpoint may be stored where the records are.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use openssl::symm::{Cipher, decrypt_aead, encrypt_aead};
+use secrecy::ExposeSecret;
+use sha2::{Digest, Sha256};
+
+use crate::config::Processor;
+use crate::config::path::PathStep;
+use crate::config::pipeline::{Mask, MaskAction};
+use crate::model::row::Table;
+
+const NONCE_BYTES: usize = 12;
+const TAG_BYTES: usize = 16;
+
+/// A key for AES-256-GCM, derived from the key of the pipeline's first `hash` rule.
+pub(super) struct CursorSeal([u8; 32]);
+
+fn masks(processors: &[Processor]) -> impl Iterator<Item = &Mask> {
+    processors.iter().filter_map(|processor| match processor {
+        Processor::Mask(mask) => Some(&**mask),
+        Processor::Outbox(_) | Processor::Filter(_) | Processor::Validate(_) => None,
+    })
+}
+
+/// Whether a mask changes one of these columns.
+pub(super) fn is_masked(processors: &[Processor], table: &Table, columns: &[String]) -> bool {
+    let applies = |mask: &&Mask| {
+        let mut patterns = mask.tables.iter();
+        mask.tables.is_empty()
+            || patterns.any(|pattern| pattern.matches_table_in(table.name_case, &table.schema, &table.name))
+    };
+    let mut rules = masks(processors).filter(applies).flat_map(|mask| &mask.rules);
+    rules.any(|rule| matches!(rule.path.steps(), [PathStep::Member(name), ..] if columns.iter().any(|column| **column == **name)))
+}
+
+impl CursorSeal {
+    /// `None` if no mask has a key.
+    pub(super) fn new(processors: &[Processor]) -> Option<Self> {
+        masks(processors)
+            .flat_map(|mask| &mask.rules)
+            .find_map(|rule| match &rule.action {
+                MaskAction::Hash(key) => Some(Self(
+                    Sha256::new_with_prefix("tailpost cursor")
+                        .chain_update(key.expose_secret())
+                        .finalize()
+                        .into(),
+                )),
+                MaskAction::Remove | MaskAction::Replace(_) | MaskAction::Round(_) => None,
+            })
+    }
+
+    /// The same values give the same text, so positions can be compared.
+    pub(super) fn close(&self, values: &[String]) -> Option<String> {
+        let (plain, mut tag) = (serde_json::to_vec(values).ok()?, [0; TAG_BYTES]);
+        let nonce = &Sha256::new_with_prefix(self.0).chain_update(&plain).finalize()[..NONCE_BYTES];
+        let hidden = encrypt_aead(Cipher::aes_256_gcm(), &self.0, Some(nonce), &[], &plain, &mut tag).ok()?;
+        Some(STANDARD.encode([nonce, &tag, &hidden].concat()))
+    }
+
+    /// `None` if the text was made with another key.
+    pub(super) fn open(&self, text: &str) -> Option<Vec<String>> {
+        let bytes = STANDARD.decode(text).ok()?;
+        let (nonce, rest) = bytes.split_at_checked(NONCE_BYTES)?;
+        let (tag, hidden) = rest.split_at_checked(TAG_BYTES)?;
+        let plain = decrypt_aead(Cipher::aes_256_gcm(), &self.0, Some(nonce), &[], hidden, tag).ok()?;
+        serde_json::from_slice(&plain).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_same_key_opens_a_cursor() {
+        let values = vec!["person@example.org".to_owned()];
+        let text = CursorSeal([1; 32]).close(&values).unwrap();
+        assert_eq!(
+            [1, 2].map(|byte| CursorSeal([byte; 32]).open(&text)),
+            [Some(values), None]
+        );
+    }
+}

@@ -1,0 +1,122 @@
+//! Takes the snapshot of a backfill, and finds out what it must send.
+
+use super::diversion::{Diverted, DivertedStream};
+use super::inserted::InsertedRows;
+use super::plan::{BackfillPlan, PlannedTable};
+use crate::model::position::{BackfillPosition, BackfillScope};
+use crate::model::row::NameCase;
+use crate::sources::SourceError;
+use crate::sources::stored::{LogEnd, StoredTable, TableConnection, TableError};
+
+/// An open snapshot, with the tables that remain to be read.
+pub(super) struct Snapshot {
+    pub(super) connection: TableConnection,
+    pub(super) tables: Vec<PlannedTable>,
+    /// Every transaction in the snapshot is before this place.
+    end: LogEnd,
+}
+
+impl BackfillPlan {
+    /// The error for a table that the backfill should read, and that the DSN's user cannot see.
+    pub(super) async fn hidden_table(
+        &self,
+        connection: &mut TableConnection,
+        seen: &[StoredTable],
+        scope: Option<&BackfillScope>,
+    ) -> Result<Option<TableError>, SourceError> {
+        let is_wanted = |table: &String| {
+            let name = table.split_once('.').filter(|_| self.only(scope).is_empty());
+            name.is_some_and(|(schema, name)| scope.is_none_or(|scope| scope.has(NameCase::Sensitive, schema, name)))
+        };
+        let hidden = connection.hidden_tables(seen).await?.into_iter().find(is_wanted);
+        Ok(hidden.map(|table| TableError::Hidden { table }))
+    }
+}
+
+impl Snapshot {
+    pub(super) async fn take(plan: &BackfillPlan, diverted: &Diverted) -> Result<Self, SourceError> {
+        let position = &diverted.position;
+        let (scope, cursor) = (position.scope.as_deref(), position.after.as_ref());
+        let mut connection = TableConnection::connect(&plan.source).await?;
+        let is_first = cursor.is_none() && plan.replay().is_none();
+        if is_first {
+            connection.wait_for_open_transactions().await?;
+        }
+        let seen = connection.tables().await?;
+        let is_gone = |name: &str| {
+            let is_selected = |(schema, name)| plan.source.scope().has_table(NameCase::Insensitive, schema, name);
+            name.split_once('.').is_some_and(is_selected) && !seen.iter().any(|table| *table.name == *name)
+        };
+        let gone = cursor
+            .map(|cursor| cursor.table.to_string())
+            .filter(|table| is_gone(table));
+        let hidden = plan.hidden_table(&mut connection, &seen, scope).await?;
+        if let Some(gap) = hidden.or(gone.map(|table| TableError::Gone { table })) {
+            diverted.accept(gap)?;
+        }
+        let copied = connection.copied_tables().await?;
+        let mut tables = plan.tables(&mut connection, seen, scope, cursor).await?;
+        tables.retain(|planned| !copied.iter().any(|name| **name == *planned.table.name));
+        for planned in tables.iter().filter(|_| position.total.is_none()) {
+            if let Some(doubt) = plan.doubt(&mut connection, planned).await? {
+                tracing::warn!("{doubt}");
+            }
+        }
+        let stored: Vec<_> = tables.iter().map(|planned| &planned.table).collect();
+        connection
+            .begin_snapshot(&stored, is_first.then_some(&position.log))
+            .await?;
+        let end = connection.log_end().await?;
+        Ok(Self {
+            connection,
+            tables,
+            end,
+        })
+    }
+
+    /// Reads the log from the backfill's position to the snapshot's end. Returns `None` if the stream ended first.
+    pub(super) async fn inserted_rows(
+        &mut self,
+        stream: &mut DivertedStream,
+        position: &BackfillPosition,
+    ) -> Result<Option<InsertedRows>, TableError> {
+        let mut inserted = InsertedRows::new()?;
+        let tables: Vec<_> = self.tables.iter().map(|planned| &planned.table).collect();
+        let mut is_reached = self.end.is_reached_at(&position.log);
+        while !tables.is_empty() && !is_reached.ok_or(TableError::OtherLog)? {
+            let Some(batch) = stream.next().await else {
+                return Ok(None);
+            };
+            inserted.note(&batch, &tables)?;
+            is_reached = self.end.is_reached_at(&batch.end);
+        }
+        Ok(Some(inserted))
+    }
+
+    /// Counts the remaining rows of each table. Fails if a row has no place in the order, because a later chunk would miss it.
+    pub(super) async fn counts(&mut self) -> Result<Vec<u64>, SourceError> {
+        let mut counts = Vec::new();
+        for planned in &self.tables {
+            let PlannedTable { table, order, .. } = planned;
+            let nulls = order
+                .columns
+                .iter()
+                .map(|at| format!("{} IS NULL", table.columns[*at].quoted));
+            let statement = format!(
+                "SELECT count(*), count(CASE WHEN {} THEN 1 END) FROM {} WHERE {}",
+                nulls.collect::<Vec<_>>().join(" OR "),
+                table.quoted,
+                planned.remaining(&planned.after)
+            );
+            let mut cells = Vec::new();
+            self.connection.each_row(&statement, &mut |found| cells = found).await?;
+            self.connection.release(table).await?;
+            if let rows @ 1.. = table.number(cells.pop().flatten())? {
+                let (table, columns) = (table.name.to_string(), order.names.join(", "));
+                return Err(TableError::NullInOrder { table, columns, rows }.into());
+            }
+            counts.push(table.number(cells.pop().flatten())?);
+        }
+        Ok(counts)
+    }
+}
