@@ -110,7 +110,8 @@ enum Command {
     #[command(
         after_help = "Example:\n  tailpost replay orders.yaml --since 2h --where aggregate_id=42 --to orders-again \
              --dry-run\n\nEach record gets the header tailpost-replayed-at. The checkpoint does not move.\n\nExit \
-             codes: 0 all events were sent; 1 the replay failed or was stopped; 2 the options or the file are invalid."
+             codes: 0 all events were sent; 1 some events could not be reached or delivered, or the replay was \
+             stopped; 2 the options or the file are invalid."
     )]
     Replay(replay::ReplayArguments),
     /// Count or delete the old outbox rows that the clean-up keeps, because nothing shows their delivery.

@@ -1,26 +1,30 @@
 //! `tailpost replay`: sends events that a pipeline has published once more, while the pipeline goes on.
 
+mod verdict;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueEnum};
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::dlq::moment;
-use super::output::say;
+use super::dlq::{DlqError, moment, refused_events};
 use super::position::PositionError;
 use crate::config::quantity::show_duration;
 use crate::config::{Pipeline, SinkConfig, SourceConfig};
 use crate::model::error_text::error_chain;
-use crate::model::position::Position;
-use crate::model::status::Totals;
+use crate::model::position::{FirstRun, KeptLog, Position};
 use crate::observe::logs::{self, LogFormat};
 use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
 use crate::relay::supervise::PipelineError;
+use crate::sources::cleanup::{CleanupContext, KeptRowSet};
 use crate::sources::{LogEnd, SourceError, TimeRange, mysql};
+use verdict::ReplayVerdict;
 
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(5);
 const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
@@ -58,6 +62,16 @@ pub(super) struct ReplayArguments {
     /// or created_at.
     #[arg(long, value_name = "NAME")]
     time_column: Option<String>,
+    /// For a replay from rows: the columns that give their order. The default is the order of a backfill.
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    order_by: Vec<String>,
+    /// Also send the events from before the pipeline's first start, which it never published.
+    #[arg(long)]
+    before_start: bool,
+    /// Send only the rows that the clean-up keeps, because nothing shows their delivery. Implies --from rows and
+    /// --before-start.
+    #[arg(long)]
+    kept: bool,
     /// Only count the events.
     #[arg(long)]
     dry_run: bool,
@@ -98,6 +112,8 @@ enum ReplayError {
     Signals(#[source] std::io::Error),
     #[error(transparent)]
     Checkpoint(#[from] PositionError),
+    #[error("cannot read the dead letters, whose events a replay must leave out")]
+    DeadLetters(#[from] Box<DlqError>),
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error("the replay failed; some events may have been sent")]
@@ -132,8 +148,23 @@ impl ReplayArguments {
             sleep(rest.unwrap_or_default()).await;
         }
         let published = self.published(&whole).await?;
+        let refused = refused_events(&whole, pipeline.sink.id(), &self.state_dir)
+            .await
+            .map_err(Box::new)?;
+        let mut verdict = ReplayVerdict::new(times, self.dry_run, refused);
+        let first_run = published.read_by().and_then(|read_by| read_by.first_run.clone());
+        let first_run = first_run.filter(|_| !self.before_start && !self.kept);
         let request = ReplayRequest {
-            origin: self.origin(&pipeline, place).await?,
+            origin: match place {
+                EventPlace::Rows => self.in_rows(&whole, first_run.as_ref(), &mut verdict).await?,
+                EventPlace::Log => {
+                    self.in_log(&whole, &published, first_run.as_ref(), &mut verdict)
+                        .await?
+                }
+            },
+            first_run,
+            refused: Arc::clone(&verdict.refused),
+            tally: verdict.tally.clone(),
             times,
             conditions: self.conditions.clone(),
             to: self.to.clone(),
@@ -146,7 +177,7 @@ impl ReplayArguments {
         signals.abort();
         match totals? {
             totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
-            totals => Ok(self.report(&totals, times)),
+            totals => Ok(verdict.report(&totals)),
         }
     }
 
@@ -162,14 +193,7 @@ impl ReplayArguments {
             if saved.backfill().is_some() {
                 return Err(ReplayError::InBackfill);
             }
-            if end.is_reached_at(&saved) == Some(true) {
-                return Ok(saved);
-            }
-            if Instant::now() >= deadline {
-                complain!(
-                    "note: the pipeline has not published the log after {}, so that part is not replayed",
-                    saved.place()
-                );
+            if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
                 return Ok(saved);
             }
             sleep(CHECKPOINT_POLL).await;
@@ -195,16 +219,23 @@ impl ReplayArguments {
             SourceConfig::Mysql(_) => true,
         };
         let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
-        let place = self
-            .from
-            .unwrap_or(if has_log { EventPlace::Log } else { EventPlace::Rows });
+        let place = self.from.unwrap_or(if has_log && !self.kept {
+            EventPlace::Log
+        } else {
+            EventPlace::Rows
+        });
         let text = match place {
             EventPlace::Log if !has_log => KEEP_THE_LOG,
             EventPlace::Rows if !pipeline.source.selects_outbox_tables() && !has_log => KEEP_THE_LOG,
             EventPlace::Rows if !pipeline.source.selects_outbox_tables() => {
                 "--from rows needs an outbox table, and the source has none: replay from the log"
             }
-            EventPlace::Log if self.time_column.is_some() => "--time-column has no effect on the log: add --from rows",
+            EventPlace::Log if self.time_column.is_some() || !self.order_by.is_empty() || self.kept => {
+                "--time-column, --order-by and --kept have no effect on the log: give --from rows"
+            }
+            _ if self.kept && pipeline.cleanup.is_none() => {
+                "--kept needs `cleanup` in the pipeline file: give --from rows instead"
+            }
             _ if matches!(pipeline.sink, SinkConfig::Http(_)) && !self.to.iter().all(is_url) => {
                 "--to must be a URL, because the sink has the type `http`"
             }
@@ -213,56 +244,93 @@ impl ReplayArguments {
         Err(text.to_owned())
     }
 
-    /// Finds the start, and says if events of the wanted time may be gone.
-    async fn origin(&self, pipeline: &Pipeline, place: EventPlace) -> Result<ReplayOrigin, ReplayError> {
-        let age = self.since.elapsed().unwrap_or_default();
-        let note_limit = |key: &str, limit: Option<Duration>| {
-            if let Some(limit) = limit.filter(|limit| age > *limit) {
-                let limit = show_duration(limit);
-                complain!("note: `{key}` is {limit}, so older events may be gone and are then not replayed");
+    /// Prepares a replay from rows, and notes which of the wanted events it cannot reach.
+    async fn in_rows(
+        &self,
+        pipeline: &Pipeline,
+        first_run: Option<&FirstRun>,
+        verdict: &mut ReplayVerdict,
+    ) -> Result<ReplayOrigin, ReplayError> {
+        let (source, mut kept) = (&pipeline.source, None);
+        let context = CleanupContext::new(pipeline, &self.state_dir, &crate::relay::status_of(pipeline));
+        if let Some((context, keeping)) = context.filter(|_| self.kept) {
+            let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+            kept = Some(Arc::new(KeptRowSet::read(context).await?));
+        } else if let Some(cleanup) = &pipeline.cleanup {
+            let begins = Timestamp::now()
+                .saturating_sub(cleanup.after)
+                .unwrap_or(Timestamp::UNIX_EPOCH);
+            let cause = format!(
+                "`cleanup.after` is {}. Give --kept for the rows that were never delivered",
+                show_duration(cleanup.after)
+            );
+            verdict.reaches_back_to(begins.as_microsecond(), first_run.map(FirstRun::rows_since_us), &cause);
+        }
+        let has_messages = matches!(source, SourceConfig::Postgres(source) if !source.outbox.prefixes.is_empty());
+        if has_messages || source.selects_tables() {
+            let text = "only the rows of outbox tables are replayed, and no messages or other changes";
+            match self.from.is_some() || self.kept {
+                true => complain!("note: {text}"),
+                false => verdict.fail(format!(
+                    "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
+                )),
             }
+        }
+        let order_by = match (&pipeline.backfill, self.order_by.is_empty()) {
+            (Some(backfill), true) if backfill.tables.is_empty() => backfill.order_by.clone(),
+            _ => self.order_by.clone(),
         };
-        Ok(match (place, &pipeline.source) {
-            (EventPlace::Rows, source) => {
-                note_limit("cleanup.after", pipeline.cleanup.as_ref().map(|cleanup| cleanup.after));
-                let has_messages =
-                    matches!(source, SourceConfig::Postgres(source) if !source.outbox.prefixes.is_empty());
-                if has_messages || source.selects_tables() {
-                    complain!("note: only the rows of outbox tables are replayed, and no messages or other changes");
-                }
-                let of_cleanup = || pipeline.cleanup.as_ref()?.column.clone();
-                let time_column = self.time_column.clone().or_else(of_cleanup);
-                ReplayOrigin::Rows { time_column }
-            }
-            (EventPlace::Log, SourceConfig::Postgres(source)) => {
-                note_limit("replay.keep", source.replay_keep);
-                ReplayOrigin::Slot
-            }
-            (EventPlace::Log, SourceConfig::Mysql(source)) => {
-                let (file, created) = mysql::file_at(source, self.since).await.map_err(SourceError::from)?;
-                if SystemTime::from(created) > self.since {
-                    complain!("note: the binlog begins at {created}, so older events are not replayed");
-                }
-                ReplayOrigin::Binlog { file }
-            }
+        Ok(ReplayOrigin::Rows {
+            time_column: self.time_column.clone(),
+            order_by,
+            kept,
         })
     }
 
-    fn report(&self, totals: &Totals, times: TimeRange) -> ExitCode {
-        let failed = totals.skipped.by_policy();
-        let verb = if self.dry_run { "would replay" } else { "replayed" };
-        let since = times.since.unwrap_or(Timestamp::UNIX_EPOCH);
-        say(format!(
-            "{verb} {} events: --since {since} --until {}\n",
-            totals.published, times.until
-        ));
-        if let dropped @ 1.. = totals.dropped_repeats {
-            complain!("note: the target dropped {dropped} of them as repeats, because it had seen their ids");
+    /// Finds the start in the log, and notes which of the wanted events lie before it.
+    async fn in_log(
+        &self,
+        pipeline: &Pipeline,
+        published: &Position,
+        first_run: Option<&FirstRun>,
+        verdict: &mut ReplayVerdict,
+    ) -> Result<ReplayOrigin, ReplayError> {
+        let (origin, begins_us, cause) = match &pipeline.source {
+            SourceConfig::Postgres(source) => {
+                let (keep, now_us) = (
+                    source.replay_keep.unwrap_or_default(),
+                    Timestamp::now().as_microsecond(),
+                );
+                let read_by = published.read_by();
+                let begins_us =
+                    KeptLog::continued(read_by.and_then(|read_by| read_by.kept_log), keep, now_us).begins_us(now_us);
+                let started_us = read_by
+                    .and_then(|read_by| read_by.first_run.as_ref())
+                    .map_or(0, FirstRun::log_since_us);
+                let cause = format!(
+                    "the slot for replays has no older log (`replay.keep` is {})",
+                    show_duration(keep)
+                );
+                (ReplayOrigin::Slot, begins_us.max(started_us), cause)
+            }
+            SourceConfig::Mysql(source) => {
+                let (file, created) = mysql::file_at(source, self.since).await.map_err(SourceError::from)?;
+                (
+                    ReplayOrigin::Binlog { file },
+                    created.as_microsecond(),
+                    "the binlog begins there".to_owned(),
+                )
+            }
+        };
+        let remedy = if pipeline.source.selects_outbox_tables() {
+            ". Give --from rows for the rows that the tables still have"
+        } else {
+            ""
+        };
+        verdict.reaches_back_to(begins_us, first_run.map(FirstRun::log_since_us), &(cause + remedy));
+        if pipeline.backfill.is_some() && first_run.is_none_or(|run| verdict.since_us() < run.started_us) {
+            complain!("note: the log does not have the rows of a backfill; --from rows replays those too");
         }
-        if failed == 0 {
-            return super::SUCCESS;
-        }
-        complain!("error: {failed} more events cannot be delivered; the warnings above say why");
-        ExitCode::from(super::FAILURE)
+        Ok(origin)
     }
 }

@@ -178,6 +178,14 @@ pub enum SourceConfig {
 }
 
 impl SourceConfig {
+    /// How long PostgreSQL's second slot keeps published events; `None` if there is no such slot.
+    pub fn replay_keep(&self) -> Option<Duration> {
+        match self {
+            Self::Postgres(postgres) => postgres.replay_keep,
+            Self::Mysql(_) => None,
+        }
+    }
+
     /// Returns the source's name, used in the checkpoint, metrics and logs.
     pub fn id(&self) -> &str {
         match self {

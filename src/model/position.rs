@@ -5,6 +5,7 @@
 
 mod backfill;
 mod columns;
+mod history;
 mod landmark;
 mod mysql;
 mod parts;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
+pub use history::{FirstRun, KeptLog};
 pub use landmark::Landmark;
 pub use mysql::{
     BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,

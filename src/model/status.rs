@@ -65,6 +65,8 @@ pub struct PipelineStatus {
     log: Mutex<LogReach>,
     /// Commit time of the oldest event in flight, in microseconds since 1970; `i64::MAX` if there is none.
     oldest_us: AtomicI64,
+    /// When this process made a slot for replays that lacks earlier events, in microseconds since 1970; otherwise 0.
+    replay_slot_made_us: AtomicI64,
     paused: watch::Sender<bool>,
     give_ups: waiting::GiveUpRequests,
     scrapes: watch::Sender<()>,
@@ -249,6 +251,7 @@ impl PipelineStatus {
             rests: AtomicBool::new(true),
             log: Mutex::default(),
             oldest_us: AtomicI64::new(i64::MAX),
+            replay_slot_made_us: AtomicI64::new(0),
             paused: watch::Sender::new(false),
             give_ups: waiting::GiveUpRequests::default(),
             scrapes: watch::Sender::new(()),
@@ -444,6 +447,16 @@ impl PipelineStatus {
     /// Records how many bytes of log the server keeps for replays.
     pub fn replay_keeps(&self, bytes: Option<u64>) {
         self.inner().replay_kept_bytes = bytes;
+    }
+
+    /// Notes that the slot for replays is new, and so lacks the events that were published before.
+    pub(crate) fn replay_slot_made(&self) {
+        self.replay_slot_made_us
+            .store(jiff::Timestamp::now().as_microsecond(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn replay_slot_made_us(&self) -> i64 {
+        self.replay_slot_made_us.load(Ordering::Relaxed)
     }
 
     pub fn checkpoint_trouble(&self, trouble: Option<String>) {

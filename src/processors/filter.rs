@@ -99,7 +99,11 @@ impl FilterProcessor {
         (self.tables.is_empty() || subject.is_of(&self.tables)).then_some(subject)
     }
 
-    fn keeps(&mut self, event: &ChangeEvent) -> bool {
+    pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
+        self.subject(event).is_some()
+    }
+
+    pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
         let Some(subject) = self.subject(event) else {
             return true;
         };

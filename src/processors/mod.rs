@@ -16,6 +16,7 @@ mod mask;
 mod ordering;
 mod outbox;
 mod place;
+mod sieve;
 mod sink_payload;
 mod subject;
 mod table;
@@ -33,6 +34,7 @@ pub(crate) use dead_letter::Revived;
 pub use dead_letter::{DeadLetterError, DeadLetters};
 pub use error::{ErrorKind, Outline, Problem, ProcessError, Remedy, TopicRemedy};
 pub use outbox::OutboxProcessor;
+pub(crate) use sieve::RefusedEvents;
 pub(crate) use unknown::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAnswer, SchemaQuestion};
@@ -89,6 +91,8 @@ pub struct Chain {
     waiting: Option<(usize, ChangeEvent)>,
     /// The storage for the sequence numbers of the `validate` processors.
     sequences: Option<Arc<Sequences>>,
+    /// `None` unless this is the chain of a replay.
+    sieve: Option<Box<sieve::ReplaySieve>>,
 }
 
 /// A processor of any type.
@@ -267,6 +271,7 @@ impl Chain {
             tables: TableEvents::new(wishes, envelope),
             waiting: None,
             sequences: None,
+            sieve: None,
         }
     }
 
@@ -371,7 +376,13 @@ impl Chain {
     /// # Errors
     /// The event cannot become a record. The chain can still process the next event.
     pub fn process(&mut self, event: ChangeEvent) -> Result<Outcome, ProcessError> {
-        self.process_from(0, event)
+        let Some(sieve) = &mut self.sieve else {
+            return self.process_from(0, event);
+        };
+        sieve.begin(&event);
+        sieve.look_at(&event);
+        let result = self.process_from(0, event);
+        self.sifted(result)
     }
 
     /// The id of the event from which this chain built the record. Empty if the record does not carry the id.
@@ -413,7 +424,8 @@ impl Chain {
     /// waiting.
     pub(crate) fn go_on(&mut self) -> Option<Result<Outcome, ProcessError>> {
         let (index, event) = self.waiting.take()?;
-        Some(self.process_from(index, event))
+        let result = self.process_from(index, event);
+        Some(self.sifted(result))
     }
 
     /// Discards the event that is waiting for a schema.
@@ -443,7 +455,10 @@ impl Chain {
         for index in first..self.links.len() {
             match self.links[index].process(event) {
                 Ok(Step::Done(outcome)) => return Ok(outcome),
-                Ok(Step::Pass(passed)) => event = passed,
+                Ok(Step::Pass(passed)) => {
+                    event = passed;
+                    self.show_sieve(&event);
+                }
                 Ok(Step::Wait(event)) => {
                     self.waiting = Some((index, event));
                     return Ok(Outcome::Wait);
@@ -454,12 +469,19 @@ impl Chain {
         // No processor takes an unreadable change.
         if let Change::Unreadable(unreadable) = event.change {
             event.change = unreadable.change;
+            self.show_sieve(&event);
             return self.process_unreadable(event, &unreadable.flaws);
         }
         self.untaken(&event).map_err(|problem| {
             let outline = self.untaken_outline(&event);
             ProcessError::new(event, problem, outline)
         })
+    }
+
+    fn show_sieve(&mut self, event: &ChangeEvent) {
+        if let Some(sieve) = &mut self.sieve {
+            sieve.look_at(event);
+        }
     }
 
     /// Adds the known parts of the record to the error of a mask or validate processor. These processors reject an

@@ -25,7 +25,7 @@ impl Chain {
         flaws: &[Flaw],
     ) -> Result<Outcome, ProcessError> {
         let Some(harmful) = flaws.iter().find(|flaw| self.is_harmed_by(flaw, event.selection)) else {
-            return self.process(event);
+            return self.process_from(0, event);
         };
         let mut outline = None;
         for link in &mut self.links {

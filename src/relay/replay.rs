@@ -5,7 +5,9 @@ mod sink;
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -14,18 +16,23 @@ use super::reach::SinkIndex;
 use super::source_maker::SourceMaker;
 use super::supervise::PipelineError;
 use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
-use crate::config::pipeline::{Condition, Demand, KeptTables, Literal, Test};
-use crate::config::{ErrorPolicy, Filter, MysqlStart, Outbox, Pipeline, Processor, SourceConfig, Start};
+use crate::config::pipeline::OnFault;
+use crate::config::{ErrorPolicy, MysqlStart, Pipeline, Processor, SourceConfig, Start};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, Position};
+use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, FirstRun, Position};
 use crate::model::status::{PipelineStatus, Totals};
-use crate::processors::Chain;
+use crate::processors::{Chain, RefusedEvents};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
-use crate::sources::{LogChannel, PublishedSpan, SourceError, SourceOptions, TimeRange};
+use crate::sources::cleanup::KeptRowSet;
+use crate::sources::replay::{PublishedSpan, ReplayFilter, ReplayTally};
+use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::stores::checkpoints::CheckpointError;
 
 use sink::{ReplayMark, ReplaySink};
+
+/// The time between two log lines about the progress.
+const REPORT: Duration = Duration::from_secs(5);
 
 /// The events to replay, and where they go.
 #[derive(Debug)]
@@ -38,6 +45,10 @@ pub(crate) struct ReplayRequest {
     pub(crate) to: Option<String>,
     /// The pipeline's checkpoint. Later events are not published yet, so they are left out.
     pub(crate) published: Position,
+    /// `None` if the events from before the pipeline's first start are wanted too, or cannot be told.
+    pub(crate) first_run: Option<FirstRun>,
+    pub(crate) refused: Arc<RefusedEvents>,
+    pub(crate) tally: ReplayTally,
     pub(crate) is_dry_run: bool,
 }
 
@@ -49,7 +60,12 @@ pub(crate) enum ReplayOrigin {
     /// The binlog, from the start of this file.
     Binlog { file: String },
     /// The rows that the outbox tables still have.
-    Rows { time_column: Option<String> },
+    Rows {
+        time_column: Option<String>,
+        order_by: Vec<String>,
+        /// `None` unless only the rows that the clean-up keeps are wanted.
+        kept: Option<Arc<KeptRowSet>>,
+    },
 }
 
 /// Replays the events for the pipeline's leading sink. Returns the counts.
@@ -64,39 +80,73 @@ pub(crate) async fn replay(
     let span = tracing::info_span!("replay", name = pipeline.name);
     let pipeline = for_replay(pipeline, &request);
     let status = super::status_of(&pipeline);
-    let (times, published) = (request.times, request.published);
+    let ReplayRequest {
+        times,
+        published,
+        first_run,
+        tally,
+        ..
+    } = request;
     let bare_ids = published.read_by().map(|read_by| read_by.bare_ids.clone());
-    let (purpose, from, span_of_log) = match request.origin {
+    let (purpose, from, filter) = match request.origin {
         // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
-        ReplayOrigin::Rows { time_column } => {
+        ReplayOrigin::Rows {
+            time_column,
+            order_by,
+            kept,
+        } => {
             let from = Position::Backfill(Box::new(BackfillPosition::before(published.in_log().into())));
+            let rows = RowReplay {
+                times,
+                time_column,
+                order_by,
+                first_run,
+                backfill: pipeline.backfill.clone(),
+                tally,
+            };
             (
-                BackfillPurpose::Replay(Box::new(RowReplay {
-                    times,
-                    time_column,
-                    order_by: Vec::new(),
-                })),
+                BackfillPurpose::Replay(Box::new(rows)),
                 Some(from),
-                None,
+                kept.map(ReplayFilter::Kept),
             )
         }
         ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {
-            (BackfillPurpose::None, None, Some(PublishedSpan { times, published }))
+            let span = PublishedSpan {
+                times,
+                published,
+                first_run,
+                tally,
+            };
+            (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
         }
     };
     let parts = ReplayParts {
         source: SourceMaker::new(visitor(&pipeline, "replay"), &pipeline.source, purpose),
         from,
         bare_ids: Arc::new(bare_ids.map(OnceLock::from).unwrap_or_default()),
-        span: span_of_log,
+        filter,
+        conditions: request.conditions,
+        refused: request.refused,
         sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
         mark: ReplayMark::new(request.to.as_deref()),
         status: Arc::clone(&status),
     };
-    run_without_checkpoint(parts, pipeline, &status, true, stop)
-        .instrument(span)
-        .await?;
-    Ok(status.snapshot().totals)
+    let mut running = Box::pin(run_without_checkpoint(parts, pipeline, &status, true, stop).instrument(span));
+    loop {
+        let ended = timeout(REPORT, &mut running).await;
+        let snapshot = status.snapshot();
+        if let Ok(ended) = ended {
+            return ended.map(|()| snapshot.totals);
+        }
+        let rows = snapshot.saved.as_ref().and_then(|saved| saved.backfill()?.total);
+        let log_bytes_left = snapshot.pending_bytes.filter(|_| rows.is_none());
+        tracing::info!(
+            sent = snapshot.totals.published,
+            rows,
+            log_bytes_left,
+            "replay continues"
+        );
+    }
 }
 
 /// Changes the pipeline so that it reads the wanted events, and stores nothing.
@@ -117,7 +167,7 @@ fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
         }
         (SourceConfig::Mysql(_), _) => {}
     }
-    // An event that fails again already has its dead letter.
+    // A replay stores nothing. It counts the events that fail.
     pipeline.dead_letter = None;
     let errors = &mut pipeline.errors;
     for policy in [&mut errors.invalid, &mut errors.unroutable, &mut errors.rejected] {
@@ -128,50 +178,25 @@ fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
     if request.to.is_some() {
         pipeline.route_everything();
     }
-    pipeline.processors = with_conditions(std::mem::take(&mut pipeline.processors), &request.conditions);
-    pipeline
-}
-
-/// Puts a filter before each outbox processor, and one at the end for ordinary tables.
-fn with_conditions(processors: Vec<Processor>, conditions: &[(String, String)]) -> Vec<Processor> {
-    let mut filtered = Vec::new();
-    for mut processor in processors {
-        match &mut processor {
-            Processor::Outbox(outbox) => filtered.push(filter(conditions, Some(outbox))),
-            // These rules compare with the events before, which the replay does not see.
-            Processor::Validate(validate) => (validate.sequence, validate.unique) = (None, None),
-            Processor::Filter(_) | Processor::Mask(_) => {}
-        }
-        filtered.push(processor);
-    }
-    filtered.push(filter(conditions, None));
-    filtered
-}
-
-/// With `outbox`, the four standard names mean that processor's fields.
-fn filter(conditions: &[(String, String)], outbox: Option<&Outbox>) -> Processor {
-    let conditions = conditions.iter().map(|(name, text)| {
-        let field = match (name.as_str(), outbox.map(|outbox| &outbox.columns)) {
-            ("event_id", Some(columns)) => columns.event_id.name().unwrap_or(name),
-            ("event_type", Some(columns)) => &columns.event_type,
-            ("aggregate_type", Some(columns)) => &columns.aggregate_type,
-            ("aggregate_id", Some(columns)) => &columns.aggregate_id,
-            _ => name,
+    let has_holes = matches!(request.origin, ReplayOrigin::Rows { kept: Some(_), .. });
+    for processor in &mut pipeline.processors {
+        let Processor::Validate(validate) = processor else {
+            continue;
         };
-        Condition {
-            field: field.split('.').map(str::to_owned).collect(),
-            test: Test::OneOf(vec![Literal::Text(text.clone())]),
+        if let Some(rule) = validate.sequence.as_mut().filter(|_| has_holes) {
+            rule.on_gap = OnFault::Ignore;
         }
-    });
-    Processor::Filter(Box::new(Filter {
-        id: "--where".to_owned(),
-        tables: outbox.map(|outbox| outbox.tables.clone()).unwrap_or_default(),
-        outboxes: outbox.is_some(),
-        kept_tables: KeptTables::default(),
-        operations: None,
-        conditions: conditions.collect(),
-        demand: Demand::All,
-    }))
+        let of_sequence = validate
+            .sequence
+            .iter_mut()
+            .flat_map(|rule| [&mut rule.on_repeat, &mut rule.on_gap, &mut rule.on_backwards]);
+        // Only a dead letter has kept an event from the target while the checkpoint passed it.
+        let actions = of_sequence.chain(validate.unique.iter_mut().map(|rule| &mut rule.on_conflict));
+        actions
+            .filter(|action| **action != OnFault::DeadLetter)
+            .for_each(|action| *action = OnFault::Ignore);
+    }
+    pipeline
 }
 
 struct ReplayParts {
@@ -180,8 +205,9 @@ struct ReplayParts {
     from: Option<Position>,
     /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
     bare_ids: Arc<OnceLock<BareIds>>,
-    /// `None` if the events come from rows.
-    span: Option<PublishedSpan>,
+    filter: Option<ReplayFilter>,
+    conditions: Vec<(String, String)>,
+    refused: Arc<RefusedEvents>,
     /// `None` for a dry run.
     sink: Option<SinkParts>,
     mark: ReplayMark,
@@ -197,7 +223,11 @@ impl Parts for ReplayParts {
     }
 
     fn chain(&self, pipeline: &Pipeline) -> Chain {
-        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids))
+        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids)).sift(
+            pipeline,
+            &self.conditions,
+            Arc::clone(&self.refused),
+        )
     }
 
     fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
@@ -208,7 +238,7 @@ impl Parts for ReplayParts {
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.keep_only(self.span.clone());
+        log.batches.keep_only(self.filter.as_ref());
         self.source.run(options, log).await
     }
 }

@@ -10,7 +10,7 @@ use super::supervise::RunOptions;
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::status::PipelineStatus;
 use crate::sources::cleanup::{Cleaner, CleanupContext, GiveUp};
-use crate::sources::postgres;
+use crate::sources::postgres::ReplaySlot;
 use crate::stores::delivered::DeliveryNotes;
 
 #[derive(Default)]
@@ -20,6 +20,8 @@ pub(super) struct Upkeep {
     pub(super) give_up: Option<GiveUp>,
     endless: JoinSet<()>,
     giving_up: JoinSet<()>,
+    /// `None` unless the slot is moved only at the end of the run.
+    replay_slot: Option<ReplaySlot>,
 }
 
 impl Upkeep {
@@ -39,10 +41,17 @@ impl Upkeep {
             }
         }
         if let SourceConfig::Postgres(source) = &pipeline.source
-            && let Some(keep) = source.replay_keep.filter(|_| !options.once)
+            && let Some(keep) = source.replay_keep
         {
-            let keeping = postgres::keep_behind(source.as_ref().clone(), keep, Arc::clone(status));
-            upkeep.endless.spawn(keeping.in_current_span());
+            let slot = ReplaySlot {
+                config: Arc::new(source.as_ref().clone()),
+                keep,
+                status: Arc::clone(status),
+            };
+            match options.once {
+                true => upkeep.replay_slot = Some(slot),
+                false => drop(upkeep.endless.spawn(slot.keep_behind().in_current_span())),
+            }
         }
         upkeep
     }
@@ -50,6 +59,9 @@ impl Upkeep {
     /// Does the work that a run with `--once` must not leave behind.
     pub(super) async fn finish(&mut self) {
         self.giving_up.join_next().await;
+        if let Some(slot) = &self.replay_slot {
+            slot.advance(&mut None).await;
+        }
     }
 
     pub(super) async fn shutdown(mut self) {

@@ -4,24 +4,17 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use super::chronicle::Chronicle;
 use super::cleanup::ReceiptMaker;
 use super::echo::EchoFilter;
 use super::layouts::Unpacker;
 use super::read_ahead::{ReadAhead, ReadShare};
-use super::stored::TimeRange;
+use super::replay::ReplayFilter;
 use crate::config::OutboxFields;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::model::skip::SkipReason;
 use crate::model::status::PipelineStatus;
-
-/// The part of the log that a replay sends again.
-#[derive(Debug, Clone)]
-pub(crate) struct PublishedSpan {
-    pub(crate) times: TimeRange,
-    /// The pipeline's checkpoint.
-    pub(crate) published: Position,
-}
 
 /// Sends batches to the relay. The channel is bounded: while it is full, the source stops reading from the server.
 #[derive(Debug)]
@@ -35,8 +28,9 @@ pub struct BatchSender {
     unpacker: Option<Unpacker>,
     /// `None` unless the pipeline has a clean-up.
     receipts: Option<ReceiptMaker>,
-    /// `None` unless this is a replay from the log.
-    span: Option<PublishedSpan>,
+    /// `None` unless this is a replay that leaves events out here.
+    replayed: Option<ReplayFilter>,
+    chronicle: Chronicle,
     /// Whether this connection has skipped an event that the pipeline file no longer selects.
     has_left_out: bool,
     /// Whether the batches go to a backfill instead of the relay.
@@ -54,7 +48,8 @@ impl BatchSender {
             share: ReadShare::of(ReadAhead::default()),
             unpacker: None,
             receipts: None,
-            span: None,
+            replayed: None,
+            chronicle: Chronicle::default(),
             has_left_out: false,
             is_diverted: false,
         }
@@ -80,12 +75,13 @@ impl BatchSender {
     /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
     pub(crate) fn read_outboxes_by(&mut self, fields: &OutboxFields) {
         self.receipts = fields.is_cleaned().then(|| ReceiptMaker::new(fields));
+        self.chronicle = Chronicle::new(fields);
         self.unpacker = Unpacker::new(fields);
     }
 
-    /// Leaves out the events outside the span, without counting them.
-    pub(crate) fn keep_only(&mut self, span: Option<PublishedSpan>) {
-        self.span = span;
+    /// Leaves out the events that the filter does not keep. A filter that is already there stays, with what it has seen.
+    pub(crate) fn keep_only(&mut self, filter: Option<&ReplayFilter>) {
+        self.replayed = self.replayed.take().or_else(|| filter.cloned());
     }
 
     /// Notes the position at which the next batch begins.
@@ -112,24 +108,13 @@ impl BatchSender {
 
     /// Sends the batch once the channel has room, but only if `may` returns true at that moment.
     pub async fn hand_over_if(&mut self, batch: &mut Option<LogBatch>, may: impl Fn() -> bool) {
-        let Some(sender) = &self.sender else { return };
+        let Some(sender) = self.sender.clone() else { return };
         let room = sender.reserve().await;
         if !may() {
             return;
         }
         if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
-            self.share.follow(&batch);
-            if let Some(PublishedSpan { times, published }) = &self.span {
-                let events = &mut batch.events;
-                events.retain(|event| times.contains(event.commit_time_us) && published.covers(&event.position));
-            }
-            if let Some(receipts) = &mut self.receipts {
-                receipts.issue(&mut batch);
-            }
-            if let Some(unpacker) = &mut self.unpacker {
-                unpacker.unpack(&mut batch);
-            }
-            note_left_out(&mut self.has_left_out, &mut batch);
+            self.prepare(&mut batch);
             let held_back = self.echo.apply(&mut batch, self.last.as_ref());
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.
@@ -141,6 +126,25 @@ impl BatchSender {
             }
             room.send(batch);
         }
+    }
+
+    fn prepare(&mut self, batch: &mut LogBatch) {
+        self.share.follow(batch);
+        self.chronicle.watch(batch);
+        self.chronicle.stamp(
+            batch,
+            self.status.as_ref().map_or(0, |status| status.replay_slot_made_us()),
+        );
+        if let Some(receipts) = &mut self.receipts {
+            receipts.issue(batch);
+        }
+        if let Some(filter) = &mut self.replayed {
+            batch.events.retain(|event| filter.keeps(event));
+        }
+        if let Some(unpacker) = &mut self.unpacker {
+            unpacker.unpack(batch);
+        }
+        note_left_out(&mut self.has_left_out, batch);
     }
 
     /// The position after the last batch sent. A new connection resumes there, so that no event is sent twice.

@@ -6,6 +6,7 @@
 pub(crate) mod backfill;
 mod batches;
 mod capture;
+mod chronicle;
 pub(crate) mod cleanup;
 mod echo;
 mod hosting;
@@ -15,6 +16,7 @@ mod ownership;
 pub mod postgres;
 
 mod read_ahead;
+pub(crate) mod replay;
 mod select;
 mod stored;
 mod transport;
@@ -33,7 +35,6 @@ use crate::model::status::SourceView;
 pub use crate::clients::tls::TlsSetupError;
 pub use backfill::Diversion;
 pub use batches::BatchSender;
-pub(crate) use batches::PublishedSpan;
 pub use capture::CaptureReport;
 pub use hosting::Hosting;
 pub use mysql::MysqlError;

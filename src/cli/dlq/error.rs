@@ -11,7 +11,7 @@ use crate::sinks::SinkError;
 use crate::stores::dead_letters::{DeadLetterId, DeadLetterStoreError, DeadLetterTopicError};
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum DlqError {
+pub(in crate::cli) enum DlqError {
     #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
     NoDeadLetterStore { pipeline: String },
     #[error("{place} has no dead letter {id} of pipeline `{pipeline}`")]

@@ -28,11 +28,12 @@ use crate::stores::dead_letters::DeadLetterId;
 
 pub(super) use filter::moment;
 
-use error::DlqError;
+pub(super) use error::DlqError;
 use filter::FilterArguments;
 use purge::PurgeArguments;
 use replay::ReplayArguments;
 use stored::OpenedDeadLetters;
+pub(super) use stored::refused_events;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {

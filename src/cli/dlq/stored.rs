@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use crate::config::{DeadLetterPlace, Kafka, Pipeline};
+use crate::processors::RefusedEvents;
 use crate::stores::dead_letters::{
-    DeadLetterId, DeadLetterStore, FieldNames, ListedDeadLetter, SharedDeadLetters, StoredDeadLetter, TopicContents,
-    read_topic,
+    DeadLetterId, DeadLetterStore, DeadLetterTopicError, FieldNames, ListedDeadLetter, SharedDeadLetters,
+    StoredDeadLetter, TopicContents, read_topic,
 };
 
 use super::DlqTarget;
@@ -182,4 +183,32 @@ impl<'p> OpenedStore<'p> {
             Self::Topic { .. } => Ok(()),
         }
     }
+}
+
+/// The events that have an open dead letter for this sink of the pipeline.
+pub(in crate::cli) async fn refused_events(
+    pipeline: &Pipeline,
+    sink: &str,
+    state_dir: &Path,
+) -> Result<RefusedEvents, DlqError> {
+    let mut refused = RefusedEvents::default();
+    match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
+        None => return Ok(refused),
+        Some(DeadLetterPlace::File(file)) if !file.in_folder(state_dir).path.exists() => return Ok(refused),
+        Some(_) => {}
+    }
+    let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
+    let mut store = OpenedStore::open(pipeline, &owner, state_dir)?;
+    let is_own =
+        move |_, letter: &StoredDeadLetter| letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty());
+    let letters = match store.read(is_own).await {
+        Err(DlqError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
+        read => read?.letters,
+    };
+    // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
+    let is_open = |listed: &ListedDeadLetter| !listed.is_replayed() && !listed.letter.is_stub();
+    for ListedDeadLetter { letter, .. } in letters.into_iter().filter(is_open) {
+        refused.add(letter.position, letter.event_id, letter.key);
+    }
+    Ok(refused)
 }

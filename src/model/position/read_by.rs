@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::{FirstRun, KeptLog};
 use crate::model::scope::Scope;
 
 /// The pipeline that read the log up to a position.
@@ -36,6 +37,12 @@ pub struct ReadBy {
     /// Whether the pipeline is past its backfill. A start without a checkpoint then does not begin another one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_past_backfill: bool,
+    /// `None` if an earlier version of tailpost or an operator began the pipeline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_run: Option<FirstRun>,
+    /// `None` without `replay.keep`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_log: Option<KeptLog>,
 }
 
 impl ReadBy {

@@ -110,4 +110,8 @@ impl SourceView {
         // A restored database gives its new events the numbers of lost ones.
         self.0.overlaps(Overlap::None);
     }
+
+    pub(crate) fn replay_slot_made(&self) {
+        self.0.replay_slot_made();
+    }
 }

@@ -175,6 +175,8 @@ impl RowSender<'_> {
             for key in page {
                 if !self.inserted.has(key.identity)? {
                     keys.push_back(key);
+                } else if let Some(replay) = self.plan.replay() {
+                    replay.tally.findings().unpublished += 1;
                 }
             }
             while !keys.is_empty() {

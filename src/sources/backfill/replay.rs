@@ -1,8 +1,19 @@
 //! Chooses the rows for a replay from the outbox tables.
 
-use crate::config::TableFields;
+use jiff::{SignedDuration, Timestamp};
+
+use super::plan::matches;
+use crate::config::{Backfill, TableFields};
+use crate::model::position::FirstRun;
 use crate::sources::SourceError;
-use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange};
+use crate::sources::chronicle::integer_key;
+use crate::sources::replay::{ReplayTally, ReplayedTable};
+use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
+
+/// Clocks may differ by this much. No zone is this near to UTC.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
+/// No zone is further ahead of UTC.
+const EASTMOST: SignedDuration = SignedDuration::from_hours(15);
 
 /// Publishes the outbox rows of a time again.
 #[derive(Debug)]
@@ -12,13 +23,18 @@ pub(crate) struct RowReplay {
     pub(crate) time_column: Option<String>,
     /// Empty to let tailpost choose.
     pub(crate) order_by: Vec<String>,
+    /// `None` if the rows from before the pipeline's first start are wanted too.
+    pub(crate) first_run: Option<FirstRun>,
+    /// The backfill of that start.
+    pub(crate) backfill: Option<Backfill>,
+    pub(crate) tally: ReplayTally,
 }
 
 impl RowReplay {
-    /// The SQL condition for the table's wanted rows.
+    /// The SQL condition for the table's wanted rows. Counts the rows that it leaves out.
     pub(super) async fn rows_of(
         &self,
-        _connection: &mut TableConnection,
+        connection: &mut TableConnection,
         table: &StoredTable,
         fields: &TableFields<'_>,
         time: &TimeColumn,
@@ -32,6 +48,69 @@ impl RowReplay {
             // A name with a dot is a path into a JSON column.
             table.column(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
         }
-        Ok(table.time_condition(time, self.times))
+        let (in_range, now) = (table.time_condition(time, self.times), Timestamp::now());
+        let earlier = self
+            .first_run
+            .as_ref()
+            .and_then(|run| self.before_start(run, table, fields, time));
+        let earlier = earlier.unwrap_or_else(|| "FALSE".to_owned());
+        let future = TimeRange {
+            since: Some(self.times.until.max(now + CLOCK_SKEW)),
+            until: now + EASTMOST,
+        };
+        let found = ReplayedTable {
+            before_start: connection
+                .count(table, &format!("({in_range}) AND ({earlier})"))
+                .await?,
+            timeless: connection
+                .count(table, &format!("{} IS NULL", table.columns[time.at].quoted))
+                .await?,
+            future: connection.count(table, &table.time_condition(time, future)).await?,
+            lacks_zone: table.lacks_zone(time),
+        };
+        self.tally.findings().tables.insert(table.name.clone(), found);
+        Ok(format!("({in_range}) AND ({earlier}) IS NOT TRUE"))
+    }
+
+    /// The SQL condition for the rows from before the first start that the pipeline did not publish.
+    fn before_start(
+        &self,
+        run: &FirstRun,
+        table: &StoredTable,
+        fields: &TableFields<'_>,
+        time: &TimeColumn,
+    ) -> Option<String> {
+        let before = |time: &TimeColumn, micros| {
+            let until = Timestamp::from_microsecond(micros).ok()?;
+            Some(table.time_condition(time, TimeRange { since: None, until }))
+        };
+        let own_time = table.time_column(fields.time_column, fields.time_form.clone(), "").ok();
+        let mut signs = Vec::from_iter(match &own_time {
+            Some(own_time) => before(own_time, run.rows_since_us()),
+            None if self.backfill.is_some() => None,
+            // A column may have whole seconds.
+            None => before(time, run.log_since_us() - 1_000_000),
+        });
+        if let Some(((_, lowest), at)) = run
+            .lowest_key
+            .as_ref()
+            .filter(|(name, _)| **name == *table.name)
+            .zip(integer_key(&table.table))
+        {
+            signs.push(format!("{} < {lowest}", table.columns[at].quoted));
+        }
+        if let Some(Backfill { tables, condition, .. }) = &self.backfill {
+            let is_listed = tables.is_empty() || tables.iter().any(|pattern| matches(pattern, table));
+            let wanted = if is_listed {
+                all_of([condition.clone()])
+            } else {
+                "FALSE".to_owned()
+            };
+            signs.push(format!(
+                "({}) AND ({wanted}) IS NOT TRUE",
+                before(time, run.started_us / 1_000_000 * 1_000_000)?
+            ));
+        }
+        Some(all_of([Some(before(time, run.started_us)?), Some(signs.join(" OR "))]))
     }
 }

@@ -1,11 +1,13 @@
-//! The old rows that have no note: the running pipeline counts them, and `tailpost cleanup` deletes them.
+//! The old rows that have no note: the running pipeline counts them, `tailpost replay --kept` sends them, and
+//! `tailpost cleanup` deletes them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::table::CleanedTable;
 use super::unnoted::UnnotedRows;
 use super::{Cleaner, CleanupContext, ago, index_of};
 use crate::model::batch::LogBatch;
+use crate::model::receipt::Receipt;
 use crate::model::status::KeptRows;
 use crate::sources::SourceError;
 use crate::sources::stored::TableConnection;
@@ -55,7 +57,7 @@ impl Cleaner {
         let text = (rows > 0).then(|| {
             format!(
                 "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: if the \
-                 target lacks them, send them with `tailpost replay {arguments} --from rows --since TIME --before-start`. \
+                 target lacks them, send them with `tailpost replay {arguments} --kept --since TIME`. \
                  Then run `tailpost cleanup {arguments}`, which counts them, and deletes them with --yes",
                 tables.collect::<Vec<_>>().join(", ")
             )
@@ -140,5 +142,26 @@ impl Sweep {
 
     pub(crate) async fn close(self) {
         self.connection.close().await;
+    }
+}
+
+/// The rows without a note, whatever their age.
+#[derive(Debug)]
+pub(crate) struct KeptRowSet(Mutex<UnnotedRows>);
+
+impl KeptRowSet {
+    /// The set also has the rows that the pipeline has still to publish.
+    pub(crate) async fn read(mut context: CleanupContext) -> Result<Self, SourceError> {
+        (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
+        let mut sweep = Sweep::scan(context, |_| true).await?;
+        sweep.count().await?;
+        sweep.connection.close().await;
+        Ok(Self(Mutex::new(sweep.rows)))
+    }
+
+    /// In doubt, a row is sent once more.
+    pub(in crate::sources) fn has(&self, receipt: &Receipt) -> bool {
+        let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        index_of(&rows.tables, &receipt.table.name).is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))
     }
 }

@@ -31,7 +31,7 @@ use crate::stores::delivered::{DeliveryNotes, NoteId};
 use table::CleanedTable;
 
 pub(crate) use give_up::GiveUp;
-pub(crate) use kept::Sweep;
+pub(crate) use kept::{KeptRowSet, Sweep};
 pub(crate) use preflight::findings;
 pub(super) use receipts::ReceiptMaker;
 

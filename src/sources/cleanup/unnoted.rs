@@ -12,6 +12,7 @@ use crate::sources::SourceError;
 use crate::sources::stored::{TableConnection, TableError, temporary_database};
 use crate::stores::delivered::DeliveryNotes;
 
+#[derive(Debug)]
 pub(super) struct UnnotedRows {
     pub(super) tables: Vec<CleanedTable>,
     database: Connection,
@@ -63,6 +64,13 @@ impl UnnotedRows {
             self.latest_us = self.latest_us.max(row.time_us.unwrap_or(i64::MAX));
         }
         Ok(())
+    }
+
+    pub(super) fn has_key(&self, at: usize, print: &RowPrint) -> Result<bool, TableError> {
+        let mut find = self
+            .database
+            .prepare_cached("SELECT 1 FROM rows WHERE outbox = ?1 AND key = ?2")?;
+        Ok(find.exists(params![at as i64, print.parts().1])?)
     }
 
     /// Returns true if the row was there.

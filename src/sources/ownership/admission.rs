@@ -3,10 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
+use jiff::Timestamp;
+
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::finding::Finding;
-use crate::model::position::{BareIds, Position, PublicationRevision, ReadBy, SlotIdentity};
+use crate::model::position::{BareIds, FirstRun, KeptLog, Position, PublicationRevision, ReadBy, SlotIdentity};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
@@ -114,7 +116,17 @@ impl PipelineIdentity {
             Some(checkpoint) => word != OperatorWord::FromSlot && checkpoint.backfill().is_none(),
             None => word == OperatorWord::Nothing && continued.is_past_backfill,
         };
+        let started_us = Timestamp::now().as_microsecond();
+        let is_first = earlier.is_none() && word == OperatorWord::Nothing;
+        let keep = home.marks.pipeline.source.replay_keep();
         let read_by = ReadBy {
+            first_run: is_first
+                .then(|| FirstRun {
+                    started_us,
+                    ..FirstRun::default()
+                })
+                .or_else(|| continued.first_run.clone()),
+            kept_log: keep.map(|keep| KeptLog::continued(continued.kept_log, keep, started_us)),
             is_past_backfill,
             has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),

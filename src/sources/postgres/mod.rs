@@ -98,7 +98,7 @@ pub(super) use bytea::parse as parse_bytea;
 pub(super) use control::quote_literal;
 pub(crate) use log_end::log_end;
 pub(crate) use outbox_size::outbox_sizes;
-pub(crate) use replay_slot::keep_behind;
+pub(crate) use replay_slot::ReplaySlot;
 pub(super) use stored::{Attachment, OldPartition, PostgresTables};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.

@@ -1,12 +1,13 @@
 //! A second slot that stays `replay.keep` behind the pipeline, so that the server keeps published events for a replay.
 //!
-//! The commit times in the log itself say how far the slot may move. So no state is stored, and a restart changes nothing.
+//! The commit times in the log itself say how far the slot may move. So a restart changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::error::SqlState;
 
 use super::choice::ServerChoice;
 use super::control::{Control, SlotFacts, quote_identifier, quote_literal};
@@ -23,19 +24,23 @@ use crate::model::status::{PipelineStatus, State};
 const STEP_BYTES: u64 = 64 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The time between two warnings while the slot cannot be moved.
+const REMINDER: Duration = Duration::from_secs(600);
 
 /// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
-/// stop the pipeline.
-pub(super) async fn prepare(control: &Control, config: &config::Postgres) {
+/// stop the pipeline. Returns true if the slot is new.
+pub(super) async fn prepare(control: &Control, config: &config::Postgres) -> bool {
     let name = config.replay_slot();
     let prepared = match config.replay_keep {
-        _ if config.temporary => return,
-        Some(_) => ensure(control, config).await.map(drop),
-        None => (control.slot(&name).await).map(|slot| slot.iter().for_each(|_| tracing::warn!("{}", unwanted(&name)))),
+        _ if config.temporary => return false,
+        Some(_) => ensure(control, config).await,
+        None => control.slot(&name).await.map(|slot| {
+            slot.inspect(|_| tracing::warn!("{}", unwanted(&name)));
+            false
+        }),
     };
-    if let Err(error) = prepared {
-        tracing::warn!(slot = name, error = %error_chain(&error), "cannot keep the log for a replay");
-    }
+    let warn = |error: &PostgresError| tracing::warn!(slot = name, error = %error_chain(error), "cannot keep the log for a replay");
+    prepared.inspect_err(warn).unwrap_or(false)
 }
 
 fn unwanted(name: &str) -> String {
@@ -45,10 +50,11 @@ fn unwanted(name: &str) -> String {
     )
 }
 
-async fn ensure(control: &Control, config: &config::Postgres) -> Result<Option<SlotFacts>, PostgresError> {
+/// Returns true if the slot had to be created.
+async fn ensure(control: &Control, config: &config::Postgres) -> Result<bool, PostgresError> {
     let name = config.replay_slot();
     match control.slot(&name).await? {
-        Some(slot) if slot.invalidation().is_none() => return Ok(Some(slot)),
+        Some(slot) if slot.invalidation().is_none() => return Ok(false),
         Some(_) => {
             tracing::warn!(
                 slot = name,
@@ -63,52 +69,85 @@ async fn ensure(control: &Control, config: &config::Postgres) -> Result<Option<S
         .rows("create the slot for replays", copy, &[&config.slot, &name])
         .await?;
     tracing::info!(slot = name, "slot for replays created");
-    control.slot(&name).await
+    Ok(true)
 }
 
-/// Advances the second slot from time to time, while this instance reads the pipeline's slot. Never returns.
-pub(crate) async fn keep_behind(config: config::Postgres, keep: Duration, status: Arc<PipelineStatus>) {
-    let (config, pause) = (Arc::new(config), (keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
-    let mut last_failure = None;
-    loop {
-        sleep(pause).await;
-        if status.state() != State::Streaming {
-            continue;
-        }
-        match Box::pin(advance(&config, keep)).await {
-            Ok(bytes) => {
-                status.replay_keeps(bytes);
-                last_failure = None;
+/// Moves the second slot of one pipeline.
+pub(crate) struct ReplaySlot {
+    pub(crate) config: Arc<config::Postgres>,
+    pub(crate) keep: Duration,
+    pub(crate) status: Arc<PipelineStatus>,
+}
+
+impl ReplaySlot {
+    /// Advances the slot from time to time, while this instance reads the pipeline's slot. Never returns.
+    pub(crate) async fn keep_behind(self) {
+        let (pause, mut warned) = ((self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE), None);
+        loop {
+            if self.status.state() == State::Streaming {
+                self.advance(&mut warned).await;
+                sleep(pause).await;
+            } else {
+                sleep(SHORTEST_PAUSE).await;
             }
+        }
+    }
+
+    /// Advances the slot once. `warned` is the time of the last warning about a failure that still lasts.
+    pub(crate) async fn advance(&self, warned: &mut Option<Instant>) {
+        let advancing = async {
+            let (reached, _) = ServerChoice::new(&self.config)?.next().await?;
+            let control = &reached.control;
+            let advanced = match reached.slot.and_then(|slot| slot.confirmed) {
+                Some(published) => advance(control, self, published).await,
+                None => Ok(()),
+            };
+            let slot = control.slot(&self.config.replay_slot()).await?;
+            self.status.replay_keeps(kept_bytes(control, slot.as_ref()).await?);
+            advanced
+        };
+        match Box::pin(advancing).await {
+            Ok(()) => *warned = None,
+            Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
             Err(error) => {
-                let error = error_chain(&error);
-                if last_failure.replace(error.clone()).as_ref() != Some(&error) {
-                    tracing::warn!(
-                        error,
-                        "cannot advance the slot for replays, so the server keeps more log"
-                    );
-                }
+                *warned = Some(Instant::now());
+                tracing::warn!(
+                    error = error_chain(&error),
+                    "cannot advance the slot for replays, so the server keeps more log"
+                );
             }
         }
     }
 }
 
-/// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot. Returns the
-/// bytes of log that the slot keeps.
-async fn advance(config: &Arc<config::Postgres>, keep: Duration) -> Result<Option<u64>, PostgresError> {
-    let (reached, _) = ServerChoice::new(config)?.next().await?;
-    let (control, name) = (&reached.control, config.replay_slot());
-    let Some(published) = reached.slot.and_then(|slot| slot.confirmed) else {
-        return Ok(None);
-    };
-    let mut at = ensure(control, config)
+/// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
+async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
+    let (config, name) = (&slot.config, slot.config.replay_slot());
+    if ensure(control, config).await? {
+        slot.status.replay_slot_made();
+    }
+    let mut at = control
+        .slot(&name)
         .await?
         .and_then(|slot| slot.confirmed)
         .unwrap_or(published);
-    let oldest = Timestamp::now().saturating_sub(keep).unwrap_or(Timestamp::UNIX_EPOCH);
+    let oldest = Timestamp::now()
+        .saturating_sub(slot.keep)
+        .unwrap_or(Timestamp::UNIX_EPOCH);
     while at < published {
         let until = published.min(Lsn(at.0 + STEP_BYTES));
-        let young = first_commit_since(control, config, oldest, until).await?;
+        let young = match first_commit_since(control, config, oldest, until).await {
+            // No replay could read this log either.
+            Err(PostgresError::Server { source, .. }) if source.code == SqlState::UNDEFINED_OBJECT.code() => {
+                tracing::warn!(
+                    slot = name,
+                    "the log that was kept for replays is older than the publication, so it is given up"
+                );
+                slot.status.replay_slot_made();
+                None
+            }
+            young => young?,
+        };
         let to = young.map_or(until, |young| young.min(until));
         if to > at {
             let timeouts = no_timeouts(SettingScope::Transaction);
@@ -117,7 +156,7 @@ async fn advance(config: &Arc<config::Postgres>, keep: Duration) -> Result<Optio
         }
         at = if young.is_some() { published } else { to };
     }
-    kept_bytes(control, control.slot(&name).await?.as_ref()).await
+    Ok(())
 }
 
 async fn kept_bytes(control: &Control, slot: Option<&SlotFacts>) -> Result<Option<u64>, PostgresError> {

@@ -313,6 +313,9 @@ impl Opening<'_> {
         let left_out;
         (position.read_by, left_out) = terms.conclude(gap.is_some(), &self.view);
         self.leave_marks(reached, &survey, &position).await;
+        if replay_slot::prepare(control, config).await && !is_first {
+            self.view.replay_slot_made();
+        }
         if from.is_none() {
             self.source.report.note_first_start();
         }
@@ -385,7 +388,7 @@ impl Opening<'_> {
         }
     }
 
-    /// Names this pipeline as the slot's reader, and creates the slot for replays. A failure does not stop the pipeline.
+    /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
     async fn leave_marks(&self, reached: &ReachedServer, survey: &Survey<'_>, position: &PostgresPosition) {
         let (control, name) = (&reached.control, self.source.identity.name());
         if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.is_ours())
@@ -393,7 +396,6 @@ impl Opening<'_> {
         {
             tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
         }
-        replay_slot::prepare(control, self.config).await;
     }
 
     fn claimant<'w>(&'w self, reached: &'w ReachedServer) -> SlotClaimant<'w> {

@@ -1,0 +1,112 @@
+//! The last lines of `tailpost replay`, and its exit code.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use jiff::Timestamp;
+
+use crate::cli::output::say;
+use crate::cli::{FAILURE, SUCCESS};
+use crate::model::status::Totals;
+use crate::processors::RefusedEvents;
+use crate::sources::TimeRange;
+use crate::sources::replay::ReplayTally;
+
+pub(super) struct ReplayVerdict {
+    times: TimeRange,
+    is_dry_run: bool,
+    pub(super) refused: Arc<RefusedEvents>,
+    pub(super) tally: ReplayTally,
+    /// One line for each reason why wanted events did not reach the target.
+    failures: Vec<String>,
+}
+
+impl ReplayVerdict {
+    pub(super) fn new(times: TimeRange, is_dry_run: bool, refused: RefusedEvents) -> Self {
+        Self {
+            times,
+            is_dry_run,
+            refused: Arc::new(refused),
+            tally: ReplayTally::default(),
+            failures: Vec::new(),
+        }
+    }
+
+    pub(super) fn since_us(&self) -> i64 {
+        self.times.since.map_or(0, Timestamp::as_microsecond)
+    }
+
+    pub(super) fn fail(&mut self, text: String) {
+        self.failures.push(text);
+    }
+
+    /// Fails if events before `begins_us` are wanted. The pipeline has published none before `first_us`.
+    pub(super) fn reaches_back_to(&mut self, begins_us: i64, first_us: Option<i64>, cause: &str) {
+        if self.since_us().max(first_us.unwrap_or(0)) < begins_us.min(self.times.until.as_microsecond()) {
+            let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
+            self.fail(format!(
+                "the events before {begins} may be gone, and were then not replayed: {cause}"
+            ));
+        }
+    }
+
+    pub(super) fn report(mut self, totals: &Totals) -> ExitCode {
+        let verb = if self.is_dry_run { "would replay" } else { "replayed" };
+        let (since, until) = (self.times.since.unwrap_or_default(), self.times.until);
+        let stored = totals.published.saturating_sub(totals.dropped_repeats);
+        say(format!("{verb} {stored} events: --since {since} --until {until}\n"));
+        self.report_left_out();
+        if let dropped @ 1.. = totals.dropped_repeats {
+            self.fail(format!(
+                "the target dropped {dropped} more events as repeats, because it had seen their ids: wait until its \
+                 deduplication window is over, or replay with a copy of the file that has another `id_prefix`"
+            ));
+        }
+        if let failed @ 1.. = totals.skipped.by_policy() {
+            self.fail(format!(
+                "{failed} more events cannot be delivered; the warnings above say why"
+            ));
+        }
+        for failure in &self.failures {
+            complain!("error: {failure}");
+        }
+        if self.failures.is_empty() {
+            SUCCESS
+        } else {
+            ExitCode::from(FAILURE)
+        }
+    }
+
+    fn report_left_out(&mut self) {
+        const NAME_THE_ZONE: &str = "if the application writes local times, set `time_zone` of the outbox processor";
+        let found = self.tally.findings().clone();
+        if let count @ 1.. = found.unpublished {
+            complain!("note: {count} events are left out, because the pipeline has not published them yet");
+        }
+        if let count @ 1.. = found.before_start + found.tables.values().map(|table| table.before_start).sum::<u64>() {
+            complain!(
+                "note: {count} events from before the pipeline's first start are left out; --before-start sends them too"
+            );
+        }
+        if let count @ 1.. = self.refused.left_out.load(Ordering::Relaxed) {
+            complain!(
+                "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them"
+            );
+        }
+        for (name, table) in found.tables {
+            if let count @ 1.. = table.timeless {
+                self.fail(format!(
+                    "{count} rows of `{name}` have no time, and were not replayed: name another --time-column"
+                ));
+            }
+            if let count @ 1.. = table.future {
+                self.fail(format!(
+                    "{count} rows of `{name}` have a time in the future, and were not replayed: {NAME_THE_ZONE}"
+                ));
+            } else if table.lacks_zone {
+                complain!("note: the times of `{name}` have no zone, and are read as UTC; {NAME_THE_ZONE}");
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The processors' part of a replay: it drops the events that `--where` does not ask for, and those that were refused.
+//!
+//! Every event goes through all processors first, because the rules `sequence` and `unique` must see its neighbours.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+
+use super::filter::FilterProcessor;
+use super::{Chain, Outcome, Problem, ProcessError};
+use crate::config::pipeline::{Condition, Demand, KeptTables, Literal, Test};
+use crate::config::{Filter, Outbox, Pipeline, Processor};
+use crate::model::event::ChangeEvent;
+use crate::model::position::RowIdentity;
+use crate::model::record::Record;
+use crate::model::skip::SkipReason;
+
+/// The events that have an open dead letter.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedEvents {
+    positions: HashSet<String>,
+    /// The id and the record's key of each event from the log. A row does not tell its position there.
+    from_log: HashSet<(Vec<u8>, Option<Bytes>)>,
+    /// The number of events that a replay has left out.
+    pub(crate) left_out: AtomicU64,
+}
+
+impl RefusedEvents {
+    pub(crate) fn add(&mut self, position: String, event_id: String, key: Option<Bytes>) {
+        if RowIdentity::parse(&position).is_none() {
+            self.from_log.insert((event_id.into_bytes(), key));
+        }
+        self.positions.insert(position);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct ReplaySieve {
+    conditions: Vec<WantedValue>,
+    refused: Arc<RefusedEvents>,
+    /// The text of the current event's position.
+    position: String,
+    is_from_row: bool,
+}
+
+/// One `--where`.
+#[derive(Debug)]
+struct WantedValue {
+    /// One filter for each outbox processor, and one for ordinary tables. The first that applies decides.
+    filters: Vec<FilterProcessor>,
+    /// The wanted id, which may also be a derived one; `None` for another field.
+    event_id: Option<String>,
+    /// Whether the current event has had the value, before or after a mask.
+    is_met: bool,
+}
+
+/// With `outbox`, the four standard names mean that processor's fields.
+fn filter(name: &str, text: &str, outbox: Option<&Outbox>) -> Filter {
+    let field = match (name, outbox.map(|outbox| &outbox.columns)) {
+        ("event_id", Some(columns)) => columns.event_id.name().unwrap_or(name),
+        ("event_type", Some(columns)) => &columns.event_type,
+        ("aggregate_type", Some(columns)) => &columns.aggregate_type,
+        ("aggregate_id", Some(columns)) => &columns.aggregate_id,
+        _ => name,
+    };
+    Filter {
+        id: "--where".to_owned(),
+        tables: outbox.map(|outbox| outbox.tables.clone()).unwrap_or_default(),
+        outboxes: outbox.is_some(),
+        kept_tables: KeptTables::default(),
+        operations: None,
+        conditions: vec![Condition {
+            field: field.split('.').map(str::to_owned).collect(),
+            test: Test::OneOf(vec![Literal::Text(text.to_owned())]),
+        }],
+        demand: Demand::All,
+    }
+}
+
+impl ReplaySieve {
+    pub(super) fn begin(&mut self, event: &ChangeEvent) {
+        (self.position, self.is_from_row) = (event.position.to_string(), event.position.is_backfilled());
+        self.conditions.iter_mut().for_each(|wanted| wanted.is_met = false);
+    }
+
+    /// Tests the event as it is now.
+    #[cold]
+    pub(super) fn look_at(&mut self, event: &ChangeEvent) {
+        for wanted in self.conditions.iter_mut().filter(|wanted| !wanted.is_met) {
+            let Some(filter) = wanted.filters.iter_mut().find(|filter| filter.applies_to(event)) else {
+                continue;
+            };
+            wanted.is_met = filter.keeps(event);
+            if wanted.event_id.is_none() && !filter.take_unknown_columns().1.is_empty() {
+                tracing::warn!(
+                    field = filter.fields().join("."),
+                    "--where names a column that a table does not have"
+                );
+            }
+        }
+    }
+}
+
+impl Chain {
+    /// Makes this the chain of a replay. `conditions` has each field with the text that it must have.
+    pub(crate) fn sift(
+        mut self,
+        pipeline: &Pipeline,
+        conditions: &[(String, String)],
+        refused: Arc<RefusedEvents>,
+    ) -> Self {
+        let wanted = |(name, text): &(String, String)| {
+            let outboxes = pipeline.processors.iter().filter_map(Processor::outbox).map(Some);
+            let filters = [None]
+                .into_iter()
+                .chain(outboxes)
+                .map(|outbox| filter(name, text, outbox));
+            WantedValue {
+                filters: filters
+                    .map(|filter| FilterProcessor::new(&filter, pipeline.source.id()))
+                    .collect(),
+                event_id: (name == "event_id").then(|| text.clone()),
+                is_met: false,
+            }
+        };
+        let conditions = conditions.iter().map(wanted).collect();
+        self.sieve = Some(Box::new(ReplaySieve {
+            conditions,
+            refused,
+            position: String::new(),
+            is_from_row: false,
+        }));
+        self
+    }
+
+    /// Turns the result for the current event into a skip, unless the replay wants it.
+    #[cold]
+    pub(super) fn sifted(&self, result: Result<Outcome, ProcessError>) -> Result<Outcome, ProcessError> {
+        let outlined;
+        let (sieve, record) = match (&self.sieve, &result) {
+            (None, _) | (_, Ok(Outcome::Skip(_) | Outcome::Wait)) => return result,
+            (Some(sieve), Ok(Outcome::Publish(record))) => (sieve, record),
+            (Some(sieve), Err(error)) => {
+                outlined = Record {
+                    topic: Arc::default(),
+                    key: error.outline.key.clone(),
+                    value: None,
+                    headers: error.outline.headers.clone(),
+                    partition: None,
+                    timestamp_ms: 0,
+                    about: error.outline.about.clone(),
+                };
+                (sieve, &outlined)
+            }
+        };
+        let (id, refused) = (self.event_id(record), &sieve.refused);
+        let is_met = |wanted: &WantedValue| {
+            wanted.is_met || wanted.event_id.as_ref().is_some_and(|wanted| wanted.as_bytes() == id)
+        };
+        // An oversized event has no fields, so it may be a wanted one.
+        let problem = result.as_ref().err().map(|error| &*error.problem);
+        if !sieve.conditions.iter().all(is_met) && !matches!(problem, Some(Problem::Oversized { .. })) {
+            return Ok(Outcome::Skip(SkipReason::Filtered));
+        }
+        if refused.positions.contains(&sieve.position)
+            || sieve.is_from_row && refused.from_log.contains(&(id.to_vec(), record.key.clone()))
+        {
+            refused.left_out.fetch_add(1, Ordering::Relaxed);
+            return Ok(Outcome::Skip(SkipReason::Filtered));
+        }
+        match result {
+            // These rules have no policy that skips, and a replay writes no dead letter.
+            Err(error)
+                if matches!(
+                    *error.problem,
+                    Problem::OutOfSequence { .. } | Problem::KeyConflict { .. }
+                ) =>
+            {
+                tracing::warn!(at = %error.position, %error, "event skipped");
+                Ok(Outcome::Skip(error.skip_reason()))
+            }
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The sources' part of a replay: they leave out the events that were never published, and count them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::cleanup::KeptRowSet;
+use super::stored::TimeRange;
+use crate::model::event::ChangeEvent;
+use crate::model::position::{FirstRun, Position};
+
+/// What a replay has noticed beside the events that it sent.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplayFindings {
+    /// Events that the pipeline has still to publish.
+    pub(crate) unpublished: u64,
+    /// Events in the log from before the pipeline's first start.
+    pub(crate) before_start: u64,
+    pub(crate) tables: BTreeMap<Arc<str>, ReplayedTable>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplayedTable {
+    /// Rows from before the pipeline's first start.
+    pub(crate) before_start: u64,
+    /// Rows without a time, which lie in no range.
+    pub(crate) timeless: u64,
+    /// Rows whose time is in the future, and after the range.
+    pub(crate) future: u64,
+    /// Whether the times have no zone, and the pipeline file names none.
+    pub(crate) lacks_zone: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplayTally(Arc<Mutex<ReplayFindings>>);
+
+impl ReplayTally {
+    pub(crate) fn findings(&self) -> MutexGuard<'_, ReplayFindings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Chooses a replay's events among those that a source reads.
+#[derive(Debug, Clone)]
+pub(crate) enum ReplayFilter {
+    Log(Box<PublishedSpan>),
+    Kept(Arc<KeptRowSet>),
+}
+
+/// The part of the log that a replay sends again.
+#[derive(Debug, Clone)]
+pub(crate) struct PublishedSpan {
+    pub(crate) times: TimeRange,
+    /// The pipeline's checkpoint.
+    pub(crate) published: Position,
+    /// `None` if earlier events are wanted, and once the stream has reached the pipeline's first start.
+    pub(crate) first_run: Option<FirstRun>,
+    pub(crate) tally: ReplayTally,
+}
+
+impl ReplayFilter {
+    /// Must be called for each event, in the order of the log.
+    pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
+        match self {
+            Self::Log(span) => span.has(event),
+            Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.has(receipt)),
+        }
+    }
+}
+
+impl PublishedSpan {
+    fn has(&mut self, event: &ChangeEvent) -> bool {
+        // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
+        let is_first = |(_, position): &(i64, String)| *position == event.position.to_string();
+        self.first_run
+            .take_if(|run| event.commit_time_us > run.log_since_us() || run.first_event.as_ref().is_some_and(is_first));
+        if !self.times.contains(event.commit_time_us) {
+            return false;
+        }
+        match (self.published.covers(&event.position), &self.first_run) {
+            (true, None) => return true,
+            (true, Some(_)) => self.tally.findings().before_start += 1,
+            (false, _) => self.tally.findings().unpublished += 1,
+        }
+        false
+    }
+}
