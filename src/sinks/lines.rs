@@ -1,6 +1,6 @@
 //! The `stdout` and `file` sinks, which write one line of JSON per record (see `json_line`).
 
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -59,6 +59,9 @@ pub(super) struct FileLines {
     lines: Vec<u8>,
 }
 
+const LOCKED: &str =
+    "another process writes to it: stop the pipeline first, or use a copy of the file with another `path`";
+
 /// The sink's file cannot be opened for appending.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot open `{}` to append lines", path.display())]
@@ -87,7 +90,10 @@ impl FileLines {
         let opened = || {
             let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
             // Lock the file first, so that the truncation cannot cut off a line that another process is writing.
-            file.try_lock()?;
+            file.try_lock().map_err(|error| match error {
+                TryLockError::WouldBlock => io::Error::new(io::ErrorKind::WouldBlock, LOCKED),
+                TryLockError::Error(error) => error,
+            })?;
             let length = whole_lines(&mut file)?;
             if length < file.metadata()?.len() {
                 file.set_len(length)?;
