@@ -9,9 +9,6 @@ use super::suggest::nearest;
 use crate::model::moment::TimeForm;
 use crate::model::row::{NameCase, Table};
 
-/// The time column of an outbox whose processor names none.
-const TIME_COLUMN: &str = "created_at";
-
 /// The fields that each outbox processor reads, in the order of the pipeline file.
 #[derive(Debug, Clone, Default)]
 pub struct OutboxFields {
@@ -121,7 +118,7 @@ impl OutboxFields {
         let processor = self.processor_of(table.name_case, &table.schema, &table.name);
         let own_time = processor
             .and_then(|processor| processor.time_column.as_deref())
-            .unwrap_or(TIME_COLUMN);
+            .unwrap_or(Table::CREATED_AT);
         let mut time_form = processor
             .map(|processor| processor.time_form.clone())
             .unwrap_or_default();

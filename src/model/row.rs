@@ -30,6 +30,8 @@ pub enum NameCase {
 impl Table {
     /// The default name of the field with an event's id.
     pub const ID: &str = "id";
+    /// The time column of an outbox whose processor names none.
+    pub const CREATED_AT: &str = "created_at";
 
     pub fn column_index(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)

@@ -42,8 +42,8 @@ pub(super) struct OutboxEvent<'a> {
     pub(super) id: Option<&'a str>,
     pub(super) event_type: Option<&'a str>,
     pub(super) aggregate_id: Option<&'a str>,
-    /// The event's own timestamp, or else its commit time, in microseconds since 1970.
-    pub(super) time_us: i64,
+    /// The event's own time, in microseconds since 1970.
+    pub(super) time_us: Option<i64>,
 }
 
 impl EnvelopeWriter {

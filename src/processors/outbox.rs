@@ -360,7 +360,7 @@ impl OutboxProcessor {
             Ok::<_, Problem>(about)
         });
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
-        let outbox = || texts.event(change, payload, timestamp_ms, event);
+        let outbox = || texts.event(change, payload, timestamp_ms);
         let mut beside = Vec::new();
         let value = match (&self.payload_template, &self.payload_form) {
             (Some(template), _) => {

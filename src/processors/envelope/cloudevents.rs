@@ -7,7 +7,7 @@
 //! | `source` | `/tailpost/<source>/<schema>.<table>` | the same; of a message with its prefix in place of the table |
 //! | `type` | `<prefix>.<schema>.<table>.created` and so on | its event type, with the prefix before it where one is set |
 //! | `subject` | `<schema>.<table>` | the aggregate's id |
-//! | `time` | the commit's | its own time, else the commit's |
+//! | `time` | the commit's | its own time, else its row's, else the commit's |
 //! | data | the change in the native form | the payload |
 //!
 //! `source` includes the table so that `source` and `id` together are unique: two outboxes may use the same event ids.
@@ -430,7 +430,10 @@ impl CloudEventWriter {
                 .aggregate_id
                 .filter(|id| !id.is_empty())
                 .map(AttributeText::Plain),
-            time_us: outbox.time_us,
+            time_us: outbox
+                .time_us
+                .or_else(|| created_us(event))
+                .unwrap_or(event.commit_time_us),
             content_type: is_json.map(|is_json| match is_json {
                 true => &self.content_types.json,
                 false => &self.content_types.bytes,
@@ -535,6 +538,19 @@ fn percent_encode(out: &mut String, character: char) {
     for byte in character.encode_utf8(&mut [0; 4]).bytes() {
         out.push_str(&format!("%{byte:02X}"));
     }
+}
+
+/// The time of an outbox row, if it has an offset. Unlike the commit's time, a backfill and a replay from rows have it too.
+fn created_us(event: &ChangeEvent) -> Option<i64> {
+    let (table, row) = event.change.inserted()?;
+    let text = row.values.get(table.column_index(Table::CREATED_AT)?)?.bytes()?;
+    Some(
+        str::from_utf8(text)
+            .ok()?
+            .parse::<jiff::Timestamp>()
+            .ok()?
+            .as_microsecond(),
+    )
 }
 
 #[cfg(test)]

@@ -90,7 +90,6 @@ impl Texts<'_> {
         change: OutboxChange<'e>,
         payload: Field<'e>,
         timestamp_ms: Option<i64>,
-        event: &ChangeEvent,
     ) -> OutboxEvent<'e> {
         OutboxEvent {
             change,
@@ -98,7 +97,7 @@ impl Texts<'_> {
             id: self.own_id(),
             event_type: self.event_type.as_ref().map(Text::as_str),
             aggregate_id: self.aggregate_id.as_ref().map(Text::as_str),
-            time_us: timestamp_ms.map_or(event.commit_time_us, |millis| millis.saturating_mul(1000)),
+            time_us: timestamp_ms.map(|millis| millis.saturating_mul(1000)),
         }
     }
 }
