@@ -1,5 +1,7 @@
 //! Comparisons that track the furthest position a pipeline has reached, even if it has gone back since.
 
+use std::cmp::Ordering;
+
 use super::{EventPosition, MysqlBase, MysqlEventPosition, MysqlPartial, MysqlPosition, Position};
 use super::{PostgresEventPosition, PostgresPosition, TransactionId};
 
@@ -74,7 +76,25 @@ impl MysqlPosition {
         // Binlog files and offsets can be compared only if they come from the same server.
         let is_comparable =
             !matches!(self.base, MysqlBase::File(_)) || self.server.is_same(&event.transaction.before.server);
-        (is_comparable && self.has_done(transaction)) || rows().is_some_and(|rows| event.row <= *rows)
+        let is_done = match self.compare_in_mariadb(&event.transaction.before) {
+            Some(order) => order.is_gt(),
+            None => is_comparable && self.has_done(transaction),
+        };
+        is_done || rows().is_some_and(|rows| event.row <= *rows)
+    }
+
+    /// Compares two positions of one MariaDB by their offsets. Without `gtid_strict_mode`, a later transaction of another
+    /// server can have a lower number. `None` for other positions, and if a stream has not located one of them yet.
+    fn compare_in_mariadb(&self, other: &Self) -> Option<Ordering> {
+        let is_located =
+            |position: &Self| matches!(position.base, MysqlBase::Mariadb(_)) && position.mark.last_file.is_some();
+        (is_located(self) && is_located(other) && self.server.is_same(&other.server)).then(|| {
+            match self.base == other.base {
+                // The offset also moves inside a transaction.
+                true => Ordering::Equal,
+                false => self.place.log_place().cmp(&other.place.log_place()),
+            }
+        })
     }
 
     /// Whether the server reset its binlog between this position and `other`. In that case the file of `other` is newer
@@ -108,6 +128,12 @@ impl MysqlPosition {
     fn extend(&mut self, other: &Self) {
         if self.was_reset_before(other) {
             return self.clone_from(other);
+        }
+        match self.compare_in_mariadb(other) {
+            Some(Ordering::Less) => return self.clone_from(other),
+            Some(Ordering::Equal) => return self.add_partial(&other.partial),
+            Some(Ordering::Greater) => return,
+            None => {}
         }
         match (&mut self.base, &other.base) {
             (MysqlBase::Gtids(set), MysqlBase::Gtids(others)) => set.union_with(others),

@@ -267,6 +267,10 @@ impl MysqlTables {
             file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
             pos: status.parse("binlog_snapshot_position", "a number")?,
         };
+        // Without `gtid_strict_mode`, the numbers can go back. The binlog's end was read after the wanted GTIDs.
+        if place.log_place() >= self.facts.end().log_place() {
+            return Ok(true);
+        }
         let found = gtids_at(&mut self.client, &place).await?.unwrap_or_default();
         let mut wanted = wanted.iter();
         Ok(wanted.all(|gtid| {
