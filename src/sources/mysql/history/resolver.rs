@@ -194,9 +194,17 @@ impl Resolver {
     }
 
     /// Finds the rows between two binlog positions whose column names a first start could not determine.
-    pub(crate) async fn preview(&mut self, from: BinlogPlace, until: LogPlace) -> Result<Vec<FlawedRows>, MysqlError> {
+    /// `None` if the binlog has too many table maps to tell.
+    pub(crate) async fn preview(
+        &mut self,
+        from: BinlogPlace,
+        until: LogPlace,
+    ) -> Result<Option<Vec<FlawedRows>>, MysqlError> {
         let (begin, mut scan) = (from.log_place(), Scan::new(from));
         self.extend(&mut scan, until).await?;
+        if scan.maps.len() >= super::scan::MAX_MAPS {
+            return Ok(None);
+        }
         let (maps, statements, end) = (scan.maps.clone(), scan.statements.clone(), scan.end.clone());
         let counts: Vec<usize> = maps.iter().map(|map| scan.count_before(map)).collect();
         self.ahead = Some((begin, scan));
@@ -222,6 +230,6 @@ impl Resolver {
                 behind,
             });
         }
-        Ok(flawed)
+        Ok(Some(flawed))
     }
 }

@@ -14,7 +14,7 @@ use crate::sources::select::Selector;
 
 /// These two limits bound the memory of a binlog scan.
 const MAX_STATEMENTS: usize = 200_000;
-const MAX_MAPS: usize = 20_000;
+pub(super) const MAX_MAPS: usize = 20_000;
 
 #[derive(Debug)]
 pub(super) struct Scan {

@@ -101,7 +101,7 @@ pub(super) async fn old_rows(
             .await
     });
     let flawed = match timeout(PREVIEW, previewing).await {
-        Ok(Ok(flawed)) => flawed,
+        Ok(Ok(Some(flawed))) => flawed,
         // This is only a warning: if a checkpoint exists in Kafka, `start` is unused and may point to a purged binlog.
         Ok(Err(error)) => {
             return Ok(vec![Finding::warning(
@@ -109,10 +109,10 @@ pub(super) async fn old_rows(
                 format!("a start without a checkpoint would fail: {}", error_chain(&error)),
             )]);
         }
-        Err(_) => {
+        Ok(Ok(None)) | Err(_) => {
             let text = format!(
-                "the search for ALTER TABLE statements in the binlog timed out after {} s; `start: latest` skips all \
-                 old rows",
+                "the search for ALTER TABLE statements in the binlog timed out after {} s, or found too many versions of \
+                 the tables; `start: latest` skips all old rows",
                 PREVIEW.as_secs()
             );
             return Ok(vec![Finding::warning(SUBJECT, text)]);
