@@ -23,6 +23,8 @@ fn oracle(kind: &str, shown: Shown, column: &str) -> String {
         // Without the cast, HEX would treat the value as a number.
         Shown::Bytes if kind.starts_with("bit") => format!("HEX(CAST({column} AS BINARY))"),
         Shown::Bytes => format!("HEX({column})"),
+        // The server prints only six digits of a FLOAT, and all digits of a DOUBLE.
+        _ if kind == "float" => format!("CAST({column} * 1e0 AS CHAR)"),
         _ => format!("CAST({column} AS CHAR)"),
     }
 }
@@ -102,7 +104,9 @@ fn every_type_arrives_as_the_server_prints_it(db: Db) {
                     None if image != "INSERT" && kind.contains(" AS (") && bed.flavor() == Flavor::Mariadb => continue,
                     None => "nothing",
                 };
-                if found != expected {
+                let is_same_float =
+                    *kind == "float" && found.parse::<f32>().is_ok_and(|found| expected.parse() == Ok(found));
+                if found != expected && !is_same_float {
                     let value = values.get(row).copied().unwrap_or("NULL");
                     faults
                         .entry(format!("{kind} {value}"))

@@ -9,7 +9,7 @@ use crate::model::batch::LogBatch;
 use crate::model::event::{ChangeEvent, Selection};
 use crate::model::moment::EarliestTime;
 use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes};
-use crate::model::row::{ColumnKind, Table, Value};
+use crate::model::row::{Table, Value};
 use crate::sources::layouts;
 
 /// MariaDB adds this hidden column to the key of a table with system versioning.
@@ -33,11 +33,9 @@ impl PrintColumns {
             .enumerate()
             .filter(|(_, column)| column.name != ROW_END)
         {
-            // The log and a query may print a float differently.
-            let is_exact = column.kind != ColumnKind::Float;
             if column.key {
                 key.push(at);
-            } else if is_exact && is_known(at) && fields.is_of_event(table, &column.name) {
+            } else if is_known(at) && fields.is_of_event(table, &column.name) {
                 content.push(at);
             }
         }

@@ -97,6 +97,7 @@ pub use xid::XidError;
 pub(super) use lock_watch::LockWatch;
 pub(crate) use outbox_size::outbox_sizes;
 pub(crate) use place::{file_at, position_at};
+pub(super) use rows::write_float;
 pub(super) use stored::{MysqlTables, quote_escaped};
 
 /// Reads one server's binlog.

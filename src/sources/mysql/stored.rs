@@ -355,8 +355,9 @@ fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
         _ if described.charset.is_some() => (ColumnKind::Text, ColumnUse::Order),
         _ => (ColumnKind::Binary, ColumnUse::Order),
     };
-    // The binlog has no leading zeros.
-    let selected = match described.column_type.ends_with("zerofill") && type_name != "float" {
+    // The binlog has no leading zeros, and all digits of a float.
+    let selected = match described.column_type.ends_with("zerofill") {
+        _ if kind == ColumnKind::Float => format!("{quoted} * 1e0"),
         true => format!("{quoted} + 0"),
         false => quoted.clone(),
     };
@@ -369,6 +370,7 @@ fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
         quoted,
         selected,
         usable_as,
+        is_widened: type_name == "float",
     };
     (column, stored)
 }

@@ -171,6 +171,11 @@ impl StoredTable {
                 let bytes = postgres::parse_bytea(text).map(Value::Bytes);
                 bytes.map_err(|_| self.unexpected("a bytea in hexadecimal digits"))
             }
+            (cell, ..) if self.columns[column].is_widened => {
+                let mut text = Vec::new();
+                mysql::write_float(self.number(cell)?, &mut text);
+                Ok(Value::Text(text.into()))
+            }
             (Some(text), ..) => Ok(Value::Text(text)),
         }
     }

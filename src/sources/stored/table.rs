@@ -41,6 +41,8 @@ pub(in crate::sources) struct StoredColumn {
     /// The SQL expression that gives the same text as the log.
     pub(in crate::sources) selected: String,
     pub(in crate::sources) usable_as: ColumnUse,
+    /// Whether the query returns MySQL's FLOAT as a DOUBLE.
+    pub(in crate::sources) is_widened: bool,
 }
 
 /// The comparisons that a column's type allows.

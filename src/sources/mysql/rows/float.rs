@@ -1,7 +1,7 @@
 //! Formats FLOAT and DOUBLE values as MySQL and MariaDB print them in a text result.
 //!
-//! A DOUBLE gets the fewest digits that parse back to the same value. A FLOAT gets at most six, even if that loses
-//! precision. Plain notation is used if the decimal point lies between the digits, at most fifteen places after the
+//! A value gets the fewest digits that parse back to it. The servers print at most six for a FLOAT, which would lose
+//! digits. Plain notation is used if the decimal point lies between the digits, at most fifteen places after the
 //! first digit, or at most fourteen zeros before it. Otherwise there is an exponent, without a plus sign or padding.
 //! These are the rules of `my_gcvt`, and both servers agree on every value. MySQL's `CAST(… AS CHAR)` can differ: it
 //! switches to an exponent once the column's display width is exceeded, and can then lose digits.
@@ -9,8 +9,6 @@
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of significant digits printed for a FLOAT (C's `FLT_DIG`).
-const FLOAT_DIGITS: usize = 6;
 /// The maximum number of significant digits that a DOUBLE needs.
 const MAX_DIGITS: usize = 17;
 /// A whole number with more digits than this is printed with an exponent (C's `DBL_DIG`).
@@ -21,11 +19,8 @@ const MAX_WRITTEN_OUT: f64 = 1e15;
 const MIN_POINT: i32 = -14;
 
 /// Appends a FLOAT as text. Infinity and NaN, which no column can hold, are printed as `0`, as the servers do.
-pub(super) fn write_float(value: f32, out: &mut Vec<u8>) {
-    // Round the exact value, with ties to even, as the servers do. Rounding the shortest DOUBLE text again could give a
-    // different result.
-    let text = format!("{:.precision$e}", f64::from(value), precision = FLOAT_DIGITS - 1);
-    write_digits(f64::from(value), &text, out);
+pub(in crate::sources) fn write_float(value: f32, out: &mut Vec<u8>) {
+    write_digits(f64::from(value), zmij::Buffer::new().format(value), out);
 }
 
 /// Appends a DOUBLE as text. Infinity and NaN, which no column can hold, are printed as `0`, as the servers do.

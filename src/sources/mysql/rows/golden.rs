@@ -321,7 +321,10 @@ fn as_printed(value: &Value, kind: ColumnType, printed: &Json) -> Json {
         }
         Value::Text(_) | Value::Absent | Value::Unchanged => plainly(value),
     };
+    // The server prints only six digits of a FLOAT.
+    let rounded = |text: &str| format!("{:.5e}", text.parse::<f64>().unwrap());
     match printed {
+        Json::String(text) if matches!(kind, ColumnType::Float) && rounded(text) == rounded(&shown) => printed.clone(),
         Json::String(printed) if printed.starts_with("sha256:") => {
             let hash = hex(&Sha256::digest(&shown));
             Json::String(format!("sha256:{hash} {}", shown.chars().count()))

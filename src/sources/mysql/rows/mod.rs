@@ -52,6 +52,7 @@ pub use walk::RowError;
 
 pub(crate) use charset::Charset;
 pub(crate) use described::{DescribedColumn, DescribedTable};
+pub(in crate::sources) use float::write_float;
 #[cfg(feature = "bench")]
 pub(super) use jsonb::render as render_json;
 pub(crate) use plan::TablePlan;

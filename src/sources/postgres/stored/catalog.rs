@@ -129,6 +129,7 @@ async fn describe(
     let stored = columns.iter().zip(&table.columns).map(|(found, column)| StoredColumn {
         quoted: quote_identifier(&column.name),
         selected: quote_identifier(&column.name),
+        is_widened: false,
         usable_as: match column.kind {
             ColumnKind::Json => ColumnUse::Nothing,
             ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
