@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::rows::RowPair;
 use crate::model::position::{
     BinlogPlace, EventPosition, MysqlEventPosition, MysqlPartial, MysqlPosition, MysqlTransaction, RowCounts,
     TransactionId,
@@ -30,6 +31,8 @@ pub(super) struct Group {
     pub(super) is_skipped: bool,
     /// Whether the transaction has updated an outbox row.
     pub(super) has_outbox_update: bool,
+    /// The last updated row of an outbox that may have named period columns.
+    pub(super) last_update: Option<RowPair>,
     /// Number of rows read for each selected table, including rows that produced no event.
     seen: RowCounts,
     /// Number of rows of each table that an earlier session already processed.
@@ -78,6 +81,7 @@ impl Group {
             xa,
             is_skipped: false,
             has_outbox_update: false,
+            last_update: None,
             seen: RowCounts::default(),
             current: None,
             transaction: None,

@@ -127,7 +127,13 @@ impl BinlogAssembler {
             }
             if group.has_outbox_update
                 && selection == Selection::Outbox
-                && row.after.as_ref().is_some_and(|row| plan.is_history(row))
+                && row.after.as_ref().is_some_and(|row| {
+                    plan.is_history(row)
+                        || group
+                            .last_update
+                            .as_ref()
+                            .is_some_and(|update| plan.is_history_of(row, update))
+                })
             {
                 self.skip_rows(group, name, 1, SkipReason::OutboxUpdate);
                 continue;
@@ -177,6 +183,11 @@ impl BinlogAssembler {
         let (name, plan) = (&table.name, &table.plan);
         let operation = operation(rows.head.kind);
         group.has_outbox_update |= operation == Operation::Update;
+        if operation == Operation::Update && plan.may_have_named_period() {
+            // MariaDB logs each history row right after the update of its row.
+            let updates = Rows::new(plan, rows.head.kind, rows.body.clone());
+            group.last_update = updates.ok().and_then(|updates| updates.last()?.ok());
+        }
         let count = count_rows(plan, rows.head.kind, &rows.body);
         let count = count.map_err(|source| self.unreadable(group, name, source))?;
         match self.tables.skip_reason(operation) {

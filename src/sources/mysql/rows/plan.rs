@@ -17,6 +17,7 @@ use super::format::TextFormat;
 use super::old_temporal;
 use super::table_map::{MapColumn, TableMap};
 use super::temporal;
+use super::walk::RowPair;
 use crate::model::event::Flaw;
 use crate::model::row::{Column, ColumnKind, NameCase, Row, Table, Value};
 
@@ -31,6 +32,8 @@ pub(crate) struct TablePlan {
     pub(crate) flaw: Option<Flaw>,
     /// The index of the `row_end` column, if the table uses MariaDB's system versioning.
     row_end: Option<usize>,
+    /// The indexes of the columns that could belong to such a period.
+    timestamps: Vec<usize>,
 }
 
 /// Why a table's rows cannot be decoded. The error persists until the server's settings, the table or tailpost change.
@@ -218,10 +221,25 @@ impl TablePlan {
     /// Whether this is a history row, which MariaDB's system versioning inserts to keep the old version of an updated
     /// row.
     pub(crate) fn is_history(&self, row: &Row) -> bool {
-        /// The `row_end` of a current row: the largest TIMESTAMP, before and since MariaDB 11.5.
-        const CURRENT: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:15.999999"];
         let end = self.row_end.and_then(|index| row.values.get(index));
         matches!(end, Some(Value::Text(end)) if !CURRENT.contains(&&end[..]))
+    }
+
+    /// Whether the table may have system versioning with period columns under names of their own.
+    pub(crate) fn may_have_named_period(&self) -> bool {
+        self.row_end.is_none() && self.timestamps.len() >= 2
+    }
+
+    /// Whether `row` is the history row for this update: the old row, with a period that ends where the new one begins.
+    pub(crate) fn is_history_of(&self, row: &Row, update: &RowPair) -> bool {
+        let (Some(old), Some(new)) = (&update.before, &update.after) else {
+            return false;
+        };
+        let mut changed = old.values.iter().zip(&row.values).filter(|(old, kept)| old != kept);
+        let (Some((Value::Text(old_end), end)), None) = (changed.next(), changed.next()) else {
+            return false;
+        };
+        CURRENT.contains(&&old_end[..]) && self.timestamps.iter().any(|at| new.values.get(*at) == Some(end))
     }
 
     pub(crate) fn table(&self) -> &Arc<Table> {
@@ -237,6 +255,9 @@ impl TablePlan {
         self.choices.get(usize::from(index)).map_or(&[], Vec::as_slice)
     }
 }
+
+/// The end of a current row's period: the largest TIMESTAMP, before and since MariaDB 11.5.
+const CURRENT: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:15.999999"];
 
 /// The maximum size of any value, which is the upper limit of the servers' `max_allowed_packet`.
 const MAX_VALUE_BYTES: u32 = 1 << 30;
@@ -273,6 +294,7 @@ impl Planner<'_> {
             choices: self.choices,
             flaw: None,
             row_end,
+            timestamps: self.map.period_candidates().collect(),
         }
     }
 

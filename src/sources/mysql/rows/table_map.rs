@@ -225,12 +225,18 @@ impl TableMap {
 
     /// Whether the two columns at `index` can be `row_start` and `row_end` of MariaDB's system versioning.
     pub(super) fn has_period_at(&self, index: usize) -> bool {
-        let is_time = |column: &MapColumn| column.kind == ColumnType::Timestamp { digits: 6 };
-        self.flavor == MapFlavor::MariaDb
-            && self
-                .columns
-                .get(index..index + 2)
-                .is_some_and(|period| period.iter().all(is_time))
+        self.period_candidates()
+            .filter(|at| (index..index + 2).contains(at))
+            .count()
+            == 2
+    }
+
+    /// The indexes of the columns that have the type of those two.
+    pub(super) fn period_candidates(&self) -> impl Iterator<Item = usize> {
+        let is_time = |at: &usize| {
+            self.flavor == MapFlavor::MariaDb && self.columns[*at].kind == ColumnType::Timestamp { digits: 6 }
+        };
+        (0..self.columns.len()).filter(is_time)
     }
 
     /// Whether the database must be asked to describe the table, because the table map lacks a column's name or a
