@@ -73,7 +73,7 @@ impl LookupRequest {
     /// Answers the request, or returns it with the error if the connection fails.
     pub(super) async fn put_to(self, control: &Control, publication: &str) -> Result<(), (Self, PostgresError)> {
         let found = match &self.lookup {
-            Lookup::Table(relation) => table(control, *relation)
+            Lookup::Table(relation) => table(control, *relation, publication)
                 .await
                 .map(|entry| LookupAnswer::Table(*relation, entry)),
             Lookup::Characters(wanted) => characters(control, wanted).await.map(LookupAnswer::Characters),
@@ -90,7 +90,14 @@ impl LookupRequest {
     }
 }
 
-async fn table(control: &Control, relation: u32) -> Result<Option<CatalogEntry>, PostgresError> {
+/// Has a row if all rows of the partition `$1` have come under its root's name since it was attached. A row under its own
+/// name was then written while it was no partition.
+const ATTACHED_LATER: &str = "
+SELECT FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid, pg_publication p
+WHERE c.oid = $1 AND c.relispartition AND p.pubname = $2 AND p.pubviaroot AND age(i.xmin) BETWEEN 0 AND age(p.xmin) - 1
+  AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid IN (c.oid, pg_partition_root(c.oid)))";
+
+async fn table(control: &Control, relation: u32, publication: &str) -> Result<Option<CatalogEntry>, PostgresError> {
     const ACTION: &str = "read the primary key and the parent tables of a table";
     // Take only the index's key columns. INCLUDE columns come after them.
     let sql = "WITH RECURSIVE line(oid, step) AS (SELECT $1::oid, 0 UNION ALL \
@@ -103,7 +110,12 @@ async fn table(control: &Control, relation: u32) -> Result<Option<CatalogEntry>,
     let Some((own, ancestors)) = rows.split_first() else {
         return Ok(None);
     };
-    let ancestors = ancestors.iter().map(|row| {
+    let is_attached_later = !ancestors.is_empty()
+        && !control
+            .rows(ACTION, ATTACHED_LATER, &[&relation, &publication])
+            .await?
+            .is_empty();
+    let ancestors = ancestors.iter().filter(|_| !is_attached_later).map(|row| {
         Ok(RelationName {
             schema: column(row, 0, ACTION)?,
             name: column(row, 1, ACTION)?,
