@@ -67,6 +67,14 @@ pub(super) async fn ensure<'a>(
         }
         survey = Survey::read(control, config, selector).await?;
     }
+    if let Some(statement) = survey.publish_generated_columns().filter(|_| survey.is_ours()) {
+        control.execute("publish the generated columns", &statement).await?;
+        tracing::info!(
+            statement,
+            "publication changed, so that the server accepts the application's updates"
+        );
+        survey = Survey::read(control, config, selector).await?;
+    }
     match survey.misfit() {
         // After a reconnect, keep streaming the other tables. The pipeline reports that it is not ready.
         Some(PostgresError::PublicationLacksTables { .. }) if again => Ok(survey),

@@ -37,6 +37,9 @@ pub(in crate::sources::postgres) struct PublicationFacts {
     /// tailpost creates.
     pub(in crate::sources::postgres) is_ours: bool,
     pub(super) journal: AdoptionJournal,
+    /// Whether the server refuses updates, because a replica identity has a stored generated column that is not published.
+    /// A publication from before PostgreSQL 18 has this fault after the upgrade.
+    pub(super) lacks_generated: bool,
 }
 
 impl PublicationFacts {
@@ -52,12 +55,21 @@ impl PublicationFacts {
             }
             false => "'{}'::text[]",
         };
+        let lacks_generated = match control.version() >= GENERATED_COLUMNS {
+            true => {
+                "(pubupdate OR pubdelete) AND pubgencols = 'n' AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) t \
+                 JOIN pg_class c ON c.oid = t.relid JOIN pg_attribute a ON a.attrelid = c.oid WHERE attgenerated = 's' \
+                 AND attnum <> ALL (t.attrs::int2[]) AND (relreplident = 'f' OR EXISTS (SELECT FROM pg_index \
+                 WHERE indexrelid = pg_get_replica_identity_index(c.oid) AND attnum = ANY (indkey::int2[]))))"
+            }
+            false => "false",
+        };
         let sql = format!(
             "SELECT puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot, age(xmin), {schemas}, \
              pg_get_userbyid(pubowner) = current_user AND NOT puballtables AND NOT pg_is_in_recovery() \
              AND cardinality({schemas}) = 0 \
              AND (pubviaroot OR NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid)), \
-             coalesce(obj_description(p.oid, 'pg_publication'), '') \
+             coalesce(obj_description(p.oid, 'pg_publication'), ''), {lacks_generated} \
              FROM pg_publication p WHERE pubname = $1"
         );
         let rows = control.rows(ACTION, &sql, &[&name]).await?;
@@ -72,6 +84,7 @@ impl PublicationFacts {
             age: column(row, 6, ACTION)?,
             schemas: column(row, 7, ACTION)?,
             is_ours: column(row, 8, ACTION)?,
+            lacks_generated: column(row, 10, ACTION)?,
             journal: AdoptionJournal::in_comment(column(row, 9, ACTION)?),
         }))
     }

@@ -97,6 +97,12 @@ impl Survey<'_> {
         format!("{} SET (publish = '{}')", self.alter(), wanted.join(", "))
     }
 
+    /// `None` unless the application's updates fail without this statement.
+    pub(super) fn publish_generated_columns(&self) -> Option<String> {
+        self.publication.as_ref().filter(|found| found.lacks_generated)?;
+        Some(format!("{} SET (publish_generated_columns = stored)", self.alter()))
+    }
+
     pub(super) fn publish_inserts_only(&self) -> String {
         format!("{} SET (publish = 'insert')", self.alter())
     }

@@ -259,6 +259,13 @@ impl<'a> Survey<'a> {
             Err(error) if self.is_ours() => comparison.faults.push(error.to_string()),
             Err(error) => comparison.warnings.push(error.to_string()),
         }
+        comparison
+            .warnings
+            .extend(self.publish_generated_columns().map(|statement| {
+                format!(
+                    "the server refuses the application's UPDATE of a table with a generated column: run {statement}"
+                )
+            }));
         self.add_operations_left_out(&mut comparison);
         comparison
     }
