@@ -55,7 +55,7 @@ impl SourceMaker {
             }
             result => result,
         };
-        result.map_err(|error| self.identity.explain_ignored_flag(error))
+        result.map_err(|error| self.identity.explain_ignored_flag(self.identity.explain_rows(error)))
     }
 
     /// Runs the backfill if one is due, and then the stream. `refused` says why PostgreSQL's log was not recognised.

@@ -248,6 +248,9 @@ pub enum SourceError {
         flag: RecoveryFlag,
         number: u32,
     },
+    /// A halt whose text has further advice.
+    #[error("{text}")]
+    Explained { text: String, may_be_overtaken: bool },
 }
 
 /// Ends the remedy for a log that may have been restored.
@@ -259,7 +262,7 @@ impl SourceError {
             Self::Postgres(error) => error.recovery(),
             Self::Mysql(error) => error.recovery(),
             Self::Table(error) => error.recovery(),
-            Self::Ownership(_) | Self::FlagUsed { .. } => Recovery::Halt,
+            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => Recovery::Halt,
             Self::TakenOver(_) | Self::LockLost | Self::Ended => Recovery::Retry,
         }
     }
@@ -270,6 +273,7 @@ impl SourceError {
             Self::Postgres(error) => error.may_be_overtaken(),
             Self::Mysql(error) => error.may_be_overtaken(),
             Self::TakenOver(_) | Self::LockLost => true,
+            Self::Explained { may_be_overtaken, .. } => *may_be_overtaken,
             Self::Table(_) | Self::Ownership(_) | Self::FlagUsed { .. } | Self::Ended => false,
         }
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::cleanup::GiveUp;
-use super::{LogChannel, OperatorWord, SourceError};
+use super::{LogChannel, OperatorWord, Recovery, SourceError};
 use crate::config::Pipeline;
 use crate::model::error_text::error_chain;
 use crate::model::position::{BareIds, Position, ReadBy, RecoveryFlag};
@@ -228,6 +228,38 @@ impl PipelineIdentity {
             _ => Marks::default(),
         };
         Beginning { from, marks }
+    }
+
+    /// Adds to a halt what the flags in its remedy mean for this pipeline's rows.
+    pub(crate) fn explain_rows(&self, error: SourceError) -> SourceError {
+        let is_halt = error.recovery() == Recovery::Halt && !matches!(error, SourceError::Table(_));
+        let Some(home) = self.home.as_ref().filter(|_| is_halt) else {
+            return error;
+        };
+        let (pipeline, mut text) = (&home.marks.pipeline, error_chain(&error));
+        let length = text.len();
+        if text.contains("--from-slot") && pipeline.backfill.is_some() {
+            text +=
+                ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
+        }
+        if text.contains("--accept-gap") && pipeline.source.selects_outbox_tables() {
+            let (rows, option) = match pipeline.cleanup {
+                Some(_) => ("the clean-up keeps them", "--kept"),
+                None => ("if the outbox still has them", "--from rows"),
+            };
+            text += &format!(
+                ". Afterwards, `{} {option} --since TIME` sends the rows of a gap ({rows})",
+                home.command("replay")
+            );
+        }
+        if text.len() > length {
+            SourceError::Explained {
+                text,
+                may_be_overtaken: error.may_be_overtaken(),
+            }
+        } else {
+            error
+        }
     }
 
     /// Adds to an error that names the command line's flag as a remedy why that flag did not help.
