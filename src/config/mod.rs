@@ -47,7 +47,7 @@ pub use environment::{Environment, ProcessEnvironment};
 pub use error::{ConfigError, ConfigErrors, FilePlace, FileProblem, Note, Violation};
 pub(crate) use file::RESERVED_HEADERS;
 pub use inputs::InputFiles;
-pub use outbox_fields::{MissingColumn, OutboxFields, OutboxTable, TableFields};
+pub use outbox_fields::{LayoutOptions, MissingColumn, OutboxFields, OutboxTable, TableFields};
 pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
     Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,

@@ -14,6 +14,7 @@ use crate::model::row::{NameCase, Table};
 pub struct OutboxFields {
     processors: Vec<ProcessorFields>,
     cleanup: Option<Cleanup>,
+    has_masks: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -21,15 +22,24 @@ struct ProcessorFields {
     tables: Vec<OutboxPattern>,
     fields: Vec<WantedField>,
     layout: Option<TableLayout>,
+    layout_options: LayoutOptions,
     id: EventIdField,
     time_column: Option<String>,
     time_form: TimeForm,
+}
+
+/// The keys of an outbox processor that change how its layout is read.
+#[derive(Debug, Clone, Default)]
+pub struct LayoutOptions {
+    pub keep_envelope: bool,
+    pub named_brokers: Vec<String>,
 }
 
 /// The layout, the id column and the time column of one outbox table. They come from the table's outbox processor.
 #[derive(Debug, Clone)]
 pub struct TableFields<'a> {
     pub layout: Option<TableLayout>,
+    pub layout_options: LayoutOptions,
     /// `None` if no processor takes the table, or if its layout gives the ids.
     pub id: Option<&'a EventIdField>,
     /// The column that tells a row's age. The table may not have it.
@@ -83,6 +93,10 @@ impl OutboxFields {
             tables: outbox.tables.clone(),
             fields: wanted_by(outbox, needs_key, needs_payload),
             layout: outbox.layout,
+            layout_options: LayoutOptions {
+                keep_envelope: outbox.keep_envelope,
+                named_brokers: outbox.named_brokers.clone(),
+            },
             time_form: outbox.time_form(),
             id: outbox.columns.event_id.clone(),
             time_column: match outbox.layout {
@@ -93,6 +107,9 @@ impl OutboxFields {
         Self {
             processors: fields.collect(),
             cleanup: cleanup.cloned(),
+            has_masks: processors
+                .iter()
+                .any(|processor| matches!(processor, Processor::Mask(_))),
         }
     }
 
@@ -101,6 +118,10 @@ impl OutboxFields {
         let matches = |pattern: &OutboxPattern| pattern.matches_table_in(case, schema, name);
         let mut processors = self.processors.iter();
         processors.find(|processor| processor.tables.is_empty() || processor.tables.iter().any(matches))
+    }
+
+    pub fn has_masks(&self) -> bool {
+        self.has_masks
     }
 
     pub fn has_layouts(&self) -> bool {
@@ -135,6 +156,9 @@ impl OutboxFields {
             .flat_map(|processor| &processor.fields);
         TableFields {
             layout: processor.and_then(|processor| processor.layout),
+            layout_options: processor
+                .map(|processor| processor.layout_options.clone())
+                .unwrap_or_default(),
             id: self.id_of(table.name_case, &table.schema, &table.name),
             time_column,
             time_form,

@@ -183,6 +183,11 @@ pub enum Problem {
          (`columns.timestamp.unit` sets the unit, and is required for numbers below 10^8)"
     )]
     NoTimestamp { field: String },
+    #[error(
+        "its library has scheduled the message for later, and tailpost sends every event at once: keep it as a dead \
+         letter, and run `tailpost dlq replay` when it is due"
+    )]
+    Scheduled,
     #[error("the event lacks the field `{field}`, which the sink's `{key}` needs: add the field, or correct `{key}`")]
     NoSinkPayload { key: &'static str, field: String },
     #[error("`{field}` holds no headers: expected a JSON object or an hstore")]
@@ -388,6 +393,7 @@ impl Problem {
             | Self::NotText { .. }
             | Self::PayloadNotText
             | Self::IllegalAttribute { .. }
+            | Self::Scheduled
             | Self::NoNewRow
             | Self::Unreadable { .. }
             | Self::KeyNotLogged { .. }

@@ -21,6 +21,7 @@ mod missing_key;
 mod own_retry;
 mod payload;
 mod shared_ids;
+mod wrapper;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -76,6 +77,7 @@ pub struct OutboxProcessor {
     missing_keys: MissingKeys,
     /// `None` with a library's layout: a library may send one message to several destinations under one id.
     shared_ids: Option<SharedIds>,
+    library: Option<pipeline::TableLayout>,
 }
 
 /// Determines the topic or URL of an event's record.
@@ -271,6 +273,7 @@ impl OutboxProcessor {
             envelope,
             missing_keys: MissingKeys::default(),
             shared_ids: config.layout.is_none().then(SharedIds::default),
+            library: config.layout,
         }
     }
 
@@ -466,7 +469,15 @@ impl ProcessEvent for OutboxProcessor {
             return Ok(Step::Pass(event));
         };
         self.taken += 1;
-        match self.record(&event, change) {
+        let record = match self.library {
+            None => self.record(&event, change),
+            Some(library) => wrapper::wrapped(library, &event).and_then(|wrapped| {
+                let event = wrapped.as_ref().unwrap_or(&event);
+                let change = self.takes(event).unwrap_or(change);
+                self.record(event, change)
+            }),
+        };
+        match record {
             Ok(record) => Ok(Step::Done(Outcome::Publish(record))),
             Err(problem) => {
                 let outline = self.outline(&event, change);

@@ -34,6 +34,8 @@ pub(super) fn outbox() -> pipeline::Outbox {
         id: "outbox".to_owned(),
         tables: Vec::new(),
         layout: None,
+        keep_envelope: false,
+        named_brokers: Vec::new(),
         time_zone: None,
         topic: None,
         columns: Columns::default(),

@@ -10,7 +10,7 @@ mod chronicle;
 pub(crate) mod cleanup;
 mod echo;
 mod hosting;
-mod layouts;
+pub(crate) mod layouts;
 pub mod mysql;
 mod ownership;
 pub mod postgres;

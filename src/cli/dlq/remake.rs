@@ -12,6 +12,7 @@ use crate::model::error_text::error_chain;
 use crate::model::record::Record;
 use crate::model::status::PipelineStatus;
 use crate::processors::{Chain, Outcome, ProcessError, Revived};
+use crate::sources::layouts;
 use crate::stores::dead_letters::StoredDeadLetter;
 
 /// The command-line options that affect how the record is built.
@@ -52,6 +53,11 @@ pub(super) async fn remake(
                 "{error}; pass `--as-is --to TARGET` to send the stored value unchanged"
             )));
         }
+    };
+    let Some(event) = layouts::for_replay(pipeline.source.outbox_fields(), event, stored.is_packed()) else {
+        return Ok(Remade::LeftOut(
+            "its row does not hold exactly one message for tailpost".to_owned(),
+        ));
     };
     let mut pipeline = Pipeline {
         processors,

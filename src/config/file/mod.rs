@@ -8,6 +8,7 @@ mod checkpoint;
 mod delivery;
 mod envelope;
 mod errors;
+mod eventuate;
 mod facts;
 mod filter;
 mod http_client;

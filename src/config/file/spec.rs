@@ -103,7 +103,8 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
         Err(reported) => Err(*reported),
     };
     let (source_at, dispatches_at) = (keys.source.at().cloned(), keys.dispatches.at().cloned());
-    let (mut source, processors) = (keys.source.value?, keys.processors.value?);
+    let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
+    super::eventuate::follow_wrapper_paths(&mut processors);
     check_processor_source(reader, &mut source)?;
     let backfill = past::take_backfill(reader, &source, &keys.existing_rows);
     let replay = past::apply_replay(reader, keys.replay, &mut source);

@@ -28,6 +28,12 @@ impl TableLayout {
 
     /// The field of an unpacked event that holds the library's headers, as a JSON object.
     pub const HEADERS: &str = "headers";
+    /// The field with the wrapper that goes around the payload after the processors, without that payload.
+    pub const ENVELOPE: &str = "envelope";
+    /// Only a message that its library has scheduled for later has this field.
+    pub const SCHEDULED: &str = "scheduled";
+    /// The start of the error for a row that cannot be unpacked. Dead letters have this text, so it must not change.
+    pub const MISFIT: &str = "the row does not fit `layout: ";
 
     pub fn name(self) -> &'static str {
         let named = Self::NAMED.iter().find(|(_, layout)| *layout == self);

@@ -20,6 +20,10 @@ pub struct Outbox {
     pub tables: Vec<OutboxPattern>,
     /// The library whose table this is. The source unpacks its rows into events with the default fields.
     pub layout: Option<TableLayout>,
+    /// Whether MassTransit's messages keep their envelope.
+    pub keep_envelope: bool,
+    /// The names of Wolverine's further Kafka brokers.
+    pub named_brokers: Vec<String>,
     /// The zone of times without an offset; `None` for UTC.
     pub time_zone: Option<TimeZone>,
     /// The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then

@@ -6,7 +6,7 @@ use super::context::{Damage, EventContext};
 use super::masks::{self, AppliedMasks};
 use super::place::PlaceDetails;
 use super::rows::RowShape;
-use crate::config::{Pipeline, Processor, SourceConfig};
+use crate::config::{Pipeline, Processor, SourceConfig, TableLayout};
 use crate::model::dead_letter::StoredEvent;
 use crate::model::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
 use crate::model::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, Selection};
@@ -56,8 +56,17 @@ impl StoredEvent<'_> {
         Ok(Revived { event, processors })
     }
 
+    /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
+    pub(crate) fn is_packed(&self) -> bool {
+        self.error.contains(TableLayout::MISFIT) && !self.error.contains("cannot be read")
+    }
+
     /// The event, and the mask rules that it has been through.
-    fn event(&self, context: EventContext) -> Result<(ChangeEvent, Vec<String>), RevivalError> {
+    fn event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RevivalError> {
+        if self.is_packed() {
+            // No mask has reached into the row.
+            (context.damage, context.masked) = (None, Vec::new());
+        }
         if let Some(damage) = context.damage {
             return Err(RevivalError::Damaged(damage));
         }

@@ -73,7 +73,9 @@ impl CleanedTable {
             Err(error) if cleanup.column.is_some() => return Err(error),
             found => found.ok(),
         };
-        let of_layout = own.layout.map(|layout| layouts::deletable_rows(layout, &table));
+        let of_layout = own
+            .layout
+            .map(|layout| layouts::deletable_rows(layout, &own.layout_options, &table));
         Ok(Self {
             prints: PrintColumns::choose(&table.table, fields, |_| true),
             time,

@@ -1,12 +1,19 @@
 //! The outbox rows of MassTransit, NServiceBus and CAP.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 
-use super::message::{LayoutError, LibraryMessage, LibraryRow, header, headers, member, topic_of_type};
+use super::message::{
+    LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header, headers, member, text_member, topic_of_type,
+};
+use crate::config::pipeline::find_column;
+use crate::model::row::Value;
 
 /// The columns that MassTransit's Kafka rider sends as headers with the same names.
 const MASSTRANSIT_HEADERS: [&str; 6] = [
@@ -19,12 +26,9 @@ const MASSTRANSIT_HEADERS: [&str; 6] = [
 ];
 
 /// A row of `OutboxMessage`. `None` for a row of a consumer's outbox, which MassTransit always delivers itself.
-pub(super) fn masstransit(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    if row.optional("OutboxId").is_none() {
+pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<Option<LibraryMessage>, LayoutError> {
+    if row.bytes("OutboxId").is_none_or(Bytes::is_empty) {
         return Ok(None);
-    }
-    if row.optional("EnqueueTime").is_some() {
-        return Err(LayoutError::Scheduled);
     }
     let (envelope, malformed) = (row.text("Body")?, LayoutError::Malformed("Body"));
     let types = member(envelope, "messageType").ok_or(malformed)?;
@@ -33,16 +37,64 @@ pub(super) fn masstransit(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>,
     let event_type = urn.strip_prefix("urn:message:").unwrap_or(urn);
     let mut headers = row.headers("Headers")?;
     for name in MASSTRANSIT_HEADERS {
-        headers.extend(row.optional(name).map(|text| (name.to_owned(), text.into())));
+        headers.extend(guid_or_text(row, envelope, name).map(|text| (name.to_owned(), text.into())));
     }
-    Ok(Some(LibraryMessage {
-        id: row.text("MessageId")?.to_owned(),
+    let mut message = LibraryMessage {
+        id: header(&headers, "MessageId").ok_or(LayoutError::Missing("MessageId"))?,
         topic: topic_of_type(event_type),
-        key: row.optional("CorrelationId").map(str::to_owned),
+        key: header(&headers, "CorrelationId"),
         event_type: Some(event_type.to_owned()),
         payload: Bytes::copy_from_slice(member(envelope, "message").ok_or(malformed)?.as_bytes()),
         headers,
-    }))
+        is_scheduled: row.optional("EnqueueTime").is_some(),
+        ..LibraryMessage::default()
+    };
+    if keeps_envelope {
+        message.topic = entity_name(envelope).unwrap_or_else(|| event_type.to_owned());
+        message.own = Some(emptied(envelope, &mut message.headers).ok_or(malformed)?);
+        message
+            .headers
+            .insert("Content-Type".to_owned(), "application/vnd.masstransit+json".into());
+    }
+    Ok(Some(message))
+}
+
+/// A column's text. MySQL's drivers store a binary GUID in several byte orders, so the envelope's text comes first.
+fn guid_or_text(row: LibraryRow<'_>, envelope: &str, name: &str) -> Option<String> {
+    match row.row.values.get(find_column(row.table, name)?)? {
+        Value::Bytes(bytes) if bytes.len() == 16 => text_member(envelope, name).or_else(|| {
+            let digits = format!("{:032x}", u128::from_be_bytes(*bytes.first_chunk()?));
+            Some(
+                [0..8, 8..12, 12..16, 16..20, 20..32]
+                    .map(|part| &digits[part])
+                    .join("-"),
+            )
+        }),
+        _ => row.optional(name).map(str::to_owned),
+    }
+}
+
+/// The exchange, topic or queue to which MassTransit would send the message: the last part of its destination's address.
+fn entity_name(envelope: &str) -> Option<String> {
+    let address = text_member(envelope, "destinationAddress")?;
+    let (_, name) = address.split('?').next()?.rsplit_once('/')?;
+    let name = percent_decode_str(name).decode_utf8().ok()?;
+    (!name.is_empty()).then(|| name.strip_prefix("urn:message:").unwrap_or(&name).to_owned())
+}
+
+/// The envelope without its message, and with only the names of its headers. Their values move to `moved`, where a mask
+/// finds them.
+fn emptied(envelope: &str, moved: &mut LibraryHeaders) -> Option<String> {
+    let own = member(envelope, "headers")
+        .map_or(Ok(LibraryHeaders::new()), |text| headers(text, "Body"))
+        .ok()?;
+    let names: BTreeMap<&String, ()> = own.keys().map(|name| (name, ())).collect();
+    let names = to_raw_value(&names).ok()?;
+    let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(envelope).ok()?;
+    members.retain(|name, _| !name.eq_ignore_ascii_case("message") && !name.eq_ignore_ascii_case("headers"));
+    members.insert("headers".to_owned(), &names);
+    moved.extend(own);
+    serde_json::to_string(&members).ok()
 }
 
 /// One item of NServiceBus's column `Operations`.
@@ -78,6 +130,7 @@ pub(super) fn nservicebus(row: LibraryRow<'_>) -> Result<Vec<LibraryMessage>, La
             event_type: Some(event_type.to_owned()),
             payload: body.map_err(|_| malformed)?.into(),
             headers,
+            ..LibraryMessage::default()
         });
     }
     Ok(messages)
@@ -88,9 +141,6 @@ pub(super) fn cap(row: LibraryRow<'_>) -> Result<LibraryMessage, LayoutError> {
     let (id, content) = (row.text("Id")?, row.text("Content")?);
     let headers = member(content, "Headers").ok_or(LayoutError::Malformed("Content"))?;
     let headers = self::headers(headers, "Content")?;
-    if header(&headers, "cap-delaytime").is_some() {
-        return Err(LayoutError::Scheduled);
-    }
     // CAP's Kafka transport sends no bytes for a null.
     let value = member(content, "Value").filter(|value| *value != "null");
     Ok(LibraryMessage {
@@ -99,6 +149,8 @@ pub(super) fn cap(row: LibraryRow<'_>) -> Result<LibraryMessage, LayoutError> {
         key: Some(header(&headers, "cap-kafka-key").unwrap_or_else(|| id.to_owned())),
         event_type: header(&headers, "cap-msg-type"),
         payload: Bytes::copy_from_slice(value.unwrap_or_default().as_bytes()),
+        is_scheduled: header(&headers, "cap-delaytime").is_some(),
         headers,
+        ..LibraryMessage::default()
     })
 }

@@ -1,7 +1,6 @@
 //! The outbox rows of Eventuate Tram, Spring Modulith and Namastack Outbox.
 
 use bytes::Bytes;
-use serde_json::json;
 
 use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header, topic_of_type};
 
@@ -10,20 +9,22 @@ const TYPE_HEADER: &str = "__TypeId__";
 /// The topic to which Namastack's own Kafka module sends by default.
 const NAMASTACK_TOPIC: &str = "outbox-events";
 
-/// A row of `message`, in the form in which Eventuate's CDC service sends it. `None` for a row that is already published.
+/// A row of `message`. `None` for a row that is already published.
 pub(super) fn eventuate(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
     if row.optional("published") == Some("1") {
         return Ok(None);
     }
     let (id, headers) = (row.text("id")?, row.headers("headers")?);
-    let value = json!({"payload": row.optional("payload").unwrap_or_default(), "headers": headers});
     Ok(Some(LibraryMessage {
         id: id.to_owned(),
         topic: row.text("destination")?.to_owned(),
         key: Some(header(&headers, "PARTITION_ID").unwrap_or_else(|| id.to_owned())),
         event_type: header(&headers, "event-type"),
-        payload: value.to_string().into(),
-        headers: LibraryHeaders::new(),
+        payload: row.bytes("payload").cloned().unwrap_or_default(),
+        headers,
+        // The wrapper has only the payload and the headers.
+        own: Some("{}".to_owned()),
+        ..LibraryMessage::default()
     }))
 }
 
@@ -45,6 +46,7 @@ pub(super) fn spring_modulith(row: LibraryRow<'_>) -> Result<Option<LibraryMessa
         event_type: Some(class.to_owned()),
         payload: Bytes::copy_from_slice(row.text("serialized_event")?.as_bytes()),
         headers: LibraryHeaders::from_iter([(TYPE_HEADER.to_owned(), class.into())]),
+        ..LibraryMessage::default()
     }))
 }
 
@@ -63,5 +65,6 @@ pub(super) fn namastack(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, L
         event_type: Some(class.to_owned()),
         payload: Bytes::copy_from_slice(row.text("payload")?.as_bytes()),
         headers,
+        ..LibraryMessage::default()
     }))
 }

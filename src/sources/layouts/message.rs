@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 
-use crate::config::TableLayout;
-use crate::config::pipeline::is_same_column;
+use crate::config::pipeline::find_column;
+use crate::config::{LayoutOptions, TableLayout};
 use crate::json;
 use crate::model::row::{Column, ColumnKind, Row, Table, Value};
 
@@ -17,8 +17,6 @@ pub(super) enum LayoutError {
     Missing(&'static str),
     #[error("`{0}` does not have the form that the library writes")]
     Malformed(&'static str),
-    #[error("its message is scheduled for later, and tailpost sends every event at once")]
-    Scheduled,
     #[error("a column cannot be read")]
     Unreadable,
 }
@@ -36,15 +34,7 @@ pub(super) struct LibraryRow<'a> {
 impl<'a> LibraryRow<'a> {
     /// `None` if the column is missing or NULL.
     pub(super) fn bytes(self, name: &str) -> Option<&'a Bytes> {
-        let mut columns = self.table.columns.iter();
-        match self
-            .row
-            .values
-            .get(columns.position(|column| is_same_column(&column.name, name))?)?
-        {
-            Value::Text(bytes) | Value::Bytes(bytes) => Some(bytes),
-            Value::Null | Value::Unchanged | Value::Absent => None,
-        }
+        self.row.values.get(find_column(self.table, name)?)?.bytes()
     }
 
     /// `None` if the column is missing, NULL or empty.
@@ -90,6 +80,11 @@ pub(super) fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     json::for_each_member(object, look).ok().and(found)
 }
 
+/// The string in an object's member.
+pub(super) fn text_member(object: &str, name: &str) -> Option<String> {
+    serde_json::from_str(member(object, name)?).ok()
+}
+
 /// Makes a topic of a type's name: each character that Kafka refuses becomes a dot.
 pub(super) fn topic_of_type(name: &str) -> String {
     name.replace(
@@ -99,7 +94,7 @@ pub(super) fn topic_of_type(name: &str) -> String {
 }
 
 /// One message of a library.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct LibraryMessage {
     pub(super) id: String,
     pub(super) topic: String,
@@ -107,13 +102,28 @@ pub(super) struct LibraryMessage {
     pub(super) event_type: Option<String>,
     pub(super) payload: Bytes,
     pub(super) headers: LibraryHeaders,
+    /// Whether the record has no value at all.
+    pub(super) is_tombstone: bool,
+    /// The value of the layout's [own field](own_field).
+    pub(super) own: Option<String>,
+    pub(super) is_scheduled: bool,
+}
+
+/// The name of the field that only this layout's events have.
+pub(super) fn own_field(layout: TableLayout, options: &LayoutOptions) -> Option<&'static str> {
+    match layout {
+        TableLayout::MassTransit => options.keep_envelope.then_some(TableLayout::ENVELOPE),
+        TableLayout::Eventuate => Some(TableLayout::ENVELOPE),
+        TableLayout::Wolverine => Some("group_id"),
+        TableLayout::NServiceBus | TableLayout::Cap | TableLayout::SpringModulith | TableLayout::Namastack => None,
+    }
 }
 
 /// The table of the unpacked events. Its columns have the names that an outbox processor reads by default.
-pub(super) fn unpacked_table(table: &Table) -> Arc<Table> {
+pub(super) fn unpacked_table(table: &Table, more: [Option<&str>; 2]) -> Arc<Table> {
     let column = |name: &str| Column {
         name: name.to_owned(),
-        kind: if name == TableLayout::HEADERS {
+        kind: if [TableLayout::HEADERS, TableLayout::ENVELOPE].contains(&name) {
             ColumnKind::Json
         } else {
             ColumnKind::Text
@@ -129,7 +139,11 @@ pub(super) fn unpacked_table(table: &Table) -> Arc<Table> {
         TableLayout::HEADERS,
     ];
     Arc::new(Table {
-        columns: names.map(column).into(),
+        columns: names
+            .into_iter()
+            .chain(more.into_iter().flatten())
+            .map(column)
+            .collect(),
         keyed: false,
         id_restarts: false,
         ..table.clone()
@@ -140,17 +154,24 @@ impl LibraryMessage {
     /// The message as a row of [`unpacked_table`].
     pub(super) fn into_row(self) -> Row {
         let text = |text: String| Value::Text(text.into());
-        let values = vec![
+        let mut values = vec![
             text(self.id),
             text(self.topic),
             self.key.map_or(Value::Null, text),
             self.event_type.map_or(Value::Null, text),
             match str::from_utf8(&self.payload) {
+                _ if self.is_tombstone => Value::Null,
                 Ok(_) => Value::Text(self.payload),
                 Err(_) => Value::Bytes(self.payload),
             },
             text(Json::Object(self.headers).to_string()),
         ];
+        values.extend(
+            self.own
+                .into_iter()
+                .chain(self.is_scheduled.then(|| true.to_string()))
+                .map(text),
+        );
         Row { values }
     }
 }

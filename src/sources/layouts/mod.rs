@@ -10,24 +10,30 @@ mod wolverine;
 use std::sync::Arc;
 
 use super::stored::{StoredTable, TableError};
-use crate::config::{OutboxFields, TableLayout};
+use crate::config::{LayoutOptions, OutboxFields, TableLayout};
 use crate::model::batch::LogBatch;
 use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selection};
 use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
-use crate::model::row::Table;
+use crate::model::row::{Table, Value};
 use crate::model::skip::SkipReason;
 
-use message::{LayoutError, LibraryMessage, LibraryRow, unpacked_table};
+use message::{LayoutError, LibraryMessage, LibraryRow, own_field, unpacked_table};
 
-/// A table's layout, and the table of its unpacked events.
-type KnownLayout = (TableLayout, Arc<Table>);
+/// A table's layout, and the tables of its unpacked events.
+#[derive(Debug)]
+struct KnownLayout {
+    layout: TableLayout,
+    options: LayoutOptions,
+    unpacked: Arc<Table>,
+    scheduled: Arc<Table>,
+}
 
 /// Rewrites the batches of a source whose outbox processors have a `layout`.
 #[derive(Debug)]
 pub(super) struct Unpacker {
     fields: OutboxFields,
     /// The last table that was seen, with its layout.
-    known: Option<(Arc<Table>, Option<KnownLayout>)>,
+    known: Option<(Arc<Table>, Option<Arc<KnownLayout>>)>,
     /// The position at which the next batch begins; `None` before the stream has started.
     begin: Option<Position>,
     /// The row at which the session resumes, until the source delivers that row again.
@@ -81,13 +87,13 @@ impl Unpacker {
             previous = Some(at);
         }
         // Warn only after the batch, because the row for tailpost may be the last of its transaction.
-        if let (true, Some((table, Some((layout, _))))) = (self.may_warn, skipped_from) {
+        if let (true, Some((table, Some(known)))) = (self.may_warn, skipped_from) {
             self.may_warn = false;
             tracing::warn!(
                 table = table.name,
                 "rows are skipped, and no row has been for tailpost so far: `layout: {}` publishes only {}",
-                layout.name(),
-                wanted_rows(layout)
+                known.layout.name(),
+                wanted_rows(known.layout)
             );
         }
         // Until the row comes, the checkpoint must remember which of its messages are done.
@@ -99,32 +105,30 @@ impl Unpacker {
 
     /// The events of one row; empty if the row is not meant for tailpost. `before` gives the position before the row.
     fn events_of(&mut self, mut event: ChangeEvent, before: impl FnOnce() -> Option<Position>) -> Vec<ChangeEvent> {
-        let (layout, table, messages) = match event.change.salvaged() {
+        let (known, messages) = match event.change.salvaged() {
             Change::Row(change) if event.selection == Selection::Outbox && change.operation == Operation::Insert => {
-                let (Some((layout, table)), Some(row)) = (self.layout_of(&change.table), &change.after) else {
+                let (Some(known), Some(row)) = (self.layout_of(&change.table), &change.after) else {
                     return vec![event];
                 };
                 let row = LibraryRow {
                     table: &change.table,
                     row,
                 };
-                let is_readable = !matches!(event.change, Change::Unreadable(_));
-                (
-                    layout,
-                    table,
-                    if is_readable {
-                        messages_of(layout, row)
-                    } else {
-                        Err(LayoutError::Unreadable)
-                    },
-                )
+                let messages = match event.change {
+                    Change::Unreadable(_) => Err(LayoutError::Unreadable),
+                    _ => messages_of(known.layout, &known.options, row),
+                };
+                (known, messages)
             }
             _ => return vec![event],
         };
         let messages = match messages {
             Ok(messages) => messages,
             Err(error) => {
-                let reason = format!("the row does not fit `layout: {}`: {error}", layout.name());
+                let reason = format!("{}{}`: {error}", TableLayout::MISFIT, known.layout.name());
+                if self.fields.has_masks() {
+                    keep_only_key(&mut event.change);
+                }
                 // The row may be one that the library has still to deliver.
                 event.receipt = None;
                 event.change = event.change.with_flaw(Flaw { columns: None, reason });
@@ -146,7 +150,11 @@ impl Unpacker {
             selection: Selection::Outbox,
             change: Change::Row(RowChange {
                 operation: Operation::Insert,
-                table: Arc::clone(&table),
+                table: Arc::clone(if message.is_scheduled {
+                    &known.scheduled
+                } else {
+                    &known.unpacked
+                }),
                 before: None,
                 after: Some(message.into_row()),
             }),
@@ -156,22 +164,76 @@ impl Unpacker {
         events.collect()
     }
 
-    fn layout_of(&mut self, table: &Arc<Table>) -> Option<KnownLayout> {
+    fn layout_of(&mut self, table: &Arc<Table>) -> Option<Arc<KnownLayout>> {
         let known = self.known.take().filter(|(known, _)| Arc::ptr_eq(known, table));
         let (_, layout) = self.known.insert(known.unwrap_or_else(|| {
-            let layout = self.fields.of_table(table).layout;
-            (Arc::clone(table), layout.map(|layout| (layout, unpacked_table(table))))
+            let fields = self.fields.of_table(table);
+            let known = fields.layout.map(|layout| {
+                let own = own_field(layout, &fields.layout_options);
+                Arc::new(KnownLayout {
+                    layout,
+                    options: fields.layout_options,
+                    unpacked: unpacked_table(table, [own, None]),
+                    scheduled: unpacked_table(table, [own, Some(TableLayout::SCHEDULED)]),
+                })
+            });
+            (Arc::clone(table), known)
         }));
         layout.clone()
     }
 }
 
-fn messages_of(layout: TableLayout, row: LibraryRow<'_>) -> Result<Vec<LibraryMessage>, LayoutError> {
+/// No mask can reach into a row that cannot be unpacked, so its dead letter gets only what finds the row in its table.
+fn keep_only_key(change: &mut Change) {
+    match change {
+        Change::Unreadable(unreadable) => keep_only_key(&mut unreadable.change),
+        Change::Row(RowChange {
+            table,
+            after: Some(row),
+            ..
+        }) => {
+            let cells = row.values.iter_mut().zip(&table.columns);
+            cells
+                .filter(|(_, column)| !(table.keyed && column.key))
+                .for_each(|(value, _)| *value = Value::Null);
+        }
+        Change::Row(_) | Change::Message(_) | Change::Oversized(_) => {}
+    }
+}
+
+/// Prepares the event of a dead letter for its replay. A scheduled message is due now, because somebody asks for it.
+/// `is_packed` says that the dead letter has the library's own row. `None` unless that row has exactly one message.
+pub(crate) fn for_replay(fields: &OutboxFields, mut event: ChangeEvent, is_packed: bool) -> Option<ChangeEvent> {
+    if let Some(mut unpacker) = Unpacker::new(fields).filter(|_| is_packed) {
+        [event] = unpacker.events_of(event, || None).try_into().ok()?;
+    }
+    if let Change::Row(RowChange {
+        table,
+        after: Some(row),
+        ..
+    }) = &mut event.change
+        && fields.of_table(table).layout.is_some()
+        && table
+            .columns
+            .last()
+            .is_some_and(|column| column.name == TableLayout::SCHEDULED)
+    {
+        Arc::make_mut(table).columns.pop();
+        row.values.pop();
+    }
+    Some(event)
+}
+
+fn messages_of(
+    layout: TableLayout,
+    options: &LayoutOptions,
+    row: LibraryRow<'_>,
+) -> Result<Vec<LibraryMessage>, LayoutError> {
     let message = match layout {
         TableLayout::NServiceBus => return dotnet::nservicebus(row),
-        TableLayout::MassTransit => dotnet::masstransit(row)?,
+        TableLayout::MassTransit => dotnet::masstransit(row, options.keep_envelope)?,
         TableLayout::Cap => Some(dotnet::cap(row)?),
-        TableLayout::Wolverine => wolverine::message(row)?,
+        TableLayout::Wolverine => wolverine::message(row, &options.named_brokers)?,
         TableLayout::Eventuate => java::eventuate(row)?,
         TableLayout::SpringModulith => java::spring_modulith(row)?,
         TableLayout::Namastack => java::namastack(row)?,
@@ -186,7 +248,11 @@ pub(super) fn may_delete_rows(layout: TableLayout) -> bool {
 }
 
 /// The SQL condition for the rows that the library no longer needs; `None` if that is true of all rows.
-pub(super) fn deletable_rows(layout: TableLayout, table: &StoredTable) -> Result<Option<String>, TableError> {
+pub(super) fn deletable_rows(
+    layout: TableLayout,
+    options: &LayoutOptions,
+    table: &StoredTable,
+) -> Result<Option<String>, TableError> {
     let column = |name| {
         let found = table.column(name, "correct the layout or the table's name");
         found.map(|at| &table.columns[at].quoted)
@@ -195,7 +261,14 @@ pub(super) fn deletable_rows(layout: TableLayout, table: &StoredTable) -> Result
         TableLayout::Cap | TableLayout::Eventuate => return Ok(None),
         TableLayout::NServiceBus => "FALSE".to_owned(),
         TableLayout::MassTransit => format!("{} IS NOT NULL", column("OutboxId")?),
-        TableLayout::Wolverine => format!("{} LIKE 'kafka://%'", column("destination")?),
+        TableLayout::Wolverine => {
+            let destination = column("destination")?;
+            let begins = |scheme: String| format!("{destination} LIKE '{}%'", scheme.replace(['\'', '\\', '%'], ""));
+            wolverine::schemes(&options.named_brokers)
+                .map(begins)
+                .collect::<Vec<_>>()
+                .join(" OR ")
+        }
         TableLayout::SpringModulith => format!("lower({}) LIKE '%tailpost%'", column("listener_id")?),
         TableLayout::Namastack => format!("lower({}) LIKE '%tailpost%'", column("handler_id")?),
     }))
@@ -207,7 +280,7 @@ fn wanted_rows(layout: TableLayout) -> &'static str {
         TableLayout::MassTransit => "rows of the bus outbox, which have an `OutboxId`",
         TableLayout::NServiceBus => "events, and no commands, replies or time-outs",
         TableLayout::Cap => "rows with a message",
-        TableLayout::Wolverine => "messages for a `kafka://` destination",
+        TableLayout::Wolverine => "messages for a `kafka://` destination, or for one of `named_brokers`",
         TableLayout::Eventuate => "rows that are not marked as published",
         TableLayout::SpringModulith => "rows whose listener id contains `tailpost`",
         TableLayout::Namastack => "rows of a handler whose class has `Tailpost` in its name",

@@ -31,6 +31,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
     };
     messages_of(
         layout,
+        &Default::default(),
         LibraryRow {
             table: &table,
             row: &row,
@@ -63,9 +64,15 @@ fn rows_that_another_delivery_owns_give_no_message() {
 }
 
 #[test]
-fn a_scheduled_message_is_not_sent_early() {
-    let cells: [(&str, &[u8]); 2] = [("outbox_id", b"1"), ("enqueue_time", b"2030-01-01")];
-    assert_eq!(unpacked(TableLayout::MassTransit, &cells), Err(LayoutError::Scheduled));
+fn a_scheduled_message_is_unpacked_and_marked() {
+    let body = br#"{"messageType": ["urn:message:Shop:Placed"], "message": {}}"#;
+    let cells: [(_, &[u8]); 4] = [
+        ("OutboxId", b"o"),
+        ("MessageId", b"m"),
+        ("EnqueueTime", b"2030-01-01"),
+        ("Body", body),
+    ];
+    assert!(unpacked(TableLayout::MassTransit, &cells).unwrap()[0].is_scheduled);
 }
 
 #[test]

@@ -4,22 +4,29 @@
 use bytes::{Buf, Bytes};
 use jiff::Timestamp;
 
-use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header};
+use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header, text_member};
 
-const KAFKA: &str = "kafka://";
-/// The stored headers that Wolverine's Kafka transport does not send.
-const ROUTING_HEADERS: [&str; 6] = [
+/// The type of the message that deletes a key from a compacted topic.
+const TOMBSTONE: &str = "Wolverine.Kafka.KafkaTombstone";
+/// The stored headers that only tell Wolverine how to send the message.
+const ROUTING_HEADERS: [&str; 5] = [
     "destination",
     "topic-name",
     "partition-key",
-    "group-id",
     "deduplication-id",
     "keep-until",
 ];
 
+/// How the destinations of Kafka's messages begin. A named broker's name is the scheme of its addresses.
+pub(super) fn schemes(named_brokers: &[String]) -> impl Iterator<Item = String> {
+    let names = named_brokers.iter().map(String::as_str).chain(["kafka"]);
+    names.map(|name| format!("{}://", name.to_lowercase()))
+}
+
 /// A row of `wolverine_outgoing_envelopes`. `None` for a message to another transport than Kafka.
-pub(super) fn message(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    let Some(endpoint) = row.text("destination")?.strip_prefix(KAFKA) else {
+pub(super) fn message(row: LibraryRow<'_>, named_brokers: &[String]) -> Result<Option<LibraryMessage>, LayoutError> {
+    let destination = row.text("destination")?;
+    let Some(endpoint) = schemes(named_brokers).find_map(|scheme| destination.strip_prefix(&scheme)) else {
         return Ok(None);
     };
     let body = row.bytes("body").ok_or(LayoutError::Missing("body"))?;
@@ -34,7 +41,17 @@ pub(super) fn message(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, Lay
             .to_owned()
     };
     let topic = header(&headers, "topic-name").unwrap_or_else(of_endpoint);
-    let key = header(&headers, "partition-key").unwrap_or_else(|| id.clone());
+    let is_tombstone = header(&headers, "message-type").is_some_and(|name| name == TOMBSTONE);
+    let key = match is_tombstone {
+        true => str::from_utf8(&payload)
+            .ok()
+            .and_then(|json| text_member(json, "key"))
+            .ok_or(LayoutError::Malformed("body"))?,
+        false => header(&headers, "partition-key").unwrap_or_else(|| id.clone()),
+    };
+    let group_id = header(&headers, "group-id")
+        .filter(|_| !is_tombstone)
+        .unwrap_or_else(|| key.clone());
     headers.retain(|name, _| !ROUTING_HEADERS.contains(&name.as_str()));
     Ok(Some(LibraryMessage {
         id,
@@ -43,6 +60,9 @@ pub(super) fn message(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, Lay
         event_type: header(&headers, "message-type"),
         payload,
         headers,
+        is_tombstone,
+        own: Some(group_id),
+        is_scheduled: false,
     }))
 }
 

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::processors::{check_id, id};
 use super::template::{fixed_topic, template};
-use crate::config::key::{Section, ValueType, boolean, checked, entries, filled, keys, like, patterns, words};
+use crate::config::key::{Section, ValueType, boolean, checked, entries, filled, keys, like, list, patterns, words};
 use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::{
     Columns, HeaderNames, HeadersAs, Idempotency, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate, Outbox,
@@ -26,6 +26,11 @@ keys! {
         /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
         /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
         layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
+        /// With `true` and `layout: masstransit`, a record has the envelope, content type and destination that
+        /// [MassTransit's own consumers](libraries.md#masstransit) expect.
+        keep_envelope: bool = boolean().default(false),
+        /// With `layout: wolverine`: the names of the further Kafka brokers whose messages tailpost publishes too.
+        named_brokers: Vec<String> = list("list of names", filled()).or_empty(),
         /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
         /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
         /// type `TIMESTAMP`, which tailpost always reads in UTC.
@@ -126,6 +131,17 @@ fn time_zone() -> ValueType<TimeZone> {
 }
 
 fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+    let may_be = |layout| keys.layout.value.ok().is_none_or(|named| named == Some(layout));
+    keys.keep_envelope.allow_if(
+        may_be(TableLayout::MassTransit),
+        reader,
+        "has no effect without `layout: masstransit`",
+    );
+    keys.named_brokers.allow_if(
+        may_be(TableLayout::Wolverine),
+        reader,
+        "has no effect without `layout: wolverine`",
+    );
     let Some(at) = keys.layout.at() else { return };
     reader.facts.layouts.push(at.clone());
     let message = "cannot be combined with `layout`, which names the fields itself: remove it";
