@@ -40,7 +40,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clean-up of pipeline {{ $labels.pipeline }} keeps rows that may not have been delivered"
-          description: "tailpost status names the tables. tailpost replay --from rows sends the rows, and tailpost cleanup deletes them after a dry run."
+          description: "tailpost status names the tables. tailpost replay --kept sends the rows, and tailpost cleanup deletes them after a dry run."
       - alert: TailpostGroup
         expr: tailpost_group_ready == 0
         for: 5m
