@@ -1,5 +1,7 @@
 //! Measures how long an application's transactions take while the clean-up deletes old rows at its default rate. The
-//! baseline is the same pipeline without a clean-up.
+//! baseline is the same pipeline without a clean-up. [`pace`] measures its speed.
+
+mod pace;
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,15 +16,16 @@ use crate::results::{Latency, LatencySide, Quantiles, Results};
 use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres};
 
 /// The new rows are younger than `after` for a whole round. With this `after`, the first clean-up comes after a second.
-const CLEANUP: &str = "cleanup: {after: 10s, delete_unpublished: true}";
+const CLEANUP: &str = "cleanup: {after: 10s}";
 const TICK: Duration = Duration::from_millis(1);
 const TRANSACTIONS: u64 = 5_000;
 /// The old rows for one round: twice as many as the clean-up can delete in that time.
-const OLD_ROWS: u64 = 60_000;
+const OLD_ROWS: u64 = 100_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 const COUNT_ALL: &str = "SELECT count(*) FROM kept";
 const COUNT_OLD: &str = "SELECT count(*) FROM kept WHERE created_at < '2021-01-01'";
+const LONG_AGO: &str = "'2020-01-01'";
 const PAYLOAD: &str = "repeat('7', 200)";
 
 /// A database with the outbox table `kept`.
@@ -31,6 +34,16 @@ trait KeptRows {
     fn rows(&mut self, statement: &str) -> Result<u64, BenchError>;
     /// A table expression with 100 rows.
     fn hundred(&self) -> &'static str;
+    /// Says whether the next rows reach the pipeline.
+    fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError>;
+
+    /// Inserts up to a million rows in one statement.
+    fn insert(&mut self, rows: u64, payload: &str, time: &str) -> Result<(), BenchError> {
+        let hundred = self.hundred();
+        self.run(&format!(
+            "INSERT INTO kept (payload, created_at) SELECT {payload}, {time} FROM {hundred} a, {hundred} b, {hundred} c LIMIT {rows}"
+        ))
+    }
 }
 
 impl KeptRows for postgres::Backlog<'_> {
@@ -44,6 +57,13 @@ impl KeptRows for postgres::Backlog<'_> {
 
     fn hundred(&self) -> &'static str {
         "generate_series(1, 100)"
+    }
+
+    fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError> {
+        self.execute(&match is_logged {
+            true => format!("ALTER TABLE kept SET LOGGED; ALTER PUBLICATION {PUBLICATION} ADD TABLE kept"),
+            false => format!("ALTER PUBLICATION {PUBLICATION} DROP TABLE kept; ALTER TABLE kept SET UNLOGGED"),
+        })
     }
 }
 
@@ -59,6 +79,10 @@ impl KeptRows for mysql::Backlog<'_> {
     fn hundred(&self) -> &'static str {
         "hundred"
     }
+
+    fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError> {
+        self.execute(&format!("SET sql_log_bin = {}", u8::from(is_logged)))
+    }
 }
 
 pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: &[Mysql]) -> Result<(), BenchError> {
@@ -71,8 +95,13 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: 
         ))?;
         let mut pipeline = backlogs_postgres::pipeline(&name, &database.dsn(Way::Tcp), &name, &name);
         pipeline.source = pipeline.source.replace("prefixes: [outbox]", "tables: [public.kept]");
-        let sides = in_turn(bench, &mut database, &pipeline)?;
-        results.cleanups.push(latency("cleanup-postgres", "PostgreSQL", sides));
+        measure_one(
+            bench,
+            results,
+            &mut database,
+            &pipeline,
+            ("cleanup-postgres", "PostgreSQL"),
+        )?;
     }
     for server in mysqls {
         let row = format!("cleanup-{}", server.flavor.name());
@@ -85,38 +114,54 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: 
             )?;
             database.allow_deletes()?;
             let source = database.source().replace(".outbox]", ".kept]");
-            let sides = in_turn(bench, &mut database, &backlogs_mysql::pipeline(&name, source, &name))?;
-            results.cleanups.push(latency(&row, server.flavor.title(), sides));
+            let pipeline = backlogs_mysql::pipeline(&name, source, &name);
+            measure_one(bench, results, &mut database, &pipeline, (&row, server.flavor.title()))?;
         }
     }
     Ok(())
 }
 
-fn latency(row: &str, database: &str, sides: [LatencySide; 2]) -> Latency {
-    Latency {
-        row: row.to_owned(),
-        title: database.to_owned(),
-        per_second: 1_000,
-        sides,
-    }
-}
-
-/// Runs rounds with and without the clean-up in turn. The first pair does not count.
-fn in_turn(bench: &Bench, database: &mut dyn KeptRows, plain: &Pipeline) -> Result<[LatencySide; 2], BenchError> {
+fn measure_one(
+    bench: &Bench,
+    results: &mut Results,
+    database: &mut dyn KeptRows,
+    plain: &Pipeline,
+    (row, title): (&str, &str),
+) -> Result<(), BenchError> {
     let _topic = bench.broker.topic(&plain.topic)?;
     let cleaning = Pipeline {
         more: CLEANUP.to_owned(),
         ..plain.clone()
     };
+    // The first start makes the slot, so that all rows below are events.
+    bench.tailpost.drain(std::slice::from_ref(plain))?;
+    results.verdicts.push(pace::keep_up(bench, database, &cleaning, title)?);
+    results.cleanups.push(Latency {
+        row: row.to_owned(),
+        title: title.to_owned(),
+        per_second: 1_000,
+        sides: in_turn(bench, database, &cleaning, plain)?,
+    });
+    let drains = pace::drain(bench, database, [&cleaning, plain], (row, title))?;
+    results.judge_ratio(&drains, pace::LEAST_DRAIN_RATIO);
+    results.comparisons.push(drains);
+    Ok(())
+}
+
+/// Runs rounds with and without the clean-up in turn. The first pair does not count.
+fn in_turn(
+    bench: &Bench,
+    database: &mut dyn KeptRows,
+    cleaning: &Pipeline,
+    plain: &Pipeline,
+) -> Result<[LatencySide; 2], BenchError> {
     let mut sides = ["with clean-up", "without"].map(|name| LatencySide {
         name: name.to_owned(),
         rounds: Vec::new(),
     });
-    // The first start makes the slot, so that all rows below are events.
-    bench.tailpost.drain(std::slice::from_ref(plain))?;
     for pair in 0..=bench.settings.pairs {
         for at in [pair % 2, 1 - pair % 2] {
-            let times = round(bench, database, [&cleaning, plain][at], plain)?;
+            let times = round(bench, database, [cleaning, plain][at], cleaning)?;
             eprintln!("{}, {}: {times:?}", plain.name, sides[at].name);
             sides[at].rounds.extend((pair > 0).then_some(times));
         }
@@ -129,21 +174,18 @@ fn round(
     bench: &Bench,
     database: &mut dyn KeptRows,
     pipeline: &Pipeline,
-    plain: &Pipeline,
+    cleaning: &Pipeline,
 ) -> Result<Quantiles, BenchError> {
-    let hundred = database.hundred();
     let missing = OLD_ROWS.saturating_sub(database.rows(COUNT_OLD)?);
-    database.run(&format!(
-        "INSERT INTO kept (payload, created_at) SELECT {PAYLOAD}, '2020-01-01' \
-         FROM {hundred} a, {hundred} b, {hundred} c LIMIT {missing}"
-    ))?;
-    bench.tailpost.drain(std::slice::from_ref(plain))?;
+    database.insert(missing, PAYLOAD, LONG_AGO)?;
+    // A drain writes the notes, and deletes nothing.
+    bench.tailpost.drain(std::slice::from_ref(cleaning))?;
     let insert = format!("INSERT INTO kept (payload) VALUES ({PAYLOAD})");
-    let (published, cleans) = (bench.broker.count(&plain.topic)?, !pipeline.more.is_empty());
+    let (published, cleans) = (bench.broker.count(&pipeline.topic)?, !pipeline.more.is_empty());
     let running = bench.tailpost.start(std::slice::from_ref(pipeline))?;
     database.run(&insert)?;
     let begun = Instant::now();
-    while bench.broker.count(&plain.topic)? == published || cleans && database.rows(COUNT_OLD)? >= OLD_ROWS {
+    while bench.broker.count(&pipeline.topic)? == published || cleans && database.rows(COUNT_OLD)? >= OLD_ROWS {
         if begun.elapsed() > PATIENCE {
             let (what, seconds) = ("no event or no clean-up".to_owned(), PATIENCE.as_secs());
             return Err(BenchError::Late { what, seconds });

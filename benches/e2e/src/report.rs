@@ -44,7 +44,8 @@ with a figure of another machine or another run.
   events at 10,000/s. The clock runs from the answer to COMMIT until a consumer on the same machine has the record. The ping is a bare
   producer's record without linger, from before it is given to the client. Rounds of 3 s, in turn.
 * **Clean-up.** One connection inserts a row each millisecond for 5 s, and times each transaction. The pipeline runs with and without `cleanup` in
-  turn. The table has enough old rows that the clean-up deletes at its default rate for the whole round.
+  turn. The table has enough old rows that the clean-up deletes at its default rate for the whole round. Before that, 5,000 rows a second go into a
+  table with 10,000,000 kept rows and no index on the time. A drain with a clean-up writes the notes, and deletes nothing.
 * **The servers** have small caches and no `fsync` (they are those of the tests); the broker has the full JIT and 1 GB of heap. Server, broker,
   consumer and tailpost share the machine's cores.
 ";
