@@ -12,17 +12,6 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
-/// A table in the bed's own database.
-fn table(bed: &Bed) -> String {
-    match bed {
-        Bed::Postgres(bed) => format!("{{type: postgres, config: {{dsn: '{}'}}}}", bed.postgres.admin_url),
-        Bed::Mysql(own) => {
-            let dsn = &own.database.mysql.admin_url;
-            format!("{{type: mysql, config: {{dsn: '{dsn}', table: <name>.tailpost_state}}}}")
-        }
-    }
-}
-
 fn json(relay: &Relay, words: &[&str]) -> Value {
     let ended = relay.command(words, &["--json"]);
     assert_eq!(ended.code, 0, "{}", ended.stderr);
@@ -36,7 +25,7 @@ fn saved(relay: &Relay) -> Value {
 over_each!(a_stand_by_continues_from_a_table: postgres + mysql, mariadb);
 fn a_stand_by_continues_from_a_table(db: Db) {
     let bed = Bed::new(db);
-    a_stand_by_continues(&bed, &Redis::start("redis", ""), &table(&bed));
+    a_stand_by_continues(&bed, &Redis::start("redis", ""), &bed.state_table());
 }
 
 #[test]
@@ -121,7 +110,7 @@ fn a_checkpoint_in_the_source_s_database_never_causes_the_next_save(db: Db) {
         redis.sink(),
         "orders",
         ", stream: changes",
-        &format!("  checkpoint: {}\n", table(&bed)),
+        &format!("  checkpoint: {}\n", bed.state_table()),
     );
     // The pattern also matches the checkpoint's table.
     let mut relay = bed.relay(&pipeline.replace("<source>,", "<source>, tables: ['<schema>.tailpost*'],"));

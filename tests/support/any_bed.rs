@@ -114,6 +114,62 @@ impl Bed {
         self.door.open().expect("the server lets the application in")
     }
 
+    /// A connection of the administrator, in the bed's database.
+    pub fn admin(&self) -> App {
+        match self {
+            Self::Postgres(bed) => App::Postgres(Box::new(bed.admin())),
+            Self::Mysql(bed) => App::Mysql(bed.admin()),
+        }
+    }
+
+    /// The settings of a shared store in the bed's own database.
+    pub fn state_table(&self) -> String {
+        match self {
+            Self::Postgres(bed) => format!("{{type: postgres, config: {{dsn: '{}'}}}}", bed.postgres.admin_url),
+            Self::Mysql(bed) => {
+                let dsn = &bed.database.mysql.admin_url;
+                format!("{{type: mysql, config: {{dsn: '{dsn}', table: <name>.tailpost_state}}}}")
+            }
+        }
+    }
+
+    /// Makes the server forget its log. On MySQL and MariaDB, the server must be the test's own.
+    pub fn drop_log(&self) {
+        match self {
+            Self::Postgres(bed) => eventually(DEADLINE, "the slots are dropped", || {
+                let all = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1";
+                bed.admin().execute(all, &[&bed.name]).is_ok()
+            }),
+            Self::Mysql(bed) => super::binlog::purge_all(bed),
+        }
+    }
+
+    /// Runs statements on a table so that their changes do not reach the pipeline.
+    pub fn run_outside_the_log(&self, table: &str, statements: &str) {
+        self.admin().run(&self.fill(&match self {
+            Self::Postgres(_) => format!(
+                "ALTER PUBLICATION <publication> DROP TABLE {table}; {statements}; ALTER PUBLICATION <publication> ADD TABLE {table}"
+            ),
+            Self::Mysql(_) => format!("SET sql_log_bin = 0; {statements}"),
+        }));
+    }
+
+    /// Creates an empty table that is like another one.
+    pub fn create_like(&self, table: &str, model: &str) {
+        self.app().run(&match self {
+            Self::Postgres(_) => format!("CREATE TABLE {table} (LIKE {model} INCLUDING ALL)"),
+            Self::Mysql(_) => format!("CREATE TABLE {table} LIKE {model}"),
+        });
+    }
+
+    /// Replaces a table by its copy in one step, as gh-ost does.
+    pub fn swap(&self, table: &str, copy: &str) {
+        self.app().run(&match self {
+            Self::Postgres(_) => format!("DROP TABLE {table} CASCADE; ALTER TABLE {copy} RENAME TO {table}"),
+            Self::Mysql(_) => format!("RENAME TABLE {table} TO gone, {copy} TO {table}; DROP TABLE gone"),
+        });
+    }
+
     /// Where the log ends now.
     pub fn log_end(&self) -> LogEnd {
         match self {

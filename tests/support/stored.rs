@@ -12,7 +12,7 @@ use super::load::{Account, Committed, Written};
 use super::mysql::Script;
 use super::relay::Relay;
 use super::target::Target;
-use super::{Bed, Db};
+use super::{Bed, DEADLINE, Db, eventually};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -24,10 +24,23 @@ spec:
   sinks: [{type: kafka, config: {id: k1, brokers: '<brokers>'}}]
 ";
 
+/// Added to a pipeline: its checkpoint is in a topic.
+pub const IN_A_TOPIC: &str =
+    "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
+
+/// The pipeline with `exactly_once`.
+pub fn exactly_once(pipeline: &str) -> String {
+    pipeline.replace("id: k1,", "id: k1, exactly_once: true,") + IN_A_TOPIC
+}
+
 /// A bed with the empty table `events` and its topic.
 pub fn bed(db: Db) -> Bed {
-    let bed = Bed::new(db);
-    let (counter, time) = match db {
+    with_table(Bed::new(db))
+}
+
+/// Gives the bed the empty table `events` and its topic.
+pub fn with_table(bed: Bed) -> Bed {
+    let (counter, time) = match bed.db() {
         Db::Postgres => ("bigserial", "timestamptz NOT NULL DEFAULT clock_timestamp()"),
         Db::Mysql | Db::Mariadb => ("bigint AUTO_INCREMENT", "timestamp(6) NOT NULL DEFAULT now(6)"),
     };
@@ -96,6 +109,25 @@ pub fn insert(app: &mut App, numbers: Range<u64>) {
             rows.join(", ")
         ));
     }
+}
+
+/// Waits until the table has this many rows.
+pub fn wait_rows(bed: &Bed, table: &str, rows: u64) {
+    let mut app = bed.app();
+    eventually(DEADLINE, &format!("{rows} rows in {table}"), || {
+        count(&mut app, table) == rows
+    });
+}
+
+/// Waits until the clean-up reports that it keeps this many rows.
+pub fn wait_kept(relay: &Relay, rows: u64) {
+    eventually(DEADLINE, &format!("{rows} kept rows"), || kept(relay) == Some(rows));
+}
+
+/// The number of rows that the clean-up keeps; `None` until it has counted them.
+pub fn kept(relay: &Relay) -> Option<u64> {
+    let status: serde_json::Value = serde_json::from_str(&relay.get("/status")?.body).ok()?;
+    status["pipelines"][0]["kept_rows"]["rows"].as_u64()
 }
 
 /// The number of rows in a table.

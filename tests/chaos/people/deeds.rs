@@ -8,9 +8,9 @@ use rand::seq::IndexedRandom;
 
 use super::remedies;
 use super::stage::{Payments, PipelineFile, Stage, Store};
+use crate::support::Bed;
 use crate::support::disk_copy::{DiskCopy, copy_folder};
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, binlog, eventually};
 
 type Deed = fn(&mut Stage<'_>, &mut StdRng);
 
@@ -201,12 +201,6 @@ fn copy_or_restore_database(stage: &mut Stage<'_>, random: &mut StdRng) {
 
 fn drop_log(stage: &mut Stage<'_>, random: &mut StdRng) {
     stop(stage, random);
-    match &stage.bed {
-        Bed::Postgres(bed) => eventually(DEADLINE, "the slots are dropped", || {
-            let all = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1";
-            bed.admin().execute(all, &[&bed.name]).is_ok()
-        }),
-        Bed::Mysql(bed) => binlog::purge_all(bed),
-    }
+    stage.bed.drop_log();
     stage.last_purged = stage.ledger.last();
 }

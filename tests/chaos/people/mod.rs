@@ -2,14 +2,19 @@
 //! copy and rename its file, change its checkpoint store and its brokers, restore the database, and follow the remedy of
 //! each halt.
 //!
-//! There is one rule: each committed event arrives, or lies in a gap that tailpost named beforehand.
+//! The first rule: each committed event arrives, or lies in a gap that tailpost named beforehand.
 //!
-//! `make test` plays two seeds. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
+//! A second play, [`tables`], has a backfill and a clean-up, and people work on the outbox tables. It adds the second rule:
+//! each row that tailpost deleted is in the target, or was skipped by the file's filter.
+//!
+//! `make test` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
 
 mod deeds;
 mod ledger;
 mod remedies;
 mod stage;
+mod table_deeds;
+mod tables;
 
 use std::cell::OnceCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,8 +23,9 @@ use std::time::Instant;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
-use crate::support::{Db, over_each};
+use crate::support::{Bed, Db, TestBed, over_each};
 use stage::Stage;
 
 /// The number of times that a seed lets people act and then counts the events.
@@ -34,8 +40,26 @@ struct Servers {
     second_cluster: Option<OnceCell<OwnServer>>,
 }
 
+impl Servers {
+    fn bed(&self) -> Bed {
+        match self.db.flavor() {
+            None => Bed::Postgres(TestBed::on(self.database.addresses(), &self.brokers)),
+            Some(flavor) => Bed::Mysql(MysqlBed::with(flavor, Some(&self.database), &self.brokers)),
+        }
+    }
+}
+
 over_each!(each_event_arrives_or_lies_in_a_gap_that_was_named: postgres + mariadb, mysql);
 fn each_event_arrives_or_lies_in_a_gap_that_was_named(db: Db) {
+    play_seeds(db, play);
+}
+
+over_each!(each_deleted_row_was_delivered: postgres + mariadb, mysql);
+fn each_deleted_row_was_delivered(db: Db) {
+    play_seeds(db, tables::play);
+}
+
+fn play_seeds(db: Db, play: fn(&Servers, u64)) {
     let first = super::number("TAILPOST_CHAOS_SEED");
     let shared = std::env::var("TAILPOST_TEST_KAFKA").ok();
     let own_broker = shared.is_none().then(|| OwnServer::kafka(""));

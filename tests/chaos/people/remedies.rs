@@ -67,19 +67,22 @@ fn follow(stage: &mut Stage<'_>, line: &str) -> Option<String> {
     } else if line.contains("run `tailpost position import") {
         remedy::run_command(line, "tailpost position import");
     } else {
-        let (_, flag) = ["--accept-gap", "--from-slot"]
-            .into_iter()
-            .filter_map(|flag| Some((line.find(flag)?, flag)))
-            .min()
-            .expect("a remedy");
         if !LOSSLESS.iter().any(|words| line.contains(words)) {
             stage.ledger.excuse(None);
         } else if line.contains("the events in files that it has purged are lost") {
             stage.ledger.excuse_up_to(stage.last_purged, None);
         }
-        return Some(flag_named(line, flag));
+        return Some(first_flag(line));
     }
     None
+}
+
+/// The first flag that the line advises.
+pub(super) fn first_flag(line: &str) -> String {
+    let named = ["--accept-gap", "--from-slot"]
+        .into_iter()
+        .filter_map(|flag| Some((line.find(flag)?, flag)));
+    flag_named(line, named.min().expect("a remedy").1)
 }
 
 /// The flag with its number, if the line gives one.

@@ -11,9 +11,8 @@ use super::Servers;
 use super::ledger::{Ledger, Outbox};
 use crate::support::disk_copy::DiskCopy;
 use crate::support::kafka::Kafka;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Event, TestBed, eventually};
+use crate::support::{Bed, DEADLINE, Event, eventually};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Store {
@@ -26,6 +25,17 @@ pub(super) enum Store {
 }
 
 impl Store {
+    /// The value of `spec.checkpoint`.
+    pub(super) fn settings(self, bed: &Bed) -> String {
+        match self {
+            Self::File => "{type: file}".to_owned(),
+            Self::Topic(number) | Self::ExactlyOnce(number) => {
+                format!("{{type: kafka, config: {{topic: '<name>.positions{number}', replication_factor: 1}}}}")
+            }
+            Self::Table => bed.state_table(),
+        }
+    }
+
     pub(super) fn draw(random: &mut StdRng) -> Self {
         let topic = random.random_range(0..2);
         let all = [
@@ -85,14 +95,10 @@ pub(super) struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     pub(super) fn new(servers: &'a Servers, seed: u64, random: &mut StdRng) -> Self {
-        let bed = match servers.db.flavor() {
-            None => Bed::Postgres(TestBed::on(servers.database.addresses(), &servers.brokers)),
-            Some(flavor) => {
-                let bed = MysqlBed::with(flavor, Some(&servers.database), &servers.brokers);
-                bed.run("CREATE TABLE payments LIKE outbox; CREATE TABLE invoices LIKE outbox");
-                Bed::Mysql(bed)
-            }
-        };
+        let bed = servers.bed();
+        if let Bed::Mysql(bed) = &bed {
+            bed.run("CREATE TABLE payments LIKE outbox; CREATE TABLE invoices LIKE outbox");
+        }
         let file = PipelineFile {
             name: bed.name.clone(),
             slot: format!("{}_slot", bed.name),
@@ -124,33 +130,18 @@ impl<'a> Stage<'a> {
     }
 
     pub(super) fn text(&self, file: &PipelineFile) -> String {
-        let (source, table) = match &self.bed {
-            Bed::Postgres(bed) => {
-                let start = if file.starts_at_latest { "latest" } else { "earliest" };
+        let start = if file.starts_at_latest { "latest" } else { "earliest" };
+        let source = match &self.bed {
+            Bed::Postgres(_) => {
                 let (slot, prefixes) = (&file.slot, file.outboxes.join(", "));
-                (
-                    format!(
-                        "slot: {slot}, publication: <publication>, start: {start}, outbox: {{prefixes: [{prefixes}]}}"
-                    ),
-                    format!("{{type: postgres, config: {{dsn: '{}'}}}}", bed.postgres.admin_url),
-                )
+                format!("slot: {slot}, publication: <publication>, start: {start}, outbox: {{prefixes: [{prefixes}]}}")
             }
-            Bed::Mysql(bed) => {
-                let start = if file.starts_at_latest { "latest" } else { "earliest" };
-                let (tables, dsn) = (file.outboxes.join(", <name>."), &bed.database.mysql.admin_url);
-                (
-                    format!("start: {start}, outbox: {{tables: [<name>.{tables}]}}"),
-                    format!("{{type: mysql, config: {{dsn: '{dsn}', table: <name>.tailpost_state}}}}"),
-                )
-            }
+            Bed::Mysql(_) => format!(
+                "start: {start}, outbox: {{tables: [<name>.{}]}}",
+                file.outboxes.join(", <name>.")
+            ),
         };
-        let checkpoint = match file.store {
-            Store::File => "{type: file}".to_owned(),
-            Store::Topic(number) | Store::ExactlyOnce(number) => {
-                format!("{{type: kafka, config: {{topic: '<name>.positions{number}', replication_factor: 1}}}}")
-            }
-            Store::Table => table,
-        };
+        let checkpoint = file.store.settings(&self.bed);
         let (name, brokers, is_once) = (&file.name, &file.brokers, matches!(file.store, Store::ExactlyOnce(_)));
         self.bed.fill(&format!(
             "
