@@ -1,5 +1,9 @@
 //! `start: {backfill: ...}` publishes the rows from before the first start, and then the log, without a gap.
 
+mod complete;
+mod existing_rows;
+mod order;
+
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 
@@ -25,8 +29,7 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
     stored::insert(&mut bed.app(), 0..rows);
     let mut pipeline = stored::pipeline(&bed, ALL, "");
     if exactly_once {
-        pipeline = pipeline.replace("id: k1,", "id: k1, exactly_once: true,")
-            + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
+        pipeline = stored::exactly_once(&pipeline);
     }
     let mut relay = bed.relay(&pipeline);
     let mut writer = None;
@@ -128,9 +131,9 @@ fn a_backfilled_row_has_the_values_that_the_log_has(db: Db) {
         Db::Mysql | Db::Mariadb => (
             "a bit(9), b varbinary(9), c decimal(9,3), d float, e json, f timestamp(3) NULL, g time(2), h enum('x','y'), \
              i set('p','q'), j varchar(9) CHARSET latin1, k int(5) zerofill, l binary(4), m year, r double, o char(5), \
-             p bigint unsigned, q date",
+             p bigint unsigned, q date, s float(10,2), t float zerofill",
             r#"257, x'00ff', 1.5, 0.1234567, '{"a": [1]}', '2026-01-02 03:04:05.678', '-1:02:03.45', 'y', 'p,q', 'é''',
-               42, x'01', 2026, 1e22, 'a ', 18446744073709551615, NULL"#,
+               42, x'01', 2026, 1e22, 'a ', 18446744073709551615, NULL, 12345.67, 1.5"#,
         ),
     };
     let bed = Bed::new(db);
@@ -188,6 +191,8 @@ fn rows_with_random_keys_come_by_their_time_and_where_limits_them(db: Db) {
 fn held(db: Db, more: &str) -> (Bed, Target, Relay) {
     let bed = stored::bed(db);
     stored::insert(&mut bed.app(), 0..30_000);
+    // An online schema change has begun its copy.
+    bed.create_like("ghost", "events");
     let target = Target::new(|_, _| Answer::Hold);
     let delivery = format!("delivery: {{max_in_flight_events: 500{more}}}");
     let mut relay = stored::relay_to(&bed, &target, ALL, &delivery);

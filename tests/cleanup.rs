@@ -1,9 +1,23 @@
 //! `cleanup` deletes outbox rows, but only delivered ones.
 
+mod kept;
+mod notes;
+mod partitions;
+
 use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
 use crate::support::stored::{self, Writer};
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each, reaches};
+
+const AT_ONCE: &str = "cleanup: {after: 0s}";
+
+/// A bed with the table `events`, whose rows the relay may delete.
+fn bed(db: Db) -> Bed {
+    let bed = stored::bed(db);
+    stored::allow_deletes(&bed);
+    bed
+}
 
 fn cleaned(relay: &Relay) -> u64 {
     relay.metric("tailpost_cleanup_rows_total", &[]) as u64
@@ -11,8 +25,7 @@ fn cleaned(relay: &Relay) -> u64 {
 
 over_each!(while_the_target_is_away_no_undelivered_row_is_deleted: postgres + mysql, mariadb);
 fn while_the_target_is_away_no_undelivered_row_is_deleted(db: Db) {
-    let bed = stored::bed(db);
-    stored::allow_deletes(&bed);
+    let bed = bed(db);
     let target = Target::new(|_, _| Answer::Status(200));
     let mut relay = stored::relay_to(&bed, &target, "", "cleanup: {after: 0s}");
     relay.start_ready();
@@ -37,8 +50,7 @@ fn while_the_target_is_away_no_undelivered_row_is_deleted(db: Db) {
 
 over_each!(young_and_locked_rows_stay: postgres + mariadb, mysql);
 fn young_and_locked_rows_stay(db: Db) {
-    let bed = stored::bed(db);
-    stored::allow_deletes(&bed);
+    let bed = bed(db);
     let mut relay = stored::relay(&bed, "", "cleanup: {after: 10s, batch_size: 1}");
     relay.checked(0, &["delivered rows of", "by `created_at`"]);
     relay.start_ready();
@@ -48,7 +60,7 @@ fn young_and_locked_rows_stay(db: Db) {
          (2, 'old', '2', '2030-01-01'), (3, 'young', '3', '2030-01-01')",
     );
     app.run("UPDATE events SET created_at = '2020-01-01' WHERE seq < 3");
-    holder.run("BEGIN; UPDATE events SET payload = '0' WHERE seq = 1");
+    holder.run("BEGIN; UPDATE events SET created_at = '2020-01-02' WHERE seq = 1");
     reaches(1, "deleted rows", || cleaned(&relay));
     assert_eq!(app.text("SELECT min(id) FROM events WHERE seq < 3"), "locked");
     holder.commit();
@@ -63,73 +75,88 @@ fn young_and_locked_rows_stay(db: Db) {
     assert_eq!(relay.metric("tailpost_cleanup_failures_total", &[]), 0.0);
 }
 
-over_each!(rows_from_before_the_first_start_are_deleted_only_if_published_or_given_up: postgres + mysql, mariadb);
-fn rows_from_before_the_first_start_are_deleted_only_if_published_or_given_up(db: Db) {
-    let bed = stored::bed(db);
-    stored::allow_deletes(&bed);
-    let mut app = bed.app();
-    stored::insert(&mut app, 0..300);
-    let mut relay = stored::relay(&bed, "latest", "cleanup: {after: 0s}");
-    relay.checked(0, &["warn  clean-up", "would delete unpublished"]);
-    relay.start();
-    relay.wait_halted(&["rows from before this first start", "delete_unpublished"]);
-    assert_eq!((stored::count(&mut app, "events"), relay.checkpoint()), (300, None));
-    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "{backfill: true}", "cleanup: {after: 0s}")));
+over_each!(backfilled_and_filtered_rows_are_deleted: postgres, mysql, mariadb);
+fn backfilled_and_filtered_rows_are_deleted(db: Db) {
+    let bed = bed(db);
+    stored::insert(&mut bed.app(), 0..300);
+    let filter = "processors: [{type: filter, where: {id: {ne: e299}}}, ";
+    let mut relay = bed.relay(&stored::pipeline(&bed, "{backfill: true}", AT_ONCE).replace("processors: [", filter));
     relay.start_ready();
     reaches(300, "deleted rows", || cleaned(&relay));
-    stored::account(300, bed.reader(&["events"]).all()).assert_exact();
+    stored::account(299, bed.reader(&["events"]).all()).assert_exact();
 }
 
-/// Adds `cleanup` to a pipeline that has run without it. `change` chooses the checkpoint's store.
-fn added_later(db: Db, change: impl Fn(String) -> String) {
-    let bed = stored::bed(db);
-    stored::allow_deletes(&bed);
-    let mut app = bed.app();
-    stored::insert(&mut app, 0..3);
-    let with = |cleanup: &str| change(stored::pipeline(&bed, "latest", cleanup));
-    let mut relay = bed.relay(&with(""));
-    relay.run_once();
-    let refuses = |relay: &mut Relay, pipeline: &str, table: &str| {
-        relay.rewrite(&bed.fill(pipeline));
-        let texts = [
-            &*format!("{table}`, so that table may have"),
-            "delete_unpublished: true",
-        ];
-        if relay.checkpoint().is_some() {
-            relay.checked(1, &texts);
-        }
-        relay.start();
-        relay.wait_halted(&texts);
-    };
-    let guarded = with("cleanup: {after: 0s}");
-    refuses(&mut relay, &guarded, "events");
-    assert_eq!(stored::count(&mut app, "events"), 3);
-
-    relay.rewrite(&bed.fill(&with("cleanup: {after: 0s, delete_unpublished: true}")));
-    stored::insert(&mut app, 3..4);
-    relay.run_once();
-    relay.rewrite(&bed.fill(&guarded));
+over_each!(a_key_with_latin1_text_is_found_beside_an_open_insert: mariadb, mysql);
+fn a_key_with_latin1_text_is_found_beside_an_open_insert(db: Db) {
+    let bed = bed(db);
+    let (mut app, mut open) = (bed.app(), bed.app());
+    app.run("ALTER TABLE events MODIFY id varchar(40) CHARSET latin1, DROP PRIMARY KEY, ADD PRIMARY KEY (seq, id)");
+    let mut relay = stored::relay(&bed, "", AT_ONCE);
     relay.start_ready();
-    reaches(4, "deleted rows", || cleaned(&relay));
-    relay.stop();
-    refuses(
-        &mut relay,
-        &guarded.replace(".events]", ".events, <schema>.more]"),
-        "more",
-    );
+    open.run("BEGIN; INSERT INTO events (id, payload) VALUES ('open', '0')");
+    app.run("INSERT INTO events (id, payload) VALUES ('é', '1'), ('ü', '2'), ('a', '3')");
+    reaches(3, "deleted rows", || cleaned(&relay));
 }
 
-over_each!(a_clean_up_that_is_added_later_needs_the_operators_word: postgres + mysql, mariadb);
-fn a_clean_up_that_is_added_later_needs_the_operators_word(db: Db) {
-    added_later(db, |pipeline| pipeline);
+over_each!(nothing_is_deleted_on_a_replica_unless_the_file_allows_it: mariadb, mysql, postgres);
+fn nothing_is_deleted_on_a_replica_unless_the_file_allows_it(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = stored::with_table(Bed::on(db, &server));
+    stored::allow_deletes(&bed);
+    // The replication is only set up, and never started.
+    let mut admin = bed.admin();
+    admin.run(match db {
+        Db::Mariadb => "CHANGE MASTER TO master_host = '127.0.0.1'",
+        Db::Mysql => "CHANGE REPLICATION SOURCE TO source_host = '127.0.0.1'",
+        Db::Postgres => "CREATE PUBLICATION theirs FOR TABLE events",
+    });
+    if let Bed::Postgres(own) = &bed {
+        admin.run(&format!(
+            "CREATE SUBSCRIPTION ours CONNECTION '{}' PUBLICATION theirs WITH (enabled = false, create_slot = false, slot_name = NONE)",
+            own.postgres.admin_url
+        ));
+    }
+    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    relay.checked(1, &["FAIL  clean-up", "on_replica"]);
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..3);
+    relay.wait_published(3);
+    let failures = || relay.metric("tailpost_cleanup_failures_total", &[]) as u64;
+    reaches(failures() + 2, "refused rounds", failures);
+    relay.stop();
+    assert_eq!(stored::count(&mut admin, "events"), 3);
+    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", "cleanup: {after: 0s, on_replica: true}")));
+    relay.start_ready();
+    stored::wait_rows(&bed, "events", 0);
+    if db == Db::Postgres {
+        admin.run("DROP SUBSCRIPTION ours");
+    }
 }
 
 #[test]
-fn a_clean_up_that_is_added_later_needs_the_operators_word_with_exactly_once_too() {
-    added_later(Db::Postgres, |pipeline| {
-        pipeline.replace("id: k1,", "id: k1, exactly_once: true,")
-            + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n"
-    });
+fn a_row_waits_for_a_second_sink_unless_that_sink_is_optional() {
+    let (bed, target) = (bed(Db::Postgres), Target::new(|_, _| Answer::Hold));
+    let with_second_sink = |is_required: bool| {
+        let sink = format!(
+            "{{type: http, config: {{id: second, url: '{}/in', required: {is_required}}}}}",
+            target.url()
+        );
+        bed.relay(&stored::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}]", &format!("'<brokers>'}}}}, {sink}]")))
+    };
+    with_second_sink(false).checked(0, &["warn  clean-up", "even if an optional sink (`second`) lacks it"]);
+    let mut relay = with_second_sink(true);
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..1);
+    target.wait(1);
+    bed.values(1);
+    let counted = relay.command(&["cleanup"], &["--yes"]);
+    assert_eq!(
+        (counted.code, stored::count(&mut bed.app(), "events")),
+        (0, 1),
+        "{counted:?}"
+    );
+    target.let_go();
+    stored::wait_rows(&bed, "events", 0);
 }
 
 #[test]
@@ -138,42 +165,4 @@ fn check_tells_of_a_missing_privilege_or_time_column() {
     stored::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  clean-up: run GRANT SELECT, DELETE ON"]);
     stored::relay(&bed, "", "cleanup: {after: 1h, column: at}").checked(1, &["has no column `at`", "cleanup.column"]);
     stored::relay(&bed, "", "cleanup: {after: 1h, column: id}").checked(1, &["is neither a time nor an integer"]);
-}
-
-#[test]
-fn an_old_partition_is_dropped_once_its_rows_are_delivered() {
-    let bed = Bed::new(Db::Postgres);
-    let mut app = bed.app();
-    app.run(
-        "CREATE TABLE events (id text, payload text, created_at timestamptz, PRIMARY KEY (id, created_at)) \
-           PARTITION BY RANGE (created_at); \
-         CREATE TABLE past PARTITION OF events FOR VALUES FROM (MINVALUE) TO ('2021-01-01'); \
-         CREATE TABLE present PARTITION OF events FOR VALUES FROM ('2021-01-01') TO (MAXVALUE)",
-    );
-    let target = Target::new(|_, _| Answer::Hold);
-    let mut relay = stored::relay_to(&bed, &target, "", "cleanup: {after: 1s, drop_partitions: true}");
-    relay.checked(
-        0,
-        &["partitions of `public.events` are dropped by `created_at`; 1 are old now"],
-    );
-    relay.run_once();
-    app.run("INSERT INTO events VALUES ('a', '1', '2020-06-01'), ('b', '2', '2022-06-01')");
-    relay.start_ready();
-    target.wait(1);
-    // The clean-up has found the partition, and waits for the position.
-    let waits = "pg_stat_activity WHERE datname = current_database() AND query LIKE 'SELECT pg_current_wal_insert%'";
-    let Bed::Postgres(postgres) = &bed else {
-        panic!("PostgreSQL")
-    };
-    let mut admin = crate::support::app::App::Postgres(Box::new(postgres.admin()));
-    eventually(DEADLINE, "a waiting clean-up", || stored::count(&mut admin, waits) == 1);
-    assert_eq!(stored::count(&mut app, "events"), 2);
-    target.behave(|_, _| Answer::Status(200));
-    target.let_go();
-    relay.wait_log("old partition dropped");
-    let left = (
-        stored::count(&mut app, "events"),
-        stored::count(&mut app, "pg_class WHERE relname = 'past'"),
-    );
-    assert_eq!((left, relay.published()), ((1, 0), 2));
 }

@@ -2,6 +2,8 @@
 //! and one for order 43. The rows of the .NET libraries were written by the real libraries, except MassTransit's on MySQL.
 //! A model wrote the others from the libraries' source code.
 
+mod wrappers;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -250,4 +252,31 @@ fn the_log_warns_once_if_no_row_is_for_tailpost() {
     write(&relay, "tailpost");
     write(&relay, "stock");
     assert_eq!((relay.count_log(WARNING), relay.published()), (0, 1));
+}
+
+over_each!(the_clean_up_leaves_the_rows_that_the_library_delivers: postgres, mysql);
+fn the_clean_up_leaves_the_rows_that_the_library_delivers(db: Db) {
+    let [masstransit, _, _, wolverine, _, modulith, _, namastack] = libraries(db);
+    let outbox_id = match db {
+        Db::Postgres => "'2e350000-4e8a-2af1-91a5-08df636cf16e'",
+        Db::Mysql | Db::Mariadb => "'019bc134-7a12-4c3e-9f6b-5d2a8e000043'",
+    };
+    for (library, ours, theirs) in [
+        (masstransit, outbox_id, "NULL"),
+        (wolverine, "kafka://", "rabbitmq://"),
+        (modulith, "tailpost", "stock"),
+        (namastack, "Tailpost", "Mail"),
+    ] {
+        let bed = Bed::new(db);
+        stored::allow_deletes(&bed);
+        let (pipeline, second_row) = library.prepare(&bed);
+        bed.app().run(&second_row.replace(ours, theirs));
+        let pipeline = pipeline + "  cleanup: {after: 0s, delete_unpublished: true}\n";
+        let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
+        relay.start_ready();
+        // The count ends the first round.
+        stored::wait_kept(&relay, 0);
+        let deleted = relay.metric("tailpost_cleanup_rows_total", &[]);
+        assert_eq!((deleted, relay.published()), (1.0, 1), "{}", library.file);
+    }
 }

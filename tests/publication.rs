@@ -453,3 +453,18 @@ fn a_publication_that_was_away_for_a_row_halts_in_any_language() {
         relay.checked(1, &["ALTER ROLE ... REPLICATION"]);
     }
 }
+
+#[test]
+fn a_publication_from_before_version_18_no_longer_refuses_updates() {
+    let server = OwnServer::start("pg18", &[]);
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    bed.run("CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED); ALTER TABLE t REPLICA IDENTITY FULL");
+    let mut relay = bed.ordinary("public.t");
+    relay.run_once();
+    // pg_upgrade leaves the publication like this.
+    let upgrade = bed.fill("ALTER PUBLICATION <publication> SET (publish_generated_columns = none)");
+    bed.admin().batch_execute(&upgrade).unwrap();
+    assert!(bed.app().batch_execute("UPDATE t SET id = 2").is_err());
+    relay.run_once();
+    bed.run("UPDATE t SET id = 2");
+}

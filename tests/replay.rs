@@ -1,5 +1,8 @@
 //! `tailpost replay` sends published events again, beside the running pipeline.
 
+mod choice;
+mod reach;
+
 use std::collections::BTreeSet;
 
 use crate::support::cli::Ended;
@@ -13,6 +16,13 @@ const MARK: &str = "tailpost-replayed-at";
 fn replay(relay: &Relay, options: &[&str]) -> Ended {
     let ended = relay.command(&["replay"], options);
     assert_eq!(ended.code, 0, "{}{}", ended.stdout, ended.stderr);
+    ended
+}
+
+/// Runs a replay that must exit with 1 and print this text.
+fn incomplete(relay: &Relay, options: &[&str], text: &str) -> Ended {
+    let ended = relay.command(&["replay"], options);
+    assert!(ended.code == 1 && ended.stderr.contains(text), "{ended:?}");
     ended
 }
 
@@ -97,18 +107,13 @@ fn derived_ids_stay_and_unpublished_events_are_left_out(db: Db) {
     let saved = relay.checkpoint();
     let ended = replay(&relay, &["--since", "2h"]);
     assert!(ended.stderr.contains("has not published"), "{}", ended.stderr);
-    assert!(
-        db != Db::Postgres || ended.stderr.contains("`replay.keep` is 1h"),
-        "{}",
-        ended.stderr
-    );
     let mut reader = bed.reader(&["events"]);
     let events: Vec<_> = reader.exactly(4).iter().map(event).collect();
     assert_eq!((&events[..2], relay.checkpoint()), (&events[2..], saved));
 }
 
-over_each!(a_replay_from_rows_leaves_out_unpublished_rows_and_tells_of_the_clean_up: postgres + mysql, mariadb);
-fn a_replay_from_rows_leaves_out_unpublished_rows_and_tells_of_the_clean_up(db: Db) {
+over_each!(a_replay_from_rows_leaves_out_unpublished_rows: postgres + mysql, mariadb);
+fn a_replay_from_rows_leaves_out_unpublished_rows(db: Db) {
     let bed = stored::bed(db);
     let mut relay = stored::relay(&bed, "", "cleanup: {after: 1h}");
     relay.run_once();
@@ -117,7 +122,7 @@ fn a_replay_from_rows_leaves_out_unpublished_rows_and_tells_of_the_clean_up(db: 
     stored::insert(&mut bed.app(), 5..8);
     let ended = replay(&relay, &["--since", "2h", "--from", "rows", "--dry-run"]);
     assert!(
-        count(&ended) == 5 && ended.stderr.contains("`cleanup.after` is 1h"),
+        count(&ended) == 5 && ended.stderr.contains("3 events are left out"),
         "{ended:?}"
     );
     bed.app().run("ALTER TABLE events DROP COLUMN id");
@@ -161,7 +166,14 @@ fn the_second_slot_keeps_young_events_and_lets_old_ones_go() {
     relay.rewrite(&bed.fill(&keeping("1s")));
     relay.start_ready();
     eventually(DEADLINE, "the slot passes the old event", || has_passed(&after));
-    assert_eq!(count(&replay(&relay, &["--since", "1h", "--dry-run"])), 0);
+    assert_eq!(
+        count(&incomplete(
+            &relay,
+            &["--since", "1h", "--dry-run"],
+            "`replay.keep` is 1s"
+        )),
+        0
+    );
     assert!(relay.metric("tailpost_replay_kept_bytes", &[]) > 0.0);
     relay.checked(0, &["MiB of WAL"]);
     relay.stop();

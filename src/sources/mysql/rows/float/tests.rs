@@ -25,8 +25,8 @@ fn numbers_are_printed_as_the_server_prints_them() {
         let [column_type, bits, text] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();
         let found = match column_type {
             // The server has rounded the value to six digits. A subnormal number has fewer.
-"float" if text.parse::<f32>().unwrap().is_subnormal() => continue,
-"float" => float(text.parse().unwrap()),
+            "float" if text.parse::<f32>().unwrap().is_subnormal() => continue,
+            "float" => float(text.parse().unwrap()),
             _ => double(f64::from_bits(u64::from_str_radix(bits, 16).unwrap())),
         };
         assert_eq!(found, text, "{line}");
@@ -52,7 +52,7 @@ fn the_form_changes_where_the_servers_change_it() {
 
 #[test]
 fn a_float_keeps_the_digits_that_the_server_would_round_away() {
-assert_eq!([12_345.67, 999_999.5].map(float), ["12345.67", "999999.5"]);
+    assert_eq!([12_345.67, 999_999.5].map(float), ["12345.67", "999999.5"]);
 }
 
 #[test]

@@ -1,0 +1,138 @@
+//! A backfill is complete only when the target has every row.
+
+use super::{ALL, assert_completed, held};
+use crate::support::server::OwnServer;
+use crate::support::target::{Answer, Target};
+use crate::support::{Bed, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches, stored};
+
+over_each!(a_table_swap_loses_no_row: postgres + mysql, mariadb);
+fn a_table_swap_loses_no_row(db: Db) {
+    let (bed, target, mut relay) = held(db, "");
+    bed.app().run("INSERT INTO ghost SELECT * FROM events");
+    if db == Db::Postgres {
+        bed.admin()
+            .run(&bed.fill("ALTER PUBLICATION <publication> ADD TABLE ghost"));
+    }
+    bed.swap("events", "ghost");
+    assert_completed(&target, &mut relay);
+}
+
+#[test]
+fn a_count_that_differs_halts_also_after_a_restart() {
+    let bed = stored::bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..10);
+    // Only the query that counts sees all rows.
+    let mut relay = stored::relay(
+        &bed,
+        "{backfill: {where: \"seq > 3 OR current_query() LIKE 'SELECT count%'\"}}",
+        "",
+    );
+    for _ in 0..2 {
+        relay.start();
+        relay.wait_halted(&["differ by 3", "--from-slot"]);
+        assert_eq!(relay.count_log("backfill complete"), 0);
+    }
+}
+
+#[test]
+fn complete_waits_for_the_target_and_rows_that_vanish_are_counted() {
+    let bed = stored::bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..100);
+    let target = Target::new(|_, _| Answer::Hold);
+    let mut relay = stored::relay_to(&bed, &target, ALL, "delivery: {drain_timeout: 0s}");
+    relay.start();
+    target.wait(1);
+    reaches(100, "counted rows", || {
+        relay.metric("tailpost_backfill_rows_expected", &[]) as u64
+    });
+    relay.stop();
+    bed.app().run("DELETE FROM events");
+    relay.run_once();
+    assert_eq!(relay.count_log("without at least 100 of the rows"), 1);
+    assert_eq!(relay.count_lines(|line| line.contains("backfill complete")), 0);
+}
+
+#[test]
+fn a_key_whose_operators_are_outside_the_search_path_loses_no_row() {
+    let bed = stored::bed(Db::Postgres);
+    bed.admin()
+        .run("CREATE SCHEMA more; GRANT USAGE ON SCHEMA more TO PUBLIC; CREATE EXTENSION citext SCHEMA more");
+    stored::insert(&mut bed.app(), 0..17_000);
+    bed.app().run(
+        "UPDATE events SET id = upper(id) WHERE seq % 3 = 0; \
+         ALTER TABLE events DROP seq, DROP created_at, ALTER id TYPE more.citext COLLATE \"C\", ADD PRIMARY KEY (id)",
+    );
+    stored::relay(&bed, ALL, "").run_once();
+    let values = std::collections::BTreeSet::from_iter(bed.values(17_000));
+    assert_eq!(values.len(), 17_000);
+}
+
+#[test]
+fn a_large_json_payload_does_not_go_through_the_sort_buffer() {
+    let bed = stored::bed(Db::Mysql);
+    let mut app = bed.app();
+    stored::insert(&mut app, 0..300);
+    app.run("ALTER TABLE events DROP seq, MODIFY payload json, ADD PRIMARY KEY (id)");
+    app.run("UPDATE events SET payload = JSON_SET(payload, '$.text', repeat('x', 400000)) WHERE id = 'e150'");
+    stored::relay(&bed, ALL, "").run_once();
+    bed.values(300);
+}
+
+over_each!(a_hidden_table_halts_and_a_prepared_transaction_is_awaited: mariadb, mysql);
+fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = stored::with_table(Bed::on(db, &server));
+    let (mut app, mut admin) = (bed.app(), bed.admin());
+    stored::insert(&mut app, 0..1);
+    admin.run("REVOKE SELECT ON *.* FROM tailpost@'%'; /*!80000 GRANT XA_RECOVER_ADMIN ON *.* TO tailpost@'%' */");
+    admin.run("GRANT SELECT ON outbox TO tailpost@'%'");
+    let mut hidden = stored::relay(&bed, ALL, "");
+    hidden.start();
+    hidden.wait_halted(&["cannot see table", "GRANT SELECT ON"]);
+    admin.run("GRANT SELECT ON *.* TO tailpost@'%'");
+
+    app.run("XA START 'x'");
+    stored::insert(&mut app, 1..2);
+    app.run("XA END 'x'; XA PREPARE 'x'");
+    let mut relay = stored::relay(&bed, ALL, "");
+    relay.start();
+    relay.wait_log("the backfill waits for");
+    app.run("XA COMMIT 'x'");
+    relay.wait_log("backfill complete");
+    stored::account(2, bed.reader(&["events"]).all()).assert_exact();
+}
+
+#[test]
+fn row_level_security_is_named_with_its_remedy() {
+    let bed = stored::bed(Db::Postgres);
+    bed.app()
+        .run("ALTER TABLE events ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY");
+    let said = stored::relay(&bed, ALL, "cleanup: {after: 0s}").checked(1, &["BYPASSRLS"]);
+    assert!(!said.contains("GRANT SELECT"), "{said}");
+}
+
+#[test]
+fn a_masked_key_is_not_in_the_checkpoint_and_the_backfill_resumes() {
+    let bed = Bed::new(Db::Postgres);
+    bed.app()
+        .run("CREATE TABLE users AS SELECT n || '@example.org' AS email FROM generate_series(1, 1000) n");
+    bed.app().run("ALTER TABLE users ADD PRIMARY KEY (email)");
+    let pipeline = stored::exactly_once(&stored::with_start(&bed, &ordinary_tables("public.users"), ALL))
+        + "  processors: [{type: mask, rules: [{path: email, action: hash, key: a key of sixteen bytes}]}]\n\
+           \x20 delivery: {max_in_flight_events: 100}\n";
+    let mut relay = bed.relay(&pipeline);
+    relay.arm(Some("send:600"));
+    relay.start();
+    eventually(DEADLINE, "the kill", || !relay.runs());
+    relay.wait_killed();
+    relay.arm(None);
+    relay.run_once();
+    bed.committed_reader(&["events"]).exactly(1000);
+    let saved: String = bed
+        .reader(&["positions"])
+        .all()
+        .iter()
+        .filter_map(|record| record.value_text())
+        .collect();
+    assert!(saved.contains("email") && !saved.contains("@example"), "{saved}");
+}

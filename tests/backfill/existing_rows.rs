@@ -1,0 +1,49 @@
+//! `existing_rows` says whether the rows are sent that a newly selected table already has.
+
+use crate::support::{Db, over_each, stored};
+
+over_each!(the_file_decides_about_a_table_that_is_selected_later: postgres + mysql, mariadb);
+fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
+    let by_default = if db == Db::Postgres { 21 } else { 1 };
+    for (key, records) in [
+        ("existing_rows: publish", 21),
+        ("existing_rows: skip", 1),
+        ("", by_default),
+    ] {
+        let bed = stored::bed(db);
+        bed.create_like("other", "events");
+        stored::insert(&mut bed.app(), 0..20);
+        let with_tables = |tables| bed.fill(&stored::pipeline(&bed, "latest", key).replace("<schema>.events", tables));
+        let mut relay = bed.relay(&with_tables("<schema>.other"));
+        relay.run_once();
+        relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
+        relay.checked(0, &["existing rows", "20 rows"]);
+        relay.start_ready();
+        stored::insert(&mut bed.app(), 20..21);
+        relay.wait_published(records);
+        relay.stop();
+        relay.run_once();
+        assert_eq!(bed.reader(&["events"]).all().len() as u64, records, "{key}");
+    }
+}
+
+#[test]
+fn a_backfilled_table_is_not_copied_when_it_joins_the_publication() {
+    let bed = stored::bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..100);
+    let Some(role) = bed.fill("<dsn>").split([':', '/']).nth(3).map(str::to_owned) else {
+        panic!("a DSN with a role")
+    };
+    bed.admin().run(&bed.fill(&format!(
+        "SET ROLE {role}; CREATE PUBLICATION <publication> WITH (publish = 'insert', publish_via_partition_root)"
+    )));
+    let mut relay = bed.relay(&stored::exactly_once(&stored::pipeline(
+        &bed,
+        "{backfill: {where: seq <= 10}}",
+        "",
+    )));
+    relay.run_once();
+    stored::insert(&mut bed.app(), 10..11);
+    relay.run_once();
+    stored::account(11, bed.committed_reader(&["events"]).exactly(11)).assert_exact();
+}

@@ -1,0 +1,73 @@
+//! A backfill keeps the order of writing where the database can tell it, and warns otherwise.
+
+use super::ALL;
+use crate::support::{Bed, Db, over_each, stored};
+
+fn bed_with_key(db: Db, key_type: &str) -> Bed {
+    let bed = Bed::new(db);
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    bed.app().run(&format!(
+        "CREATE TABLE events (id {key_type} PRIMARY KEY, aggregate_id varchar(9), payload text, created_at timestamp DEFAULT now())"
+    ));
+    bed
+}
+
+#[test]
+fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() {
+    let bed = bed_with_key(Db::Postgres, "uuid");
+    let mut app = bed.app();
+    for first in (0..300).step_by(100) {
+        let insert = |n: u32| {
+            format!("INSERT INTO events SELECT gen_random_uuid(), 'k', n FROM generate_series({n}, {n} + 4) n;")
+        };
+        app.run(&(first..first + 100).step_by(5).map(insert).collect::<String>());
+    }
+    let mut relay = bed.relay(&stored::exactly_once(&stored::pipeline(
+        &bed,
+        ALL,
+        "delivery: {max_in_flight_events: 15}",
+    )));
+    assert!(!relay.checked(0, &[]).contains("may not be the order"));
+    relay.arm(Some("send:160"));
+    relay.start();
+    relay.wait_killed();
+    relay.arm(None);
+    relay.run_once();
+    let mut reader = bed.committed_reader(&["events"]);
+    let numbers = reader
+        .exactly(300)
+        .iter()
+        .map(|record| record.value_text().unwrap().parse().unwrap());
+    assert_eq!(numbers.collect::<Vec<u32>>(), Vec::from_iter(0..300));
+}
+
+over_each!(ids_in_blocks_give_way_to_the_time_and_ties_are_counted: postgres + mysql, mariadb);
+fn ids_in_blocks_give_way_to_the_time_and_ties_are_counted(db: Db) {
+    let bed = bed_with_key(db, "bigint");
+    let mut app = bed.app();
+    let rows = [
+        (51, 'a', 1),
+        (1, 'a', 2),
+        (52, 'a', 3),
+        (2, 'b', 4),
+        (3, 'b', 4),
+        (4, 'c', 5),
+        (5, 'c', 5),
+    ];
+    for (n, (id, aggregate, second)) in rows.iter().enumerate() {
+        app.run(&format!(
+            "INSERT INTO events VALUES ({id}, '{aggregate}', '{n}', '2026-01-01 00:00:0{second}')"
+        ));
+    }
+    let mut relay = stored::relay(&bed, ALL, "");
+    relay.checked(0, &["warn  backfill", "for at least 2 aggregates"]);
+    relay.run_once();
+    assert_eq!(relay.count_log("for at least 2 aggregates"), 1);
+    assert_eq!(bed.values(7).concat(), "0123456");
+    let ended = relay.command(
+        &["replay"],
+        &["--since", "2025-12-01T00:00:00Z", "--from", "rows", "--order-by", "id"],
+    );
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert_eq!(bed.values(14)[7..].concat(), "1345602");
+}

@@ -1,0 +1,112 @@
+//! A row stays and is counted, unless that very row was delivered.
+
+use super::{AT_ONCE, bed};
+use crate::support::cli::tailpost;
+use crate::support::relay::Relay;
+use crate::support::{Bed, Db, over_each, remedy, stored};
+
+/// Writes one row, and checks that the clean-up deletes it and keeps this many others.
+fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
+    bed.app()
+        .run("INSERT INTO events (seq, id, payload) VALUES (9999, 'last', '1')");
+    stored::wait_rows(bed, "events WHERE id = 'last'", 0);
+    stored::wait_kept(relay, rows);
+    assert_eq!(stored::count(&mut bed.app(), "events"), rows);
+}
+
+over_each!(the_alert_names_the_commands_that_send_and_delete_older_rows: postgres + mysql, mariadb);
+fn the_alert_names_the_commands_that_send_and_delete_older_rows(db: Db) {
+    let bed = bed(db);
+    stored::insert(&mut bed.app(), 0..30);
+    // Like a version before the notes, the first run has left only its checkpoint.
+    let mut relay = stored::relay(&bed, "latest", "");
+    relay.run_once();
+    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "latest", AT_ONCE)));
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 30..40);
+    stored::wait_rows(&bed, "events", 30);
+    stored::wait_kept(&relay, 30);
+    assert_eq!(relay.metric("tailpost_cleanup_kept_rows", &[]), 30.0);
+    let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &relay.http()]);
+    assert!(alerts.code != 0 && alerts.stdout.contains("kept_rows"), "{alerts:?}");
+
+    remedy::run_command(&alerts.stdout.replace("TIME", "1h"), "tailpost replay");
+    stored::account(40, bed.reader(&["events"]).all()).assert_exact();
+    assert!(relay.command(&["cleanup"], &[]).stdout.contains("would delete 30 rows"));
+    relay.stop();
+    stored::insert(&mut bed.app(), 40..42);
+    assert_eq!(relay.command(&["cleanup"], &["--yes", "--table", "a.b"]).code, 2);
+    let ended = relay.command(&["cleanup"], &["--yes"]);
+    assert!(ended.code == 0 && ended.stdout.contains("deleted 30 rows"), "{ended:?}");
+    assert_eq!(
+        stored::count(&mut bed.app(), "events"),
+        2,
+        "the pipeline has still to publish these"
+    );
+}
+
+over_each!(a_row_from_outside_the_log_stays_even_with_the_key_of_a_delivered_row: postgres + mariadb, mysql);
+fn a_row_from_outside_the_log_stays_even_with_the_key_of_a_delivered_row(db: Db) {
+    let bed = bed(db);
+    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    relay.run_once();
+    stored::insert(&mut bed.app(), 0..3);
+    relay.run_once();
+    let restore =
+        "DELETE FROM events WHERE seq = 1; INSERT INTO events (seq, id, payload) VALUES (1, 'a', '1'), (50, 'b', '2')";
+    bed.run_outside_the_log("events", restore);
+    relay.start_ready();
+    assert_keeps(&bed, &relay, 2);
+}
+
+#[test]
+fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
+    let bed = Bed::new(Db::Postgres);
+    let mut app = bed.app();
+    app.run("CREATE TABLE events (seq int PRIMARY KEY, id text, payload text) PARTITION BY RANGE (seq)");
+    bed.admin()
+        .run(&bed.fill("CREATE PUBLICATION <publication> FOR ALL TABLES WITH (publish_via_partition_root)"));
+    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    relay.run_once();
+    app.run("CREATE TABLE staged (LIKE events); INSERT INTO staged VALUES (1, 'a', 'moved')");
+    app.run("ALTER TABLE events ATTACH PARTITION staged FOR VALUES FROM (0) TO (MAXVALUE)");
+    relay.start_ready();
+    assert_keeps(&bed, &relay, 1);
+    assert_eq!(bed.values(1), ["1"]);
+}
+
+#[test]
+fn delete_unpublished_covers_the_first_rows_and_no_later_gap() {
+    let bed = bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..5);
+    let mut relay = stored::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
+    relay.start_ready();
+    stored::wait_rows(&bed, "events", 0);
+    relay.stop();
+    stored::insert(&mut bed.app(), 5..12);
+    bed.drop_log();
+    relay.start();
+    relay.wait_halted(&["--accept-gap", "tailpost replay"]);
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_ready();
+    assert_keeps(&bed, &relay, 7);
+    relay.stop();
+    relay.start_ready();
+    assert_keeps(&bed, &relay, 7);
+}
+
+#[test]
+fn the_row_of_a_stub_stays_and_the_row_of_a_whole_dead_letter_goes() {
+    let bed = bed(Db::Postgres);
+    bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "2000")]);
+    let more = format!("{AT_ONCE}\n  dead_letter: {{type: kafka, config: {{topic: '<name>.dead', oversized: stub}}}}");
+    let mut relay = stored::relay(&bed, "earliest, max_message_bytes: 1MiB", &more);
+    relay.start_ready();
+    bed.app().run(
+        "INSERT INTO events (id, payload) VALUES ('stub', repeat('x', 2000000)), \
+         ('whole', (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n))",
+    );
+    bed.reader(&["dead"]).exactly(2);
+    assert_keeps(&bed, &relay, 1);
+    assert_eq!(bed.app().text("SELECT id FROM events"), "stub");
+}

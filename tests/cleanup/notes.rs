@@ -1,0 +1,118 @@
+//! The notes of delivered rows travel with the checkpoint, and their failure does not stop the delivery.
+
+use super::{AT_ONCE, bed};
+use crate::group::{Machine, wait_spread};
+use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{self, Queue};
+use crate::support::server::OwnServer;
+use crate::support::{Bed, Db, over_each, stored};
+
+/// With this clean-up, an instance writes notes and deletes nothing during a test.
+const LATER: &str = "cleanup: {after: 1h}";
+
+/// One instance delivers rows. A stand-by with its own state folder takes over, and must delete them.
+fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
+    let (mut first, mut second) = (bed.relay(&pipeline.replace(AT_ONCE, LATER)), bed.relay(pipeline));
+    first.start_ready();
+    second.start();
+    second.wait_log("standing by");
+    stored::insert(&mut bed.app(), 0..500);
+    first.wait_published(500);
+    first.stop();
+    stored::wait_rows(bed, "events", 0);
+    assert_eq!(second.published(), 0);
+}
+
+over_each!(a_stand_by_finds_the_notes_in_a_table_of_an_idle_server: postgres, mysql, mariadb);
+fn a_stand_by_finds_the_notes_in_a_table_of_an_idle_server(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = stored::with_table(Bed::on(db, &server));
+    stored::allow_deletes(&bed);
+    let more = format!("{AT_ONCE}\n  checkpoint: {}", bed.state_table());
+    a_stand_by_empties_the_table(&bed, &stored::pipeline(&bed, "", &more));
+}
+
+#[test]
+fn a_stand_by_finds_the_notes_in_redis_and_in_nats() {
+    let servers: [&dyn Queue; 2] = [&Redis::start("redis", ""), &Nats::start("")];
+    for queue in servers {
+        let bed = bed(Db::Postgres);
+        let more = format!("  {AT_ONCE}\n  checkpoint: {{type: {}}}\n", queue.sink().0);
+        let pipeline = queues::pipeline(queue.sink(), &queue.create(&bed.name), "", &more);
+        a_stand_by_empties_the_table(&bed, &pipeline.replace("<outbox>", "tables: [public.events]"));
+    }
+}
+
+#[test]
+fn the_next_machine_of_a_group_finds_the_notes_in_their_topic() {
+    let bed = bed(Db::Postgres);
+    let [mut first, mut second] = [("a", LATER), ("b", AT_ONCE)].map(|(name, cleanup)| {
+        let text = bed.fill(&(stored::pipeline(&bed, "", cleanup) + stored::IN_A_TOPIC));
+        Machine::new(&bed, name, &[("p".to_owned(), text)])
+    });
+    first.start();
+    wait_spread(&[&first], 1);
+    stored::insert(&mut bed.app(), 0..500);
+    first.relay.wait_published(500);
+    second.start();
+    first.relay.stop();
+    stored::wait_rows(&bed, "events", 0);
+    stored::account(500, bed.reader(&["events"]).all()).assert_exact();
+}
+
+over_each!(new_pods_empty_the_table_after_kills_around_an_exactly_once_commit: mysql, postgres, mariadb);
+fn new_pods_empty_the_table_after_kills_around_an_exactly_once_commit(db: Db) {
+    let bed = bed(db);
+    let new_pod = || bed.relay(&stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)));
+    for (first, failpoint) in [(0, "after_commit:3"), (2_000, "send:700")] {
+        new_pod().run_once();
+        stored::insert(&mut bed.app(), first..first + 2_000);
+        let mut pod = bed.relay(
+            &(stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)) + "  delivery: {max_in_flight_events: 200}\n"),
+        );
+        pod.arm(Some(failpoint));
+        pod.start();
+        pod.wait_killed();
+    }
+    let mut pod = new_pod();
+    pod.start_ready();
+    stored::wait_rows(&bed, "events", 0);
+    stored::account(4_000, bed.committed_reader(&["events"]).all()).assert_exact();
+}
+
+#[test]
+fn a_new_pod_without_the_checkpoint_file_continues_at_the_slot() {
+    let bed = bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..10);
+    let [mut first, mut second] = [(); 2].map(|()| stored::relay(&bed, "{backfill: true}", AT_ONCE));
+    first.run_once();
+    stored::insert(&mut bed.app(), 10..11);
+    second.start_ready();
+    stored::wait_rows(&bed, "events", 10);
+    stored::wait_kept(&second, 10);
+    stored::account(11, bed.reader(&["events"]).all()).assert_exact();
+}
+
+#[test]
+fn notes_that_cannot_be_written_or_have_no_room_do_not_stop_the_delivery() {
+    let bed = bed(Db::Postgres);
+    let mut relay = stored::relay(&bed, "", "cleanup: {after: 1h, max_notes_bytes: 64KiB}");
+    let folder = relay.state_dir().join(format!("{}.cleanup", bed.name));
+    std::fs::create_dir_all(relay.state_dir()).unwrap();
+    std::fs::write(&folder, "a file in the way").unwrap();
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..3);
+    bed.wait_done_to_the_end(&relay);
+    relay.wait_log("the notes of delivered rows cannot be kept");
+    relay.stop();
+    std::fs::remove_file(&folder).unwrap();
+    relay.start_ready();
+    for first in [3, 10_003] {
+        stored::insert(&mut bed.app(), first..first + 10_000);
+        bed.wait_done_to_the_end(&relay);
+    }
+    relay.wait_log("have reached `cleanup.max_notes_bytes`");
+    assert_eq!(relay.published(), 20_000);
+    assert!(relay.metric("tailpost_cleanup_notes_bytes", &[]) < 131_072.0);
+}

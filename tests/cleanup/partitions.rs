@@ -1,0 +1,92 @@
+//! `drop_partitions` drops only partitions that are delivered and no longer in use.
+
+use crate::support::stored;
+use crate::support::target::{Answer, Target};
+use crate::support::{Bed, Db};
+
+const DROPPING: &str = "cleanup: {after: 1s, drop_partitions: true}";
+
+/// A bed whose table `events` has the partitions `p0`, `p1` and so on between these bounds.
+fn partitioned(time_type: &str, bounds: &[&str]) -> Bed {
+    let bed = Bed::new(Db::Postgres);
+    let mut app = bed.app();
+    app.run(&format!(
+        "CREATE TABLE events (id text, payload text, created_at {time_type}, PRIMARY KEY (id, created_at)) PARTITION BY RANGE (created_at)"
+    ));
+    for (at, ends) in bounds.windows(2).enumerate() {
+        app.run(&format!(
+            "CREATE TABLE p{at} PARTITION OF events FOR VALUES FROM ({}) TO ({})",
+            ends[0], ends[1]
+        ));
+    }
+    bed
+}
+
+fn partitions(bed: &Bed) -> String {
+    bed.app()
+        .text("SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relname ~ '^p[0-9]$'")
+}
+
+#[test]
+fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
+    let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "'2021-01-01'", "MAXVALUE"]);
+    let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));
+    app.run("INSERT INTO events VALUES ('before the first start', '0', '2019-06-01')");
+    let mut relay = stored::relay_to(&bed, &target, "", DROPPING);
+    relay.checked(
+        0,
+        &["partitions of `public.events` are dropped by `created_at`; 2 are old now"],
+    );
+    relay.run_once();
+    app.run("INSERT INTO events VALUES ('a', '1', '2020-06-01'), ('b', '2', '2022-06-01')");
+    relay.start_ready();
+    target.wait(1);
+    let waits = "pg_stat_activity WHERE datname = current_database() AND query LIKE 'SELECT pg_current_wal_insert%'";
+    let mut admin = bed.admin();
+    crate::support::reaches(1, "waiting clean-ups", || stored::count(&mut admin, waits));
+    assert_eq!(partitions(&bed), "p0 p1 p2");
+    target.behave(|_, _| Answer::Status(200));
+    target.let_go();
+    relay.wait_log("old partition dropped");
+    stored::wait_kept(&relay, 1);
+    assert_eq!((&*partitions(&bed), stored::count(&mut app, "events")), ("p0 p2", 2));
+}
+
+#[test]
+fn a_partition_that_the_application_may_write_to_stays() {
+    let ends_in_los_angeles = "now() AT TIME ZONE 'America/Los_Angeles' + interval '2h'";
+    for (time_type, bounds, left) in [
+        (
+            "timestamp",
+            &["MINVALUE", "'2020-01-01'", ends_in_los_angeles, "MAXVALUE"][..],
+            "p1 p2",
+        ),
+        ("timestamptz", &["MINVALUE", "'2020-01-01'", "'2021-01-01'"], "p1"),
+        ("bigint", &["0", "100000000", "200000000"], "p0 p1"),
+        ("bigserial", &["0", "100000000", "200000000"], "p0 p1"),
+    ] {
+        let bed = partitioned(time_type, bounds);
+        let mut relay = stored::relay(&bed, "", DROPPING);
+        relay.start_ready();
+        // The count ends the first round.
+        stored::wait_kept(&relay, 0);
+        assert_eq!(partitions(&bed), left, "{time_type}");
+    }
+}
+
+#[test]
+fn a_drop_gives_way_to_the_table_of_a_foreign_key_and_ends_after_a_restart() {
+    let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
+    let (mut app, mut report) = (bed.app(), bed.app());
+    app.run("CREATE TABLE orders (id int PRIMARY KEY); ALTER TABLE events ADD order_id int REFERENCES orders");
+    report.run("BEGIN; SELECT count(*) FROM orders");
+    let mut relay = stored::relay(&bed, "", DROPPING);
+    relay.start_ready();
+    relay.wait_log("lock timeout");
+    app.run("SET lock_timeout = '30s'; INSERT INTO orders VALUES (1)");
+    relay.sigkill();
+    report.commit();
+    relay.start();
+    relay.wait_log("old partition dropped");
+    assert_eq!(partitions(&bed), "p1");
+}

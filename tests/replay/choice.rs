@@ -1,0 +1,89 @@
+//! A replay sends the events that were published, as they were published.
+
+use super::{count, incomplete, replay};
+use crate::support::server::OwnServer;
+use crate::support::{Bed, DEAD_LETTERS, Db, over_each, stored};
+
+over_each!(refused_events_and_those_before_the_first_start_are_left_out: postgres + mysql, mariadb);
+fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
+    let bed = stored::bed(db);
+    let mut app = bed.app();
+    app.run("ALTER TABLE events ADD number int");
+    let insert = "INSERT INTO events (id, aggregate_id, payload, number) VALUES";
+    app.run(&format!("{insert} ('0', 'a', '0', 0)"));
+    app.run("UPDATE events SET created_at = created_at - INTERVAL '1' MINUTE");
+    let rule =
+        "processors: [{type: validate, sequence: {field: number, per: [aggregate_id], on_repeat: dead_letter}}, ";
+    let mut relay = bed.relay(&(stored::pipeline(&bed, "latest", "").replace("processors: [", rule) + DEAD_LETTERS));
+    relay.start_ready();
+    app.run(&format!(
+        "{insert} ('1', 'a', '1', 1), ('2', 'a', '2', 1), ('3', 'a', '3', 2)"
+    ));
+    relay.wait_settled(3);
+    let said = replay(&relay, &["--since", "5m"]).stderr;
+    assert!(
+        said.contains("open dead letters") && said.contains("--before-start"),
+        "{said}"
+    );
+    replay(&relay, &["--since", "5m", "--before-start", "--from", "rows"]);
+    assert_eq!(bed.values(7).concat(), ["13", "13", "013"].concat());
+}
+
+#[test]
+fn where_finds_a_masked_value_and_a_derived_id() {
+    let bed = stored::bed(Db::Postgres);
+    bed.app().run("ALTER TABLE events DROP id");
+    let mask = "processors: [{type: mask, rules: [{path: aggregate_id, action: hash, key: a key of sixteen bytes}]}, ";
+    let mut relay = bed.relay(&stored::pipeline(&bed, "", "replay: {keep: 1h}").replace("processors: [", mask));
+    relay.start_ready();
+    bed.app()
+        .run("INSERT INTO events (aggregate_id, payload) VALUES ('42', '1'), ('43', '2')");
+    let by_id = format!(
+        "event_id={}",
+        bed.reader(&["events"]).exactly(2)[0].header("df-event-id").unwrap()
+    );
+    for condition in ["aggregate_id=42", &by_id] {
+        assert_eq!(
+            count(&replay(&relay, &["--since", "1h", "--where", condition, "--dry-run"])),
+            1,
+            "{condition}"
+        );
+    }
+}
+
+over_each!(a_cloud_event_from_rows_equals_the_original);
+fn a_cloud_event_from_rows_equals_the_original(db: Db) {
+    let bed = stored::bed(db);
+    let pipeline = stored::pipeline(&bed, "", "").replace(", raw_payload: true", "");
+    let mut relay = bed.relay(&pipeline.replace("id: k1,", "id: k1, envelope: {type: cloudevents},"));
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..1);
+    relay.wait_published(1);
+    replay(&relay, &["--since", "1h", "--from", "rows"]);
+    let values = bed.values(2);
+    assert_eq!(values[0], values[1]);
+}
+
+#[test]
+fn a_lower_sequence_number_of_mariadb_hides_no_event() {
+    let server = OwnServer::of(Db::Mariadb, "--gtid-strict-mode=0");
+    let bed = stored::with_table(Bed::on(Db::Mariadb, &server));
+    let (mut relay, mut admin) = (stored::relay(&bed, "latest", ""), bed.admin());
+    relay.start_ready();
+    admin.run("SET gtid_seq_no = 1000");
+    stored::insert(&mut admin, 0..10);
+    admin.run("SET server_id = 222, gtid_seq_no = 50");
+    stored::insert(&mut admin, 10..11);
+    relay.wait_published(11);
+    assert_eq!(count(&replay(&relay, &["--since", "1h", "--dry-run"])), 11);
+}
+
+#[test]
+fn a_replay_into_the_pipelines_own_file_says_what_to_do() {
+    let (bed, folder) = (stored::bed(Db::Postgres), tempfile::tempdir().unwrap());
+    let file = format!("type: file, config: {{id: f, path: {}/out}}", folder.path().display());
+    let mut relay = bed
+        .relay(&stored::pipeline(&bed, "", "").replace("type: kafka, config: {id: k1, brokers: '<brokers>'}", &file));
+    relay.start_ready();
+    incomplete(&relay, &["--since", "1h"], "stop the pipeline");
+}
