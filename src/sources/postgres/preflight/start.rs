@@ -80,6 +80,9 @@ pub(super) async fn look(
         unread_from = saved.base;
         findings.extend(compare(claimant, &mut client, saved, slot, wanted).await?);
     }
+    if beginning.is_some() && from.is_none() && matches!(wanted.start, Start::Lsn(_)) {
+        plan(None, claimant.server, slot, wanted)?;
+    }
     findings.push(state(slot, wanted)?);
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
     // were too new.
