@@ -169,7 +169,7 @@ fn rows_with_random_keys_come_by_their_time_and_where_limits_them(db: Db) {
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut app = bed.app();
     app.run("CREATE TABLE events (id varchar(40) PRIMARY KEY, aggregate_id text, payload text, created_at timestamp)");
-    // Rows with the same time are ordered by their keys, which must be quoted.
+    // Rows with the same time are written in the order of their keys, which must be quoted.
     let backslash = if db == Db::Postgres { r"\" } else { r"\\" };
     let row = |n: u64| {
         let (key, time) = (
@@ -178,7 +178,11 @@ fn rows_with_random_keys_come_by_their_time_and_where_limits_them(db: Db) {
         );
         format!("('{key}', 'k', '{n}', '2026-01-01 00:{time}')")
     };
-    let rows: Vec<String> = (0..500).rev().map(row).collect();
+    let rows: Vec<String> = (0..100)
+        .rev()
+        .flat_map(|time| time * 5..time * 5 + 5)
+        .map(row)
+        .collect();
     app.run(&format!("INSERT INTO events VALUES {}", rows.join(", ")));
     let mut relay = stored::relay(&bed, "{backfill: {where: \"payload <> '7' -- not this one\"}}", "");
     relay.checked(0, &["is read in the order of created_at, id"]);

@@ -224,9 +224,9 @@ fn a_row_or_a_table_that_does_not_fit_its_layout_is_named() {
     other.checked(1, &["has no column `body`, expected the table of `layout: wolverine`"]);
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
-    bed.app().run(&second_row.replace("cap-kafka-key", "cap-delaytime"));
+    bed.app().run(&second_row.replace("Headers", "Other"));
     relay.start();
-    relay.wait_halted(&["`layout: cap`", "scheduled for later"]);
+    relay.wait_halted(&["`layout: cap`", "`Content`"]);
 }
 
 #[test]

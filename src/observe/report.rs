@@ -594,6 +594,7 @@ pub(super) mod tests {
             .extend(Report::of([&*status], &ReadyBounds::default()).pipelines);
         report.pipelines[0].not_captured.push("a table".to_owned());
         for pipeline in &mut report.pipelines {
+            pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });
             pipeline.backfill = Some(BackfillReport { rows: 1, total: None });
         }
         let mut found = BTreeSet::new();

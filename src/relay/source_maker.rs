@@ -46,12 +46,12 @@ impl SourceMaker {
     /// Runs the source until its connection ends.
     pub(super) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches.read_outboxes_by(self.backfill.source.outbox_fields());
-        let result = match self.read(options, None, log).await {
+        let result = match Box::pin(self.read(options, None, log)).await {
             // Another log shows only in the stream. With `--accept-gap`, try once more.
             Err(SourceError::Postgres(refused @ PostgresError::OtherLog { .. }))
                 if options.word == OperatorWord::AcceptGap =>
             {
-                self.read(options, Some(refused.to_string()), log).await
+                Box::pin(self.read(options, Some(refused.to_string()), log)).await
             }
             result => result,
         };

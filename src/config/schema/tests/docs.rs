@@ -49,7 +49,7 @@ fn sections() -> Vec<(String, String)> {
         sections.push((key.name.to_owned(), table(&own_rows("", keys, ""))));
         let parts = keys
             .iter()
-            .filter(|part| key.name == "spec" && !part.is_of_deltaforge());
+            .filter(|part| key.name == "spec" && !part.is_of_deltaforge() && !matches!(part.takes, Takes::Word(_)));
         sections.extend(parts.map(|part| (format!("spec.{}", part.name), section(&part.takes))));
     }
     sections.push(("deltaforge/v1".to_owned(), deltaforge()));
