@@ -61,7 +61,7 @@ fn is_kept(old: &Value, new: &Value) -> bool {
             "description" | "markdownDescription" | "deprecationMessage" if value.is_string() => true,
             // A default that has gained an exception is given in words.
             "default" if new.get(key).is_none() => {
-                let words = format!("Default: `{}`, unless", value.as_str().unwrap_or_default());
+                let words = format!("Default: `{}`, unless", value.to_string().trim_matches('"'));
                 new["description"].as_str().is_some_and(|text| text.contains(&words))
             }
             "required" if value.is_array() => is_kept(&new[key], value),

@@ -20,7 +20,7 @@ const CLEANUP: &str = "cleanup: {after: 10s}";
 const TICK: Duration = Duration::from_millis(1);
 const TRANSACTIONS: u64 = 5_000;
 /// The old rows for one round: twice as many as the clean-up can delete in that time.
-const OLD_ROWS: u64 = 100_000;
+const OLD_ROWS: u64 = 60_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 const COUNT_ALL: &str = "SELECT count(*) FROM kept";

@@ -45,7 +45,9 @@ keys! {
         /// The most rows that one statement deletes.
         batch_size: u32 = integer(1..=10_000).default(500),
         /// The most rows that are deleted in a second.
-        rows_per_second: u32 = integer(1..=1_000_000).default(10_000),
+        rows_per_second: Option<u32> = integer(1..=1_000_000)
+            .optional()
+            .default_text("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
         /// With `true`, a PostgreSQL table that is partitioned by its time column loses
         /// [whole partitions](cleanup.md#partitions) instead of rows.
         drop_partitions: bool = boolean().default(false),

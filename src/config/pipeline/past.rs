@@ -32,7 +32,8 @@ pub struct Cleanup {
     pub column: Option<String>,
     pub unit: Option<TimeUnit>,
     pub batch_size: u32,
-    pub rows_per_second: u32,
+    /// `None` to follow the rate of the events.
+    pub rows_per_second: Option<u32>,
     pub drop_partitions: bool,
     /// Whether the rows that are there at the first start with this setting may be deleted unpublished.
     pub delete_unpublished: bool,

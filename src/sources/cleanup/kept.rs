@@ -133,7 +133,7 @@ impl Sweep {
                     &self.rows.tables[at],
                 );
                 deleted += table
-                    .delete(&mut self.connection, &table.prints, &rows, &self.context.cleanup)
+                    .delete(&mut self.connection, &table.prints, &rows, self.context.rows_per_second)
                     .await?;
             }
         }

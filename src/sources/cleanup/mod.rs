@@ -37,6 +37,9 @@ pub(super) use receipts::ReceiptMaker;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The bounds of the rate of deletes, unless the pipeline file names one.
+const LEAST_ROWS_PER_SECOND: u32 = 5_000;
+const MOST_ROWS_PER_SECOND: u32 = 20_000;
 const CHECKPOINT_POLL: Duration = Duration::from_millis(100);
 /// After a scan, the next one waits this many times as long as the scan took, but at most `LONGEST_REST`.
 const REST_FACTOR: u32 = 50;
@@ -49,6 +52,7 @@ const REMINDER: Duration = Duration::from_secs(600);
 pub(crate) struct CleanupContext {
     source: SourceConfig,
     cleanup: Cleanup,
+    rows_per_second: u32,
     notes: Arc<DeliveryNotes>,
     status: Arc<PipelineStatus>,
 }
@@ -65,6 +69,7 @@ impl CleanupContext {
         Some((
             Self {
                 source,
+                rows_per_second: cleanup.rows_per_second.unwrap_or(LEAST_ROWS_PER_SECOND),
                 cleanup,
                 notes,
                 status,
@@ -78,7 +83,7 @@ impl CleanupContext {
     }
 
     fn rows_in_statement(&self) -> usize {
-        self.cleanup.batch_size.min(self.cleanup.rows_per_second) as usize
+        self.cleanup.batch_size.min(self.rows_per_second) as usize
     }
 
     /// Whether the notes take three quarters of their space.
@@ -98,6 +103,8 @@ pub(crate) struct Cleaner {
     postponed: HashMap<NoteId, Instant>,
     /// The tables that lose whole partitions. The value says whether a partition is detached, and not dropped yet.
     by_partition: HashMap<Arc<str>, bool>,
+    /// The pipeline's number of events at the start of the last round.
+    received: (u64, Instant),
     next_count: Instant,
     next_partitions: Instant,
     /// The time that the present scan has waited for the checkpoint, which costs the database nothing.
@@ -124,6 +131,7 @@ impl Cleaner {
             arguments,
             postponed: HashMap::new(),
             by_partition: HashMap::new(),
+            received: (0, Instant::now()),
             next_count: Instant::now(),
             next_partitions: Instant::now(),
             waited: Duration::ZERO,
@@ -142,12 +150,22 @@ impl Cleaner {
                 sleep(SHORTEST_PAUSE).await;
                 continue;
             }
+            self.follow_rate();
             let has_more = Box::pin(self.round()).await.inspect_err(|error| self.fail(error));
             self.report_failure();
             if !matches!(has_more, Ok(true)) {
                 sleep(self.pause).await;
             }
         }
+    }
+
+    /// Deletes twice as fast as events come, because a round also reads and waits.
+    fn follow_rate(&mut self) {
+        let received = self.context.status.snapshot().totals.received;
+        let (before, since) = std::mem::replace(&mut self.received, (received, Instant::now()));
+        let rate = 2.0 * received.saturating_sub(before) as f64 / since.elapsed().as_secs_f64();
+        let rate = (rate as u32).clamp(LEAST_ROWS_PER_SECOND, MOST_ROWS_PER_SECOND);
+        self.context.rows_per_second = self.context.cleanup.rows_per_second.unwrap_or(rate);
     }
 
     /// Returns true if more notes are due.

@@ -60,7 +60,7 @@ impl Cleaner {
         tables: &[CleanedTable],
         due: Vec<NoteId>,
     ) -> Result<bool, SourceError> {
-        let limit = (self.context.cleanup.rows_per_second as usize * ROUND_SECONDS).min(MOST_ROWS);
+        let limit = (self.context.rows_per_second as usize * ROUND_SECONDS).min(MOST_ROWS);
         let (mut due, mut visits, mut rows) = (due.into_iter(), Vec::new(), 0);
         while rows < limit
             && let Some(id) = due.next()
@@ -181,7 +181,11 @@ impl Cleaner {
             for batch in rows.chunks(self.context.rows_in_statement()) {
                 let deleted = match has_failed {
                     true => Ok(0),
-                    false => table.delete(connection, columns, batch, &self.context.cleanup).await,
+                    false => {
+                        table
+                            .delete(connection, columns, batch, self.context.rows_per_second)
+                            .await
+                    }
                 };
                 has_failed |= deleted.is_err();
                 let deleted = deleted.inspect_err(|error| self.fail(error)).unwrap_or(0);

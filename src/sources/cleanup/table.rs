@@ -167,9 +167,9 @@ impl CleanedTable {
         connection: &mut TableConnection,
         columns: &PrintColumns,
         rows: &[FoundRow],
-        cleanup: &Cleanup,
+        rows_per_second: u32,
     ) -> Result<u64, SourceError> {
-        let next = Instant::now() + Duration::from_secs_f64(rows.len() as f64 / f64::from(cleanup.rows_per_second));
+        let next = Instant::now() + Duration::from_secs_f64(rows.len() as f64 / f64::from(rows_per_second));
         let mut versions: Vec<String> = rows.iter().map(|row| row.version.to_string()).collect();
         versions.dedup();
         let statement = format!(
