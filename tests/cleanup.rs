@@ -1,5 +1,6 @@
 //! `cleanup` deletes outbox rows, but only delivered ones.
 
+mod application;
 mod kept;
 mod notes;
 mod partitions;

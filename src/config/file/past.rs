@@ -56,6 +56,8 @@ keys! {
         delete_unpublished: bool = boolean().default(false),
         /// With `true`, rows are deleted although the server replicates from another server.
         on_replica: bool = boolean().default(false),
+        /// With `true`, rows are deleted although a foreign key then deletes or changes the rows that refer to them.
+        cascade: bool = boolean().default(false),
         /// The most space that the [notes of delivered rows](cleanup.md#the-notes) take.
         max_notes_bytes: u64 = size(1 << 16..=64 << 30).default("1GiB"),
     }

@@ -38,5 +38,7 @@ pub struct Cleanup {
     /// Whether the rows that are there at the first start with this setting may be deleted unpublished.
     pub delete_unpublished: bool,
     pub on_replica: bool,
+    /// Whether a foreign key may pass a DELETE on to other rows.
+    pub cascade: bool,
     pub max_notes_bytes: u64,
 }

@@ -153,6 +153,8 @@ impl KeptRowSet {
     /// The set also has the rows that the pipeline has still to publish.
     pub(crate) async fn read(mut context: CleanupContext) -> Result<Self, SourceError> {
         (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
+        // Nothing is deleted here.
+        (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
         let mut sweep = Sweep::scan(context, |_| true).await?;
         sweep.count().await?;
         sweep.connection.close().await;

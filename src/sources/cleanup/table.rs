@@ -59,10 +59,22 @@ impl CleanedTable {
         if !cleanup.on_replica && connection.replicates(&tables).await? {
             return Err(TableError::Replica.into());
         }
-        Ok(tables
-            .into_iter()
-            .map(|table| Self::new(table, source.outbox_fields(), cleanup))
-            .collect())
+        let mut cleaned = Vec::new();
+        for table in tables {
+            let key = if cleanup.cascade {
+                None
+            } else {
+                connection.cascading_key(&table).await?
+            };
+            cleaned.push(match key {
+                Some(key) => Err(TableError::Cascades {
+                    table: table.name.to_string(),
+                    key,
+                }),
+                None => Self::new(table, source.outbox_fields(), cleanup),
+            });
+        }
+        Ok(cleaned)
     }
 
     fn new(table: StoredTable, fields: &OutboxFields, cleanup: &Cleanup) -> Result<Self, TableError> {

@@ -91,6 +91,40 @@ impl MysqlTables {
         Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
     }
 
+    /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
+    /// table that the query may concern, so only the outbox's own database is searched there.
+    pub(in crate::sources) async fn cascading_key(
+        &mut self,
+        table: &StoredTable,
+    ) -> Result<Option<String>, MysqlError> {
+        const ACTION: &str = "list the foreign keys that refer to an outbox";
+        let (schema, name) = (quote(&table.table.schema), quote(&table.table.name));
+        let searched = match self.facts.flavor {
+            Flavor::Mysql => "TRUE".to_owned(),
+            Flavor::Mariadb => format!("TABLE_SCHEMA = {schema}"),
+        };
+        let statement = format!(
+            "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME FROM information_schema.KEY_COLUMN_USAGE \
+             WHERE {searched} AND REFERENCED_TABLE_SCHEMA = {schema} AND REFERENCED_TABLE_NAME = {name}"
+        );
+        for row in self.client.query(ACTION, &statement).await? {
+            let [Some(schema), Some(name), Some(key)] = &row[..] else {
+                continue;
+            };
+            let is_harmless = format!(
+                "SELECT 1 FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {} AND TABLE_NAME = {} \
+                 AND CONSTRAINT_NAME = {} AND DELETE_RULE IN ('RESTRICT', 'NO ACTION')",
+                quote(schema),
+                quote(name),
+                quote(key)
+            );
+            if self.client.query(ACTION, &is_harmless).await?.is_empty() {
+                return Ok(Some(format!("{name}.{key}")));
+            }
+        }
+        Ok(None)
+    }
+
     pub(in crate::sources) fn has_gtids(&self) -> bool {
         self.facts.gtids != LogGtids::Off
     }

@@ -85,6 +85,13 @@ impl PostgresTables {
             .any(|name| tables.iter().any(|table| table.is_logged_as(name))))
     }
 
+    pub(in crate::sources) async fn cascading_key(&self, table: &StoredTable) -> Result<Option<String>, PostgresError> {
+        const ACTION: &str = "list the foreign keys that refer to an outbox";
+        let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
+                   AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
+        first(&self.control.rows(ACTION, sql, &[&table.quoted]).await?, ACTION)
+    }
+
     pub(in crate::sources) async fn tables(&self) -> Result<Vec<StoredTable>, PostgresError> {
         catalog::tables(&self.control, &self.starter.config, &self.database).await
     }

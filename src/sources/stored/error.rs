@@ -84,6 +84,11 @@ pub enum TableError {
          the outbox on this server, set `cleanup.on_replica: true`"
     )]
     Replica,
+    #[error(
+        "no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows: drop that \
+         key, or set `cleanup.cascade: true` if that is wanted"
+    )]
+    Cascades { table: String, key: String },
     #[error("cannot use the notes of delivered rows")]
     Notes(#[source] DeliveryError),
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]

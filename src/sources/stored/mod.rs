@@ -224,6 +224,14 @@ impl TableConnection {
         })
     }
 
+    /// A foreign key that passes a DELETE of the table's rows on, as `table.key`; `None` if the DSN's user sees none.
+    pub(super) async fn cascading_key(&mut self, table: &StoredTable) -> Result<Option<String>, SourceError> {
+        Ok(match self {
+            Self::Postgres(connection) => connection.cascading_key(table).await?,
+            Self::Mysql(connection) => connection.cascading_key(table).await?,
+        })
+    }
+
     /// Runs a DELETE in a transaction of its own. Returns the number of deleted rows, or `None` if the statement gave
     /// way to a lock of the application.
     pub(super) async fn delete(&mut self, statement: &str) -> Result<Option<u64>, SourceError> {
