@@ -1,7 +1,7 @@
 //! The clean-up leaves the application's own rows and transactions alone.
 
 use super::{AT_ONCE, bed};
-use crate::support::{Db, over_each, stored};
+use crate::support::{DEADLINE, Db, eventually, over_each, stored};
 
 over_each!(a_cascading_foreign_key_needs_the_files_consent: postgres + mysql + mariadb);
 fn a_cascading_foreign_key_needs_the_files_consent(db: Db) {
@@ -22,4 +22,49 @@ fn a_cascading_foreign_key_needs_the_files_consent(db: Db) {
     )));
     relay.start();
     stored::wait_rows(&bed, "jobs", 0);
+}
+
+over_each!(a_row_that_a_foreign_key_needs_holds_back_no_other: postgres + mysql, mariadb);
+fn a_row_that_a_foreign_key_needs_holds_back_no_other(db: Db) {
+    let bed = bed(db);
+    stored::insert(&mut bed.app(), 0..1200);
+    bed.app()
+        .run("CREATE TABLE jobs (seq bigint, FOREIGN KEY (seq) REFERENCES events (seq)); INSERT INTO jobs VALUES (7)");
+    let mut relay = stored::relay(&bed, "{backfill: true}", AT_ONCE);
+    relay.start();
+    stored::wait_rows(&bed, "events", 1);
+    relay.wait_log("foreign key");
+}
+
+#[test]
+fn a_delete_without_an_effect_is_reported() {
+    let bed = bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..5);
+    bed.app()
+        .run("CREATE RULE append_only AS ON DELETE TO events DO INSTEAD NOTHING");
+    let mut relay = stored::relay(&bed, "{backfill: true}", "cleanup: {after: 0s, batch_size: 1}");
+    relay.start();
+    relay.wait_log("remove the trigger or rule");
+}
+
+over_each!(the_application_never_loses_a_deadlock: mysql + mariadb);
+fn the_application_never_loses_a_deadlock(db: Db) {
+    let bed = bed(db);
+    let mut app = bed.app();
+    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    stored::insert(&mut app, 0..100);
+    relay.run_once();
+    app.run("BEGIN; UPDATE events SET created_at = now() WHERE seq = 100");
+    relay.start_ready();
+    // The transaction takes one earlier row after another, until the count ends the first round.
+    let mut rows = (2..100).rev();
+    eventually(DEADLINE, "a round of the clean-up", || {
+        app.run(&format!(
+            "SELECT 1 FROM events WHERE seq = {} FOR UPDATE",
+            rows.next().unwrap_or(1)
+        ));
+        stored::kept(&relay).is_some()
+    });
+    app.commit();
+    stored::wait_rows(&bed, "events", 0);
 }

@@ -7,6 +7,7 @@ use super::table::CleanedTable;
 use super::unnoted::UnnotedRows;
 use super::{Cleaner, CleanupContext, ago, index_of};
 use crate::model::batch::LogBatch;
+use crate::model::error_text::error_chain;
 use crate::model::receipt::Receipt;
 use crate::model::status::KeptRows;
 use crate::sources::SourceError;
@@ -132,9 +133,13 @@ impl Sweep {
                     self.rows.take(at, self.context.rows_in_statement())?,
                     &self.rows.tables[at],
                 );
-                deleted += table
+                let batch = table
                     .delete(&mut self.connection, &table.prints, &rows, self.context.rows_per_second)
                     .await?;
+                if let Some(error) = &batch.obstacle {
+                    tracing::warn!(error = error_chain(error), "some rows cannot be deleted");
+                }
+                deleted += batch.rows;
             }
         }
         Ok(deleted)

@@ -105,6 +105,8 @@ pub(crate) struct Cleaner {
     by_partition: HashMap<Arc<str>, bool>,
     /// The pipeline's number of events at the start of the last round.
     received: (u64, Instant),
+    /// For each table, the number of consecutive batches whose DELETE had no effect.
+    without_effect: HashMap<Arc<str>, u32>,
     next_count: Instant,
     next_partitions: Instant,
     /// The time that the present scan has waited for the checkpoint, which costs the database nothing.
@@ -132,6 +134,7 @@ impl Cleaner {
             postponed: HashMap::new(),
             by_partition: HashMap::new(),
             received: (0, Instant::now()),
+            without_effect: HashMap::new(),
             next_count: Instant::now(),
             next_partitions: Instant::now(),
             waited: Duration::ZERO,

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use tokio::time::Instant;
 
 use super::receipts::PrintColumns;
-use super::table::{CleanedTable, FoundRow};
+use super::table::{CleanedTable, DeletedBatch, FoundRow};
 use super::{Cleaner, ago, index_of};
 use crate::model::receipt::{RowPrint, RowTimes};
 use crate::sources::SourceError;
@@ -18,6 +18,8 @@ use crate::stores::delivered::{DeliveryNote, NoteId, NoteSection};
 const ROUND_SECONDS: usize = 10;
 const MOST_ROWS: usize = 100_000;
 const KEYS_IN_QUERY: usize = 1000;
+/// The application may update a row just before its DELETE, so a few statements without an effect mean nothing.
+const MOST_WITHOUT_EFFECT: u32 = 3;
 /// The log has a commit a moment before a query sees it. So a row that is not found keeps its note for this long.
 const UNSEEN: Duration = Duration::from_secs(10);
 /// How long after `cleanup.after` a note waits for a table that is gone or cannot be read.
@@ -168,6 +170,25 @@ impl Cleaner {
         Ok(())
     }
 
+    /// Reports the result of a batch. Returns the time after which its remaining rows are tried again.
+    fn count_batch(&mut self, cleaned: &CleanedTable, deleted: &DeletedBatch) -> Duration {
+        self.context.status.count(|totals| totals.cleaned_rows += deleted.rows);
+        let in_a_row = self.without_effect.entry(cleaned.table.name.clone()).or_default();
+        *in_a_row = if deleted.is_without_effect {
+            in_a_row.saturating_add(1)
+        } else {
+            0
+        };
+        match &deleted.obstacle {
+            Some(error) => self.fail(error),
+            None if *in_a_row > MOST_WITHOUT_EFFECT => self.fail(&TableError::Undeletable {
+                table: cleaned.table.name.to_string(),
+            }),
+            None => return self.pause,
+        }
+        30 * self.pause
+    }
+
     /// The rows of a statement that did not delete all of them keep their note.
     async fn delete(&mut self, connection: &mut TableConnection, visit: &mut NoteVisit<'_>) {
         for OldRows {
@@ -180,7 +201,7 @@ impl Cleaner {
             let mut has_failed = false;
             for batch in rows.chunks(self.context.rows_in_statement()) {
                 let deleted = match has_failed {
-                    true => Ok(0),
+                    true => Ok(DeletedBatch::default()),
                     false => {
                         table
                             .delete(connection, columns, batch, self.context.rows_per_second)
@@ -188,13 +209,13 @@ impl Cleaner {
                     }
                 };
                 has_failed |= deleted.is_err();
-                let deleted = deleted.inspect_err(|error| self.fail(error)).unwrap_or(0);
-                self.context.status.count(|totals| totals.cleaned_rows += deleted);
-                if deleted < batch.len() as u64 {
+                let deleted = deleted.inspect_err(|error| self.fail(error)).unwrap_or_default();
+                let wait = self.count_batch(table, &deleted);
+                if deleted.rows < batch.len() as u64 {
                     batch
                         .iter()
                         .for_each(|row| visit.rest.add(&columns.named, *times, &row.print));
-                    visit.wait = visit.wait.min(self.pause);
+                    visit.wait = visit.wait.min(wait);
                 }
             }
         }

@@ -10,11 +10,15 @@ use crate::config::{Cleanup, OutboxFields, SourceConfig};
 use crate::model::event::Selection;
 use crate::model::receipt::RowPrint;
 use crate::model::row::Value;
-use crate::sources::stored::{Cells, StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
+use crate::sources::stored::{
+    Cells, Deletion, StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of,
+};
 use crate::sources::{SourceError, layouts};
 
 /// The number of rows that one query of a scan returns.
 const PAGE_ROWS: usize = 10_000;
+/// The most statements for one batch, in the search for the rows that a foreign key needs.
+const MOST_ATTEMPTS: usize = 200;
 
 #[derive(Debug, Clone)]
 pub(super) struct CleanedTable {
@@ -34,6 +38,16 @@ pub(super) struct FoundRow {
     pub(super) version: u32,
     /// `None` if the row has no time.
     pub(super) time_us: Option<i64>,
+}
+
+/// The result of deleting one batch.
+#[derive(Debug, Default)]
+pub(super) struct DeletedBatch {
+    pub(super) rows: u64,
+    /// Why some rows cannot be deleted; `None` if the others were only locked, changed or gone.
+    pub(super) obstacle: Option<SourceError>,
+    /// Whether a statement succeeded, and all its rows are still there.
+    pub(super) is_without_effect: bool,
 }
 
 /// Where a scan of a table has got to.
@@ -172,28 +186,43 @@ impl CleanedTable {
         Ok((rows.into_iter().collect::<Result<_, _>>()?, values))
     }
 
-    /// Deletes the rows that are still as they were found, in one statement. Then waits as long as `rows_per_second`
-    /// demands. Returns the number of deleted rows, which is 0 if the application has locked one of them.
+    /// Deletes the rows that are still as they were found, or none if the application has locked one of them. Then waits as
+    /// long as `rows_per_second` demands.
     pub(super) async fn delete(
         &self,
         connection: &mut TableConnection,
         columns: &PrintColumns,
         rows: &[FoundRow],
         rows_per_second: u32,
-    ) -> Result<u64, SourceError> {
+    ) -> Result<DeletedBatch, SourceError> {
         let next = Instant::now() + Duration::from_secs_f64(rows.len() as f64 / f64::from(rows_per_second));
-        let mut versions: Vec<String> = rows.iter().map(|row| row.version.to_string()).collect();
-        versions.dedup();
-        let statement = format!(
-            "{} WHERE ({}) AND {} IN ({})",
-            self.table.delete(),
-            self.among(columns, rows.iter().map(|row| &row.print))?,
-            self.version(columns),
-            versions.join(", ")
-        );
-        let deleted = connection.delete(&statement).await?;
+        let (mut parts, mut deleted) = (vec![rows], DeletedBatch::default());
+        for _ in 0..MOST_ATTEMPTS {
+            let Some(part) = parts.pop() else { break };
+            let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();
+            versions.dedup();
+            let is_unchanged = format!("{} IN ({})", self.version(columns), versions.join(", "));
+            let keys = self.among(columns, part.iter().map(|row| &row.print))?;
+            match connection
+                .delete(&self.table, &format!("({keys}) AND {is_unchanged}"))
+                .await?
+            {
+                Deletion::Rows(0) => {
+                    deleted.is_without_effect = connection.count(&self.table, &keys).await? == part.len() as u64
+                }
+                Deletion::Rows(count) => deleted.rows += count,
+                Deletion::GaveWay => {}
+                Deletion::Refused(error) => {
+                    deleted.obstacle = Some(*error);
+                    parts.extend(
+                        part.chunks(part.len().div_ceil(2))
+                            .filter(|half| half.len() < part.len()),
+                    );
+                }
+            }
+        }
         sleep_until(next).await;
-        Ok(deleted.unwrap_or(0))
+        Ok(deleted)
     }
 
     fn version(&self, columns: &PrintColumns) -> String {

@@ -20,19 +20,22 @@ use crate::model::position::{BinlogPlace, DescribedColumn, MysqlBase, Position};
 use crate::model::row::{Column, ColumnKind, Table};
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
-use crate::sources::stored::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
+use crate::sources::stored::{Cells, ColumnUse, Deletion, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
 const ER_LOCK_DEADLOCK: u16 = 1213;
-const GAVE_WAY: [u16; 2] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK];
+const ER_LOCK_NOWAIT: u16 = 3572;
+const GAVE_WAY: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK, ER_LOCK_NOWAIT];
+/// The error with and without the key's name.
+const ER_ROW_IS_REFERENCED: [u16; 2] = [1451, 1217];
 
 /// Values get the same text as in the binlog. READ COMMITTED keeps a DELETE from locking the gaps between rows, into which
 /// the application inserts.
 const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
     "SET SESSION time_zone = '+00:00', sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 1, \
-     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */",
+     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0 */",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
 ];
 
@@ -352,14 +355,45 @@ impl MysqlTables {
         self.client.each_row(READ, statement, take).await
     }
 
-    pub(in crate::sources) async fn delete(&mut self, statement: &str) -> Result<Option<u64>, MysqlError> {
+    /// A DELETE that waits for a lock holds other locks, and InnoDB ends a deadlock by rolling back the smaller transaction,
+    /// which is the application's. MariaDB is told never to wait. MySQL first locks all rows without waiting.
+    pub(in crate::sources) async fn delete(
+        &mut self,
+        table: &StoredTable,
+        condition: &str,
+        statement: &str,
+    ) -> Result<Deletion, MysqlError> {
         const ACTION: &str = "delete delivered rows";
-        match self.client.query(ACTION, statement).await {
-            Err(MysqlError::Server { source, .. }) if GAVE_WAY.contains(&source.code) => return Ok(None),
-            deleted => deleted?,
+        let deleting = async {
+            self.client.query(ACTION, "BEGIN").await?;
+            if self.facts.flavor == Flavor::Mysql {
+                let index = table
+                    .key_index
+                    .map(|index| format!("FORCE INDEX ({index})"))
+                    .unwrap_or_default();
+                let lock = format!(
+                    "SELECT count(*) FROM {} {index} WHERE {condition} FOR UPDATE /*!80001 NOWAIT */",
+                    table.quoted
+                );
+                self.client.query(ACTION, &lock).await?;
+            }
+            self.client.query(ACTION, statement).await?;
+            let count = self.client.query(ACTION, "SELECT ROW_COUNT()").await?;
+            self.client.query(ACTION, "COMMIT").await?;
+            super::server::cell(&count, 0, "ROW_COUNT()", "a number")
         };
-        let count = self.client.query(ACTION, "SELECT ROW_COUNT()").await?;
-        super::server::cell(&count, 0, "ROW_COUNT()", "a number").map(Some)
+        let error: MysqlError = match deleting.await {
+            Ok(rows) => return Ok(Deletion::Rows(rows)),
+            Err(error) => error,
+        };
+        self.client.query(ACTION, "ROLLBACK").await?;
+        match &error {
+            MysqlError::Server { source, .. } if GAVE_WAY.contains(&source.code) => Ok(Deletion::GaveWay),
+            MysqlError::Server { source, .. } if ER_ROW_IS_REFERENCED.contains(&source.code) => {
+                Ok(Deletion::Refused(Box::new(error.into())))
+            }
+            _ => Err(error),
+        }
     }
 }
 

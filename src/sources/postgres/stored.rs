@@ -21,7 +21,7 @@ use super::starter::Starter;
 use crate::config;
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
-use crate::sources::stored::{Cells, LogEnd, StoredTable, TableError};
+use crate::sources::stored::{Cells, Deletion, LogEnd, StoredTable, TableError};
 
 pub(in crate::sources) use partitions::{Attachment, OldPartition};
 
@@ -195,17 +195,26 @@ impl PostgresTables {
         read.map(drop)
     }
 
-    pub(in crate::sources) async fn delete(&self, statement: &str) -> Result<Option<u64>, PostgresError> {
+    pub(in crate::sources) async fn delete(&self, statement: &str) -> Result<Deletion, PostgresError> {
         const ACTION: &str = "delete delivered rows";
         self.begin("ISOLATION LEVEL READ COMMITTED").await?;
         // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
-        let statements = format!("SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; {statement}");
+        let statements = format!(
+            "SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; SET CONSTRAINTS ALL IMMEDIATE; {statement}"
+        );
         let deleted = self.control.each_row(ACTION, &statements, &mut drop).await;
         // After an error, COMMIT rolls back.
         self.control.execute(ACTION, "COMMIT").await?;
-        match deleted {
-            Err(PostgresError::Server { source, .. }) if source.code == SqlState::LOCK_NOT_AVAILABLE.code() => Ok(None),
-            deleted => deleted.map(Some),
+        let code = match &deleted {
+            Err(PostgresError::Server { source, .. }) => SqlState::from_code(&source.code),
+            _ => SqlState::SUCCESSFUL_COMPLETION,
+        };
+        match (deleted, code) {
+            (_, SqlState::LOCK_NOT_AVAILABLE) => Ok(Deletion::GaveWay),
+            (Err(error), SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION) => {
+                Ok(Deletion::Refused(Box::new(error.into())))
+            }
+            (deleted, _) => deleted.map(Deletion::Rows),
         }
     }
 }

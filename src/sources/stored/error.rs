@@ -89,6 +89,10 @@ pub enum TableError {
          key, or set `cleanup.cascade: true` if that is wanted"
     )]
     Cascades { table: String, key: String },
+    #[error(
+        "a DELETE leaves the rows of `{table}` in place: remove the trigger or rule that keeps them, or remove `cleanup`"
+    )]
+    Undeletable { table: String },
     #[error("cannot use the notes of delivered rows")]
     Notes(#[source] DeliveryError),
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]

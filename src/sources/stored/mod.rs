@@ -42,6 +42,16 @@ pub(super) enum TableConnection {
     Mysql(Box<MysqlTables>),
 }
 
+/// The end of a DELETE.
+#[derive(Debug)]
+pub(super) enum Deletion {
+    Rows(u64),
+    /// The statement gave way to a lock of the application.
+    GaveWay,
+    /// A constraint needs one of the rows.
+    Refused(Box<SourceError>),
+}
+
 /// A place in the log. Every transaction that a connection has seen so far is before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LogEnd {
@@ -232,12 +242,12 @@ impl TableConnection {
         })
     }
 
-    /// Runs a DELETE in a transaction of its own. Returns the number of deleted rows, or `None` if the statement gave
-    /// way to a lock of the application.
-    pub(super) async fn delete(&mut self, statement: &str) -> Result<Option<u64>, SourceError> {
+    /// Deletes the rows that meet the condition, in a transaction of its own.
+    pub(super) async fn delete(&mut self, table: &StoredTable, condition: &str) -> Result<Deletion, SourceError> {
+        let statement = format!("{} WHERE {condition}", table.delete());
         Ok(match self {
-            Self::Postgres(connection) => connection.delete(statement).await?,
-            Self::Mysql(connection) => connection.delete(statement).await?,
+            Self::Postgres(connection) => connection.delete(&statement).await?,
+            Self::Mysql(connection) => connection.delete(table, condition, &statement).await?,
         })
     }
 
