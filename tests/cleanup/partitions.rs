@@ -90,3 +90,16 @@ fn a_drop_gives_way_to_the_table_of_a_foreign_key_and_ends_after_a_restart() {
     relay.wait_log("old partition dropped");
     assert_eq!(partitions(&bed), "p1");
 }
+
+#[test]
+fn a_partition_waits_for_the_open_transaction_of_another_role() {
+    let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
+    let (mut relay, mut other) = (stored::relay(&bed, "", DROPPING), bed.admin());
+    other.begin();
+    relay.start_ready();
+    // The count ends the first round.
+    stored::wait_kept(&relay, 0);
+    assert_eq!(partitions(&bed), "p0 p1");
+    other.commit();
+    relay.wait_log("old partition dropped");
+}

@@ -107,9 +107,11 @@ pub(crate) struct Cleaner {
     received: (u64, Instant),
     /// For each table, the number of consecutive batches whose DELETE had no effect.
     without_effect: HashMap<Arc<str>, u32>,
+    /// For each old partition, the transactions of unknown age that were open when it was first found.
+    awaited: HashMap<String, Vec<String>>,
     next_count: Instant,
     next_partitions: Instant,
-    /// The time that the present scan has waited for the checkpoint, which costs the database nothing.
+    /// The time that the present scan has waited for the checkpoint or a lock, which costs the database nothing.
     waited: Duration,
     /// The first failure of this round.
     failure: Option<String>,
@@ -135,6 +137,7 @@ impl Cleaner {
             by_partition: HashMap::new(),
             received: (0, Instant::now()),
             without_effect: HashMap::new(),
+            awaited: HashMap::new(),
             next_count: Instant::now(),
             next_partitions: Instant::now(),
             waited: Duration::ZERO,

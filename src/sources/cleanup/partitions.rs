@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::table::CleanedTable;
 use super::unnoted::UnnotedRows;
 use super::{Cleaner, ago};
@@ -29,9 +31,15 @@ impl Cleaner {
             Err(error) => return Err(error),
         };
         let mut has_detached = false;
+        let open = postgres.hidden_transactions().await?;
         for mut partition in partitions {
+            let awaited = self.awaited.entry(partition.name()).or_insert_with(|| open.clone());
+            if partition.attachment == Attachment::Attached && awaited.iter().any(|id| open.contains(id)) {
+                continue;
+            }
             match self.drop_partition(connection, cleaned, &mut partition).await {
                 Ok(true) => {
+                    self.awaited.remove(&partition.name());
                     self.postponed.clear();
                     continue;
                 }
@@ -73,7 +81,9 @@ impl Cleaner {
             .postgres()
             .filter(|_| partition.attachment != Attachment::Detached)
         {
-            postgres.detach(&cleaned.table, partition).await?;
+            let (begun, detached) = (Instant::now(), postgres.detach(&cleaned.table, partition).await);
+            self.waited += begun.elapsed();
+            detached?;
             tracing::info!(partition = name, "old partition detached");
         }
         // A row with an old time may have come just before the detach.

@@ -28,6 +28,11 @@ const EARLIEST_NOW: &str = "
 SELECT (extract(epoch FROM least(now(), min(xact_start))) * 1e6)::int8 FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend'";
 
+/// The open transactions of other roles, whose start the server hides from a role without `pg_read_all_stats`.
+const HIDDEN_TRANSACTIONS: &str = "
+SELECT ARRAY(SELECT virtualtransaction FROM pg_locks JOIN pg_stat_activity USING (pid)
+             WHERE locktype = 'virtualxid' AND datname = current_database() AND backend_type IS NULL AND usesysid IS NOT NULL)";
+
 /// No zone is further behind UTC.
 const WESTMOST: SignedDuration = SignedDuration::from_hours(12);
 
@@ -119,6 +124,11 @@ impl PostgresTables {
         })
         .await?;
         Ok(Some(partitions))
+    }
+
+    /// The ids of the open transactions that may have begun at any time.
+    pub(in crate::sources) async fn hidden_transactions(&self) -> Result<Vec<String>, PostgresError> {
+        first(&self.control.rows(ACTION, HIDDEN_TRANSACTIONS, &[]).await?, ACTION)
     }
 
     /// The type of the partition key; `None` if the table is not partitioned. Fails if no partition may be dropped.
