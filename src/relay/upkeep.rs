@@ -19,6 +19,8 @@ pub(super) struct Upkeep {
     pub(super) notes: Option<Arc<DeliveryNotes>>,
     pub(super) give_up: Option<GiveUp>,
     endless: JoinSet<()>,
+    /// Ends last, because the other tasks need the notes.
+    keeping_notes: JoinSet<()>,
     giving_up: JoinSet<()>,
     /// `None` unless the slot is moved only at the end of the run.
     replay_slot: Option<ReplaySlot>,
@@ -29,7 +31,7 @@ impl Upkeep {
     pub(super) fn start(pipeline: &Pipeline, file: &Path, options: &RunOptions, status: &Arc<PipelineStatus>) -> Self {
         let mut upkeep = Self::default();
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
-            upkeep.endless.spawn(keeping.in_current_span());
+            upkeep.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = GiveUp::new(context.clone());
             upkeep.giving_up.spawn(giving_up.in_current_span());
             (upkeep.notes, upkeep.give_up) = (Some(context.notes()), Some(give_up));
@@ -67,5 +69,6 @@ impl Upkeep {
     pub(super) async fn shutdown(mut self) {
         self.giving_up.shutdown().await;
         self.endless.shutdown().await;
+        self.keeping_notes.shutdown().await;
     }
 }
