@@ -47,6 +47,14 @@ enum CleanupError {
     NoCheckpoint,
     #[error("the pipeline is in its backfill, which needs the rows: try again when the backfill is complete")]
     InBackfill,
+    #[error(
+        "`{0}` is new to the pipeline, which may still publish its rows: let the pipeline run with this file first"
+    )]
+    NewTable(String),
+    #[error(
+        "cannot find the rows that the pipeline has still to publish, so nothing is deleted; start the pipeline first"
+    )]
+    Log(#[source] SourceError),
     #[error(transparent)]
     Checkpoint(#[from] PositionError),
     #[error(transparent)]
@@ -82,7 +90,12 @@ impl CleanupArguments {
         if let Some(unknown) = self.tables.iter().find(|table| !sweep.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }
-        unpublished::each_batch(pipeline, checkpoint, |batch| sweep.spare(&batch)).await?;
+        if let Some(table) = sweep.new_table(&checkpoint) {
+            return Err(CleanupError::NewTable(table.to_owned()));
+        }
+        unpublished::each_batch(pipeline, checkpoint, |batch| sweep.spare(&batch))
+            .await
+            .map_err(CleanupError::Log)?;
         let counts = sweep.count().await?;
         for (table, rows) in &counts {
             say(format!("{table}: {rows} old rows have no note of their delivery\n"));

@@ -110,3 +110,20 @@ fn the_row_of_a_stub_stays_and_the_row_of_a_whole_dead_letter_goes() {
     assert_keeps(&bed, &relay, 1);
     assert_eq!(bed.app().text("SELECT id FROM events"), "stub");
 }
+
+over_each!(the_command_refuses_a_table_whose_backfill_has_not_begun: mysql, postgres);
+fn the_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
+    let bed = bed(db);
+    bed.create_like("other", "events");
+    stored::insert(&mut bed.app(), 0..3);
+    let pipeline = stored::pipeline(&bed, "latest", AT_ONCE) + "  existing_rows: publish\n";
+    let mut relay = bed.relay(&pipeline.replace(".events]", ".other]"));
+    relay.run_once();
+    relay.rewrite(&bed.fill(&pipeline.replace(".events]", ".events, <schema>.other]")));
+    let ended = relay.command(&["cleanup"], &["--yes"]);
+    assert!(
+        ended.code == 1 && ended.stderr.contains("is new to the pipeline"),
+        "{ended:?}"
+    );
+    assert_eq!(stored::count(&mut bed.app(), "events"), 3);
+}

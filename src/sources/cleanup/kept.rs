@@ -8,10 +8,11 @@ use super::unnoted::UnnotedRows;
 use super::{Cleaner, CleanupContext, ago, index_of};
 use crate::model::batch::LogBatch;
 use crate::model::error_text::error_chain;
+use crate::model::position::{Position, ReadBy};
 use crate::model::receipt::Receipt;
 use crate::model::status::KeptRows;
 use crate::sources::SourceError;
-use crate::sources::stored::TableConnection;
+use crate::sources::stored::{StoredTable, TableConnection};
 
 /// The most old rows of a table that are compared with the notes one by one.
 const MOST_COMPARED: u64 = 100_000;
@@ -84,6 +85,8 @@ pub(crate) struct Sweep {
     context: CleanupContext,
     connection: TableConnection,
     rows: UnnotedRows,
+    /// The tables whose rows were not yet copied into PostgreSQL's log before the scan.
+    awaiting_copy: Vec<String>,
 }
 
 impl Sweep {
@@ -93,6 +96,7 @@ impl Sweep {
         let tables = CleanedTable::all(&mut connection, &context.source, &context.cleanup).await?;
         let mut tables: Vec<CleanedTable> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));
+        let awaiting_copy = connection.copied_tables().await?;
         let (mut rows, until) = (UnnotedRows::new(tables)?, ago(context.cleanup.after));
         for at in 0..rows.tables.len() {
             rows.scan(&mut connection, at, &rows.tables[at].old_rows(until)).await?;
@@ -101,11 +105,24 @@ impl Sweep {
             context,
             connection,
             rows,
+            awaiting_copy,
         })
     }
 
     pub(crate) fn has_table(&self, name: &str) -> bool {
         index_of(&self.rows.tables, name).is_some()
+    }
+
+    /// A table whose old rows the pipeline may still publish, although the log does not have them.
+    pub(crate) fn new_table(&self, checkpoint: &Position) -> Option<&str> {
+        let is_new = |StoredTable { table, name, .. }: &&StoredTable| {
+            let is_unknown =
+                |read_by: &ReadBy| !read_by.selected.has_table(table.name_case, &table.schema, &table.name);
+            checkpoint.read_by().map(AsRef::as_ref).is_some_and(is_unknown)
+                || self.awaiting_copy.iter().any(|copied| **copied == **name)
+        };
+        let mut tables = self.rows.tables.iter().map(|cleaned| &cleaned.table);
+        tables.find(is_new).map(|table| &*table.name)
     }
 
     /// Leaves the rows of a batch alone, because the pipeline will deliver them.
