@@ -35,9 +35,10 @@ impl GiveUp {
                 return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
             }
             match Box::pin(note_all_rows(&context)).await {
-                Ok(rows) => tracing::info!(
+                Ok(rows) => tracing::warn!(
                     rows,
-                    "`cleanup.delete_unpublished` has given up the rows that are there now"
+                    "`cleanup.delete_unpublished` has given up the rows that are there now: remove that key, or it will also \
+                     give up the rows of a gap if the pipeline ever loses all its state"
                 ),
                 Err(error) => tracing::warn!(
                     error = error_chain(&error),

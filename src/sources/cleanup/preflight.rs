@@ -61,11 +61,14 @@ async fn check_table(
     findings: &mut Vec<Finding>,
 ) -> Result<(), SourceError> {
     let (table, until) = (&cleaned.table, ago(cleanup.after));
-    let by = match &cleaned.time {
+    let mut by = match &cleaned.time {
         Some(time) => format!(" by `{}`", table.table.columns[time.at].name),
         None if cleanup.after.is_zero() => String::new(),
         None => " by the time of their commit".to_owned(),
     };
+    if cleaned.time.as_ref().is_some_and(|time| table.lacks_zone(time)) {
+        by.push_str(", read as UTC without `time_zone`");
+    }
     let mut text = format!("delivered rows of `{}` are deleted{by}", table.name);
     if let Some(postgres) = connection.postgres().filter(|_| cleanup.drop_partitions) {
         match postgres.old_partitions(table, cleaned.time.as_ref(), until).await {
