@@ -5,7 +5,7 @@ mod verdict;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
@@ -40,10 +40,10 @@ pub(super) struct ReplayArguments {
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
     /// Replay the events from this time on. Give a time such as 2026-11-28T05:17:01Z, or an age such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
-    since: SystemTime,
+    #[arg(long, value_name = "TIME", value_parser = moment, required_unless_present = "kept")]
+    since: Option<SystemTime>,
     /// Replay the events before this time. The default is now.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = moment, requires = "since")]
     until: Option<SystemTime>,
     /// Replay only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
@@ -69,7 +69,7 @@ pub(super) struct ReplayArguments {
     #[arg(long)]
     before_start: bool,
     /// Send only the rows that the clean-up keeps, because nothing shows their delivery. Implies --from rows and
-    /// --before-start.
+    /// --before-start. Without --since, all of them are sent.
     #[arg(long)]
     kept: bool,
     /// Only count the events.
@@ -202,13 +202,16 @@ impl ReplayArguments {
 
     fn times(&self) -> Result<TimeRange, String> {
         let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
-        let (since, until) = (time(self.since)?, self.until.map_or_else(end_of_this_second, time)?);
+        let (since, until) = (
+            time(self.since.unwrap_or(UNIX_EPOCH))?,
+            self.until.map_or_else(end_of_this_second, time)?,
+        );
         if since >= until {
             return Err(format!(
                 "--since is {since:.0}, expected a time before --until, which is {until:.0}"
             ));
         }
-        let since = Some(since.max(Timestamp::UNIX_EPOCH));
+        let since = self.since.map(|_| since.max(Timestamp::UNIX_EPOCH));
         Ok(TimeRange { since, until })
     }
 
@@ -256,6 +259,9 @@ impl ReplayArguments {
         if let Some((context, keeping)) = context.filter(|_| self.kept) {
             let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
             kept = Some(Arc::new(KeptRowSet::read(context).await?));
+            if self.since.is_some() {
+                complain!("note: kept rows from before --since are not sent, but `tailpost cleanup` deletes those too");
+            }
         } else if let Some(cleanup) = &pipeline.cleanup {
             let begins = Timestamp::now()
                 .saturating_sub(cleanup.after)
@@ -314,7 +320,9 @@ impl ReplayArguments {
                 (ReplayOrigin::Slot, begins_us.max(started_us), cause)
             }
             SourceConfig::Mysql(source) => {
-                let (file, created) = mysql::file_at(source, self.since).await.map_err(SourceError::from)?;
+                let (file, created) = mysql::file_at(source, self.since.unwrap_or(UNIX_EPOCH))
+                    .await
+                    .map_err(SourceError::from)?;
                 (
                     ReplayOrigin::Binlog { file },
                     created.as_microsecond(),

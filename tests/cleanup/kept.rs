@@ -18,6 +18,7 @@ over_each!(the_alert_names_the_commands_that_send_and_delete_older_rows: postgre
 fn the_alert_names_the_commands_that_send_and_delete_older_rows(db: Db) {
     let bed = bed(db);
     stored::insert(&mut bed.app(), 0..30);
+    bed.app().run("ALTER TABLE events DROP COLUMN created_at");
     // Like a version before the notes, the first run has left only its checkpoint.
     let mut relay = stored::relay(&bed, "latest", "");
     relay.run_once();
@@ -30,7 +31,7 @@ fn the_alert_names_the_commands_that_send_and_delete_older_rows(db: Db) {
     let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &relay.http()]);
     assert!(alerts.code != 0 && alerts.stdout.contains("kept_rows"), "{alerts:?}");
 
-    remedy::run_command(&alerts.stdout.replace("TIME", "1h"), "tailpost replay");
+    remedy::run_command(&alerts.stdout, "tailpost replay");
     stored::account(40, bed.reader(&["events"]).all()).assert_exact();
     assert!(relay.command(&["cleanup"], &[]).stdout.contains("would delete 30 rows"));
     relay.stop();

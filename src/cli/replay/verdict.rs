@@ -53,9 +53,12 @@ impl ReplayVerdict {
 
     pub(super) fn report(mut self, totals: &Totals) -> ExitCode {
         let verb = if self.is_dry_run { "would replay" } else { "replayed" };
-        let (since, until) = (self.times.since.unwrap_or_default(), self.times.until);
+        let times = self
+            .times
+            .since
+            .map(|since| format!(": --since {since} --until {}", self.times.until));
         let stored = totals.published.saturating_sub(totals.dropped_repeats);
-        say(format!("{verb} {stored} events: --since {since} --until {until}\n"));
+        say(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
         self.report_left_out();
         if let dropped @ 1.. = totals.dropped_repeats {
             self.fail(format!(

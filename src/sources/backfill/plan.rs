@@ -166,6 +166,8 @@ impl BackfillPlan {
             NAME_THE_TIME,
         );
         let (time, wanted, order_by) = match (self.replay(), self.backfill()) {
+            // All kept rows are wanted. They need neither a time nor the id of an earlier delivery.
+            (Some(replay), _) if replay.times.since.is_none() => (time.ok(), None, &replay.order_by[..]),
             (Some(replay), _) => {
                 let time = time?;
                 let wanted = replay.rows_of(connection, &table, &fields, &time).await?;

@@ -245,10 +245,10 @@ impl PipelineIdentity {
         if text.contains("--accept-gap") && pipeline.source.selects_outbox_tables() {
             let (rows, option) = match pipeline.cleanup {
                 Some(_) => ("the clean-up keeps them", "--kept"),
-                None => ("if the outbox still has them", "--from rows"),
+                None => ("if the outbox still has them", "--from rows --since TIME"),
             };
             text += &format!(
-                ". Afterwards, `{} {option} --since TIME` sends the rows of a gap ({rows})",
+                ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
                 home.command("replay")
             );
         }

@@ -205,7 +205,7 @@ impl TableStage {
     fn follow_the_alert(&mut self) {
         self.story.push("replay and delete the kept rows".to_owned());
         self.rescued += self.last as usize - self.delivered().len();
-        let replayed = self.relay.command(&["replay"], &["--kept", "--since", "1h"]);
+        let replayed = self.relay.command(&["replay"], &["--kept"]);
         assert_eq!(replayed.code, 0, "{replayed:?}");
         eventually(DEADLINE, "empty tables", || {
             let deleted = self.relay.command(&["cleanup"], &["--yes"]);
