@@ -1,7 +1,7 @@
 //! A replay exits with 1 if it cannot reach all wanted events, and its slot keeps moving.
 
 use super::{count, incomplete, replay};
-use crate::support::{Bed, DEADLINE, Db, eventually, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
 
 #[test]
 fn a_young_slot_or_a_clean_up_fails_a_replay_of_older_events() {
@@ -76,4 +76,29 @@ fn the_second_slot_moves_with_once_and_after_a_change_of_the_publication() {
         "the slot passes the older publication's rows",
         has_moved(&bed),
     );
+}
+
+over_each!(a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat: postgres, mysql, mariadb);
+fn a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat(db: Db) {
+    let bed = stored::bed(db);
+    let mut app = bed.app();
+    let local = if db == Db::Postgres { "timestamp" } else { "datetime" };
+    app.run(&format!(
+        "ALTER TABLE events ADD clock {local}, ADD dated date DEFAULT '2026-10-25'"
+    ));
+    app.run("INSERT INTO events (id, payload, clock) VALUES ('a', '1', '2026-10-25 02:45'), ('b', '2', '2026-10-25 02:15'), ('c', '3', '2026-10-25 03:15')");
+    let pipeline = stored::pipeline(&bed, "{backfill: true}", "");
+    let mut relay = bed.relay(&pipeline.replace("type: outbox,", "type: outbox, time_zone: Europe/Berlin,"));
+    relay.run_once();
+    relay.start_ready();
+    for (column, events) in [("clock", 2), ("dated", 3)] {
+        let options = format!(
+            "--since 2026-10-25T00:30:00Z --until 2026-10-25T01:30:00Z --from rows --dry-run --time-column {column}"
+        );
+        assert_eq!(
+            count(&replay(&relay, &Vec::from_iter(options.split(' ')))),
+            events,
+            "{column}"
+        );
+    }
 }

@@ -415,7 +415,8 @@ fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
         "float" | "double" => (ColumnKind::Float, ColumnUse::Nothing),
         "json" => (ColumnKind::Json, ColumnUse::Nothing),
         "uuid" => (ColumnKind::Uuid, ColumnUse::Order),
-        "date" | "datetime" => (ColumnKind::Text, ColumnUse::LocalTime),
+        "date" => (ColumnKind::Text, ColumnUse::Date),
+        "datetime" => (ColumnKind::Text, ColumnUse::LocalTime),
         "timestamp" => (ColumnKind::Text, ColumnUse::Time),
         "time" | "inet4" | "inet6" => (ColumnKind::Text, ColumnUse::Order),
         // These sort by their number, and compare by their text.

@@ -1,9 +1,11 @@
 //! Writes the SQL for stored rows, and reads the cells of its results. This module does no I/O.
 
 use bytes::Bytes;
-use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 
-use super::{Cells, StoredTable, TableError, TimeColumn};
+use super::{Cells, ColumnUse, StoredTable, TableError, TimeColumn};
 use crate::json;
 use crate::model::moment::{TimeForm, TimeUnit};
 use crate::model::row::{ColumnKind, Value};
@@ -27,14 +29,43 @@ impl TimeRange {
         self.since.is_none_or(|since| since.as_microsecond() <= micros) && micros < self.until.as_microsecond()
     }
 
+    /// The local times that cover this range. They cover more if the clocks were put back near one of its ends.
+    fn local(&self, zone: &TimeZone) -> (Option<DateTime>, DateTime) {
+        let last = zone.to_datetime(self.until);
+        let Some(since) = self.since else { return (None, last) };
+        let first_change = zone
+            .following(since)
+            .next()
+            .map(|change| change.timestamp())
+            .filter(|at| *at < self.until);
+        let last_change = zone
+            .preceding(
+                self.until
+                    .saturating_add(SignedDuration::from_nanos(1))
+                    .unwrap_or(self.until),
+            )
+            .next();
+        let last_change = last_change.map(|change| change.timestamp()).filter(|at| *at > since);
+        let by_old_clocks = |at: Timestamp| zone.to_offset(at - SignedDuration::from_secs(1)).to_datetime(at);
+        (
+            first_change
+                .into_iter()
+                .chain([since])
+                .map(|at| zone.to_datetime(at))
+                .min(),
+            last_change.map_or(last, |at| last.max(by_old_clocks(at))),
+        )
+    }
+
     /// The SQL condition for a value in this range. The session's time zone must be UTC.
     pub(in crate::sources) fn condition(&self, value: &str, kind: ColumnKind, form: &TimeForm) -> String {
         if kind != ColumnKind::Integer {
-            let bound = |sign, time: Timestamp| {
-                let local = form.zone_or_utc().to_datetime(time);
-                format!("{value} {sign} '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"))
+            // Without the type, PostgreSQL would cut the bound to a day for a column of dates.
+            let bound = |sign, local: DateTime| {
+                format!("{value} {sign} TIMESTAMP '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"))
             };
-            return all_of([self.since.map(|since| bound(">=", since)), Some(bound("<", self.until))]);
+            let (since, until) = self.local(&form.zone_or_utc());
+            return all_of([since.map(|since| bound(">=", since)), Some(bound("<", until))]);
         }
         let units = form
             .unit
@@ -44,7 +75,7 @@ impl TimeRange {
             let since = self
                 .since
                 .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
-            let until = past.min(self.until.as_nanosecond() / nanos);
+            let until = past.min((self.until.as_nanosecond() + nanos - 1) / nanos);
             format!("{value} >= {since} AND {value} < {until}")
         });
         ranges.collect::<Vec<_>>().join(" OR ")
@@ -106,7 +137,16 @@ impl StoredTable {
         }
     }
 
-    pub(in crate::sources) fn time_condition(&self, time: &TimeColumn, range: TimeRange) -> String {
+    pub(in crate::sources) fn time_condition(&self, time: &TimeColumn, mut range: TimeRange) -> String {
+        if self.columns[time.at].usable_as == ColumnUse::Date {
+            let start_of_day = |since: Timestamp| {
+                since
+                    .to_zoned(time.form.zone_or_utc().clone())
+                    .start_of_day()
+                    .map_or(since, |start| start.timestamp())
+            };
+            range.since = range.since.map(start_of_day);
+        }
         range.condition(&self.columns[time.at].quoted, self.kind(time.at), &time.form)
     }
 

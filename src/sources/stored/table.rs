@@ -49,8 +49,9 @@ pub(in crate::sources) struct StoredColumn {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::sources) enum ColumnUse {
     Time,
-    /// A date or a time without a zone.
+    /// A time without a zone.
     LocalTime,
+    Date,
     /// An integer that the server counts up for each new row. Numbers that are given out in blocks tell no order.
     Counter {
         is_in_blocks: bool,
@@ -85,7 +86,7 @@ impl StoredTable {
 
     /// Whether the column's times have no zone, and the pipeline file names none.
     pub(in crate::sources) fn lacks_zone(&self, time: &TimeColumn) -> bool {
-        self.columns[time.at].usable_as == ColumnUse::LocalTime && time.form.zone.is_none()
+        matches!(self.columns[time.at].usable_as, ColumnUse::LocalTime | ColumnUse::Date) && time.form.zone.is_none()
     }
 
     /// Fails if the rows cannot be told apart and read in order.
@@ -136,7 +137,9 @@ impl StoredTable {
                 at,
                 form: TimeForm::default(),
             }),
-            (ColumnUse::LocalTime, _) | (ColumnUse::Order, ColumnKind::Integer) => Ok(TimeColumn { at, form }),
+            (ColumnUse::LocalTime | ColumnUse::Date, _) | (ColumnUse::Order, ColumnKind::Integer) => {
+                Ok(TimeColumn { at, form })
+            }
             _ => Err(TableError::NoTime {
                 table: self.name.to_string(),
                 column: name.to_owned(),

@@ -13,8 +13,9 @@ use crate::model::row::{Column, ColumnKind, NameCase, Table};
 use crate::sources::select::Selector;
 use crate::sources::stored::{ColumnUse, Dialect, StoredColumn, StoredTable};
 
-/// The type ids of `date` and `timestamp`.
-const LOCAL_TIMES: [u32; 2] = [1082, 1114];
+/// The ids of the types for a time.
+const DATE: u32 = 1082;
+const TIMESTAMP: u32 = 1114;
 const TIMESTAMPTZ: u32 = 1184;
 
 /// Whether row-level security applies, and whether the sequence of the column `$2` gives its numbers out in blocks.
@@ -133,7 +134,8 @@ async fn describe(
         usable_as: match column.kind {
             ColumnKind::Json => ColumnUse::Nothing,
             ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
-            _ if LOCAL_TIMES.contains(&found.type_id) => ColumnUse::LocalTime,
+            _ if found.type_id == DATE => ColumnUse::Date,
+            _ if found.type_id == TIMESTAMP => ColumnUse::LocalTime,
             _ if found.type_id == TIMESTAMPTZ => ColumnUse::Time,
             _ => ColumnUse::Order,
         },
