@@ -18,7 +18,7 @@ use super::position::PositionError;
 use crate::config::quantity::show_duration;
 use crate::config::{Pipeline, SinkConfig, SourceConfig};
 use crate::model::error_text::error_chain;
-use crate::model::position::{FirstRun, KeptLog, Position};
+use crate::model::position::{FirstRun, KeptSpan, Position};
 use crate::observe::logs::{self, LogFormat};
 use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
 use crate::relay::supervise::PipelineError;
@@ -156,7 +156,10 @@ impl ReplayArguments {
         let first_run = first_run.filter(|_| !self.before_start && !self.kept);
         let request = ReplayRequest {
             origin: match place {
-                EventPlace::Rows => self.in_rows(&whole, first_run.as_ref(), &mut verdict).await?,
+                EventPlace::Rows => {
+                    self.in_rows(&whole, &published, first_run.as_ref(), &mut verdict)
+                        .await?
+                }
                 EventPlace::Log => {
                     self.in_log(&whole, &published, first_run.as_ref(), &mut verdict)
                         .await?
@@ -251,6 +254,7 @@ impl ReplayArguments {
     async fn in_rows(
         &self,
         pipeline: &Pipeline,
+        published: &Position,
         first_run: Option<&FirstRun>,
         verdict: &mut ReplayVerdict,
     ) -> Result<ReplayOrigin, ReplayError> {
@@ -263,14 +267,20 @@ impl ReplayArguments {
                 complain!("note: kept rows from before --since are not sent, but `tailpost cleanup` deletes those too");
             }
         } else if let Some(cleanup) = &pipeline.cleanup {
-            let begins = Timestamp::now()
-                .saturating_sub(cleanup.after)
-                .unwrap_or(Timestamp::UNIX_EPOCH);
+            let (now_us, earlier) = (
+                Timestamp::now().as_microsecond(),
+                published.read_by().and_then(|read_by| read_by.uncleaned),
+            );
+            let begins_us = KeptSpan::continued(earlier, cleanup.after, now_us).begins_us(now_us);
             let cause = format!(
-                "`cleanup.after` is {}. Give --kept for the rows that were never delivered",
+                "the clean-up has deleted older rows (`cleanup.after` is {}). Give --kept for the rows that were never delivered",
                 show_duration(cleanup.after)
             );
-            verdict.reaches_back_to(begins.as_microsecond(), first_run.map(FirstRun::rows_since_us), &cause);
+            verdict.reaches_back_to(begins_us, first_run.map(FirstRun::rows_since_us), &cause);
+        } else if let Some(run) = published.read_by().and_then(|read_by| read_by.first_run.as_ref()) {
+            verdict.tally.findings().unproven_since_us = run.oldest_row_us;
+        } else {
+            complain!("note: only the rows that the tables still have are replayed");
         }
         let has_messages = matches!(source, SourceConfig::Postgres(source) if !source.outbox.prefixes.is_empty());
         if has_messages || source.selects_tables() {
@@ -309,7 +319,7 @@ impl ReplayArguments {
                 );
                 let read_by = published.read_by();
                 let begins_us =
-                    KeptLog::continued(read_by.and_then(|read_by| read_by.kept_log), keep, now_us).begins_us(now_us);
+                    KeptSpan::continued(read_by.and_then(|read_by| read_by.kept_log), keep, now_us).begins_us(now_us);
                 let started_us = read_by
                     .and_then(|read_by| read_by.first_run.as_ref())
                     .map_or(0, FirstRun::log_since_us);
@@ -337,7 +347,12 @@ impl ReplayArguments {
         };
         verdict.reaches_back_to(begins_us, first_run.map(FirstRun::log_since_us), &(cause + remedy));
         if pipeline.backfill.is_some() && first_run.is_none_or(|run| verdict.since_us() < run.started_us) {
-            complain!("note: the log does not have the rows of a backfill; --from rows replays those too");
+            let text = "the log does not have the rows of a backfill; --from rows replays those too";
+            match self.from.is_none() && first_run.is_some_and(|run| verdict.wants(run.rows_since_us(), run.started_us))
+            {
+                true => verdict.fail(format!("{text}. Give --from log if the log is enough")),
+                false => complain!("note: {text}"),
+            }
         }
         Ok(origin)
     }

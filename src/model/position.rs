@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
-pub use history::{FirstRun, KeptLog};
+pub use history::{FirstRun, KeptSpan};
 pub use landmark::Landmark;
 pub use mysql::{
     BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,

@@ -10,7 +10,8 @@ use crate::model::moment::EarliestTime;
 use crate::model::position::{FirstRun, ReadBy};
 use crate::model::row::{ColumnKind, Table};
 
-/// Rows from the log are watched for this long after the first start. That covers every time zone.
+/// All rows from the log are watched for this long after the first start, which covers every time zone. Later, only the first
+/// row of a batch is.
 const WATCHED_US: i64 = 24 * 3600 * 1_000_000;
 const MOST_TABLES: usize = 256;
 
@@ -53,6 +54,7 @@ impl Chronicle {
             return;
         };
         for event in &batch.events {
+            self.watch_row(event, &mut first_run);
             if !event.position.is_backfilled() {
                 first_run
                     .first_event
@@ -61,7 +63,6 @@ impl Chronicle {
                     break;
                 }
             }
-            self.watch_row(event, &mut first_run);
         }
         self.first_run = Some(first_run);
     }

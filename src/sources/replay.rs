@@ -15,6 +15,9 @@ pub(crate) struct ReplayFindings {
     pub(crate) unpublished: u64,
     /// Events in the log from before the pipeline's first start.
     pub(crate) before_start: u64,
+    /// The time of the oldest published row. It becomes `None` when a table shows that row, or a later one from before the
+    /// wanted range. Otherwise somebody may have deleted wanted rows.
+    pub(crate) unproven_since_us: Option<i64>,
     pub(crate) tables: BTreeMap<Arc<str>, ReplayedTable>,
 }
 
@@ -28,6 +31,8 @@ pub(crate) struct ReplayedTable {
     pub(crate) future: u64,
     /// Whether the times have no zone, and the pipeline file names none.
     pub(crate) lacks_zone: bool,
+    /// Whether the first row's time lay before its commit as it does in a zone west of UTC.
+    pub(crate) is_behind_commits: bool,
 }
 
 #[derive(Debug, Clone, Default)]

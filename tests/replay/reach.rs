@@ -28,16 +28,23 @@ fn a_young_slot_or_a_clean_up_fails_a_replay_of_older_events() {
 
 #[test]
 fn local_times_fail_a_replay_until_the_file_names_their_zone() {
+    in_a_local_time("+08:00", "Asia/Shanghai", "have a time in the future");
+    in_a_local_time("-10:00", "Pacific/Honolulu", "hours behind their commits");
+}
+
+fn in_a_local_time(offset: &str, zone: &str, complaint: &str) {
     let bed = stored::bed(Db::Mysql);
     let mut app = bed.app();
-    app.run("ALTER TABLE events MODIFY created_at datetime(6) DEFAULT now(6); SET time_zone = '+08:00'");
+    app.run(&format!(
+        "ALTER TABLE events MODIFY created_at datetime(6) DEFAULT now(6); SET time_zone = '{offset}'"
+    ));
     let mut relay = stored::relay(&bed, "", "");
     relay.start_ready();
     stored::insert(&mut app, 0..5);
     relay.wait_published(5);
     let options = ["--since", "1h", "--from", "rows", "--dry-run"];
-    incomplete(&relay, &options, "have a time in the future");
-    let zoned = stored::pipeline(&bed, "", "").replace("type: outbox,", "type: outbox, time_zone: Asia/Shanghai,");
+    incomplete(&relay, &options, complaint);
+    let zoned = stored::pipeline(&bed, "", "").replace("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
     relay.rewrite(&bed.fill(&zoned));
     assert_eq!(count(&replay(&relay, &options)), 5);
 }
@@ -101,4 +108,41 @@ fn a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat(db: Db) {
             "{column}"
         );
     }
+}
+
+#[test]
+fn rows_that_an_earlier_clean_up_or_the_application_deleted_fail_a_replay() {
+    let bed = stored::bed(Db::Postgres);
+    let mut relay = stored::relay(&bed, "", "cleanup: {after: 0s}");
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..10);
+    stored::wait_rows(&bed, "events", 0);
+    for (more, cause) in [
+        ("cleanup: {after: 24h}", "the clean-up has deleted"),
+        ("", "published rows were deleted"),
+    ] {
+        relay.stop();
+        relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", more)));
+        relay.start_ready();
+        stored::insert(&mut bed.app(), 10..11);
+        relay.wait_published(1);
+        incomplete(&relay, &["--since", "1h", "--dry-run"], cause);
+    }
+    let since = jiff::Timestamp::now().to_string();
+    assert_eq!(count(&replay(&relay, &["--since", &since, "--dry-run"])), 0);
+}
+
+#[test]
+fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
+    let bed = stored::bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..5);
+    bed.app()
+        .run("ALTER TABLE events ADD sent bool; UPDATE events SET created_at = now() - interval '1 minute'");
+    let mut relay = stored::relay(&bed, "{backfill: {where: sent IS NULL}}", "replay: {keep: 1h}");
+    relay.run_once();
+    relay.start_ready();
+    incomplete(&relay, &["--since", "5m"], "the rows of a backfill");
+    assert_eq!(count(&replay(&relay, &["--since", "5m", "--from", "rows"])), 5);
+    bed.app().run("UPDATE events SET sent = true");
+    incomplete(&relay, &["--since", "5m", "--from", "rows"], "deleted or changed");
 }

@@ -41,9 +41,14 @@ impl ReplayVerdict {
         self.failures.push(text);
     }
 
+    /// Whether a part of the time between these two is wanted.
+    pub(super) fn wants(&self, since_us: i64, until_us: i64) -> bool {
+        self.since_us().max(since_us) < until_us.min(self.times.until.as_microsecond())
+    }
+
     /// Fails if events before `begins_us` are wanted. The pipeline has published none before `first_us`.
     pub(super) fn reaches_back_to(&mut self, begins_us: i64, first_us: Option<i64>, cause: &str) {
-        if self.since_us().max(first_us.unwrap_or(0)) < begins_us.min(self.times.until.as_microsecond()) {
+        if self.wants(first_us.unwrap_or(0), begins_us) {
             let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
             self.fail(format!(
                 "the events before {begins} may be gone, and were then not replayed: {cause}"
@@ -97,6 +102,14 @@ impl ReplayVerdict {
                 "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them"
             );
         }
+        if found
+            .unproven_since_us
+            .is_some_and(|since_us| self.wants(since_us, i64::MAX))
+        {
+            let text = "published rows were deleted or changed, and the tables do not reach back to --since, so events may be \
+                        missing: replay from the log, or give a later --since";
+            self.fail(text.to_owned());
+        }
         for (name, table) in found.tables {
             if let count @ 1.. = table.timeless {
                 self.fail(format!(
@@ -106,6 +119,10 @@ impl ReplayVerdict {
             if let count @ 1.. = table.future {
                 self.fail(format!(
                     "{count} rows of `{name}` have a time in the future, and were not replayed: {NAME_THE_ZONE}"
+                ));
+            } else if table.lacks_zone && table.is_behind_commits {
+                self.fail(format!(
+                    "the times of `{name}` are hours behind their commits, so rows may be missing: {NAME_THE_ZONE}"
                 ));
             } else if table.lacks_zone {
                 complain!("note: the times of `{name}` have no zone, and are read as UTC; {NAME_THE_ZONE}");

@@ -37,17 +37,17 @@ impl FirstRun {
     }
 }
 
-/// The log that PostgreSQL's second slot keeps.
+/// The events that PostgreSQL's second slot keeps, or that the clean-up leaves in the tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptLog {
-    /// The slot lacks the events before this time, in microseconds since 1970.
+pub struct KeptSpan {
+    /// The events before this time are gone, in microseconds since 1970.
     pub since_us: i64,
-    /// The pipeline's `replay.keep`.
+    /// The pipeline's `replay.keep` or `cleanup.after`.
     pub keep_seconds: u64,
 }
 
-impl KeptLog {
-    /// The kept log of a pipeline that now runs with `keep`. A longer time brings no log back.
+impl KeptSpan {
+    /// The span of a pipeline that now runs with `keep`. A longer time brings no events back.
     pub(crate) fn continued(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
         let keep_seconds = keep.as_secs();
         let since_us = earlier.map_or(0, |earlier| match earlier.keep_seconds < keep_seconds {
@@ -57,7 +57,7 @@ impl KeptLog {
         Self { since_us, keep_seconds }
     }
 
-    /// The time from which the slot certainly has all events.
+    /// The time from which all events are kept.
     pub(crate) fn begins_us(self, now_us: i64) -> i64 {
         self.since_us
             .max(now_us.saturating_sub_unsigned(self.keep_seconds.saturating_mul(1_000_000)))

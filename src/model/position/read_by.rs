@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FirstRun, KeptLog};
+use super::{FirstRun, KeptSpan};
 use crate::model::scope::Scope;
 
 /// The pipeline that read the log up to a position.
@@ -42,7 +42,10 @@ pub struct ReadBy {
     pub first_run: Option<FirstRun>,
     /// `None` without `replay.keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub kept_log: Option<KeptLog>,
+    pub kept_log: Option<KeptSpan>,
+    /// The rows that the clean-up has left; `None` without `cleanup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uncleaned: Option<KeptSpan>,
 }
 
 impl ReadBy {

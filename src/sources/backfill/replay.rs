@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::plan::matches;
 use crate::config::{Backfill, TableFields};
+use crate::model::moment::TimeForm;
 use crate::model::position::FirstRun;
 use crate::sources::SourceError;
 use crate::sources::chronicle::integer_key;
@@ -28,6 +29,15 @@ pub(crate) struct RowReplay {
     /// The backfill of that start.
     pub(crate) backfill: Option<Backfill>,
     pub(crate) tally: ReplayTally,
+}
+
+/// Whether the oldest row is whole half hours older than the first commit, give or take a minute.
+fn is_behind_commits(run: &FirstRun) -> bool {
+    let times = run.first_event.as_ref().zip(run.oldest_row_us);
+    let minutes = times.map_or(0, |((commit_us, _), row_us)| {
+        commit_us.saturating_sub(row_us) / 60_000_000 + 1
+    });
+    (60..=721).contains(&minutes) && minutes % 30 <= 1
 }
 
 impl RowReplay {
@@ -67,9 +77,55 @@ impl RowReplay {
                 .await?,
             future: connection.count(table, &table.time_condition(time, future)).await?,
             lacks_zone: table.lacks_zone(time),
+            is_behind_commits: self.first_run.as_ref().is_some_and(is_behind_commits),
         };
+        self.find_older_row(connection, table, fields, &earlier).await?;
         self.tally.findings().tables.insert(table.name.clone(), found);
         Ok(format!("({in_range}) AND ({earlier}) IS NOT TRUE"))
+    }
+
+    /// Looks for a published row that is not younger than the wanted range. A purge takes the oldest rows first.
+    async fn find_older_row(
+        &self,
+        connection: &mut TableConnection,
+        table: &StoredTable,
+        fields: &TableFields<'_>,
+        unpublished: &str,
+    ) -> Result<(), SourceError> {
+        let oldest = self
+            .tally
+            .findings()
+            .unproven_since_us
+            .and_then(|micros| Timestamp::from_microsecond(micros).ok());
+        let (Some(oldest), Ok(time)) = (
+            oldest,
+            table.time_column(fields.time_column, fields.time_form.clone(), ""),
+        ) else {
+            return Ok(());
+        };
+        let up_to = |last: Timestamp| TimeRange {
+            since: Some(oldest),
+            until: last.saturating_add(SignedDuration::from_micros(1)).unwrap_or(last),
+        };
+        let range = up_to(oldest.max(self.times.since.unwrap_or(oldest)));
+        // `time_zone` may have been set after the oldest row was read.
+        let as_utc = TimeColumn {
+            form: TimeForm::default(),
+            ..time
+        };
+        let older = format!(
+            "{} OR {}",
+            table.time_condition(&time, range),
+            table.time_condition(&as_utc, up_to(oldest))
+        );
+        if connection
+            .count_up_to(table, &format!("({older}) AND ({unpublished}) IS NOT TRUE"), 1)
+            .await?
+            > 0
+        {
+            self.tally.findings().unproven_since_us = None;
+        }
+        Ok(())
     }
 
     /// The SQL condition for the rows from before the first start that the pipeline did not publish.

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::finding::Finding;
-use crate::model::position::{BareIds, FirstRun, KeptLog, Position, PublicationRevision, ReadBy, SlotIdentity};
+use crate::model::position::{BareIds, FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
@@ -118,6 +118,7 @@ impl PipelineIdentity {
         };
         let started_us = Timestamp::now().as_microsecond();
         let is_first = earlier.is_none() && word == OperatorWord::Nothing;
+        let cleanup = home.marks.pipeline.cleanup.as_ref();
         let keep = home.marks.pipeline.source.replay_keep();
         let read_by = ReadBy {
             first_run: is_first
@@ -126,7 +127,8 @@ impl PipelineIdentity {
                     ..FirstRun::default()
                 })
                 .or_else(|| continued.first_run.clone()),
-            kept_log: keep.map(|keep| KeptLog::continued(continued.kept_log, keep, started_us)),
+            kept_log: keep.map(|keep| KeptSpan::continued(continued.kept_log, keep, started_us)),
+            uncleaned: cleanup.map(|cleanup| KeptSpan::continued(continued.uncleaned, cleanup.after, started_us)),
             is_past_backfill,
             has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),
