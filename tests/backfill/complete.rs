@@ -136,3 +136,26 @@ fn a_masked_key_is_not_in_the_checkpoint_and_the_backfill_resumes() {
         .collect();
     assert!(saved.contains("email") && !saved.contains("@example"), "{saved}");
 }
+
+#[test]
+fn a_wider_condition_in_the_middle_halts_until_the_backfill_begins_anew() {
+    let bed = stored::bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..600);
+    let with = |start| {
+        bed.fill(&stored::exactly_once(&stored::pipeline(
+            &bed,
+            start,
+            "delivery: {max_in_flight_events: 20}",
+        )))
+    };
+    let mut relay = bed.relay(&with("{backfill: {where: seq > 100}}"));
+    relay.arm(Some("send:200"));
+    relay.start();
+    relay.wait_killed();
+    relay.arm(None);
+    relay.rewrite(&with(ALL));
+    relay.start();
+    relay.wait_halted(&["has changed in the middle", "--from-slot"]);
+    relay.start_with(&["--from-slot"]);
+    relay.wait_published(600);
+}

@@ -33,6 +33,9 @@ pub struct BackfillPosition {
     /// The number of rows that a snapshot counted and did not read. The backfill halts until an operator acts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread: Option<u64>,
+    /// A checksum of the keys `where` and `tables`; `None` until the backfill has read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub choice: Option<u32>,
     /// `None` if an earlier version of tailpost began the backfill, which then reads all tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Arc<BackfillScope>>,
@@ -185,6 +188,7 @@ impl BackfillPosition {
             total: None,
             least: None,
             unread: None,
+            choice: None,
             scope: None,
         }
     }

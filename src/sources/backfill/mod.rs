@@ -105,6 +105,18 @@ async fn read(plan: &BackfillPlan, diverted: &mut Diverted, stall_timeout: Durat
     if let Some(unread) = diverted.position.unread.take() {
         diverted.accept(TableError::Unread { rows: unread })?;
     }
+    if let Some(choice) = plan.choice()
+        && diverted
+            .position
+            .choice
+            .replace(choice)
+            .is_some_and(|before| before != choice)
+    {
+        if diverted.position.after.is_some() {
+            diverted.accept(TableError::OtherChoice)?;
+        }
+        diverted.position.total = None;
+    }
     if is_abandoned {
         diverted.accept(TableError::Abandoned)?;
     } else if !reading::rows(plan, diverted, stall_timeout).await? {

@@ -105,6 +105,17 @@ impl BackfillPlan {
         }
     }
 
+    /// A checksum of the settings that choose the rows.
+    pub(super) fn choice(&self) -> Option<u32> {
+        let Backfill { tables, condition, .. } = self.backfill()?;
+        let texts: Vec<&str> = tables
+            .iter()
+            .map(NamePattern::as_str)
+            .chain(condition.as_deref())
+            .collect();
+        Some(crc32fast::hash(texts.join("\n").as_bytes()))
+    }
+
     pub(crate) fn replay(&self) -> Option<&RowReplay> {
         match &self.purpose {
             BackfillPurpose::Replay(replay) => Some(replay),

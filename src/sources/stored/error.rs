@@ -43,6 +43,11 @@ pub enum TableError {
          `start.backfill.order_by` to the first order, or start once with --from-slot to begin the backfill anew"
     )]
     OtherOrder { table: String, before: String, now: String },
+    #[error(
+        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill: restore that key, or start once \
+         with --from-slot to begin the backfill anew. --accept-gap applies the change only to the remaining rows"
+    )]
+    OtherChoice,
     #[error("`{pattern}` in `start.backfill.tables` matches no table that the source selects: correct the name")]
     NoTable { pattern: String },
     #[error(
