@@ -1,7 +1,7 @@
 //! A backfill keeps the order of writing where the database can tell it, and warns otherwise.
 
 use super::ALL;
-use crate::support::{Bed, Db, over_each, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
 
 fn bed_with_key(db: Db, key_type: &str) -> Bed {
     let bed = Bed::new(db);
@@ -39,6 +39,17 @@ fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() 
         .iter()
         .map(|record| record.value_text().unwrap().parse().unwrap());
     assert_eq!(numbers.collect::<Vec<u32>>(), Vec::from_iter(0..300));
+
+    // The server publishes a connection's count of updates when the connection ends.
+    bed.app().run("UPDATE events SET aggregate_id = 'j'");
+    let replay = ["--since", "1h", "--dry-run"];
+    relay.start_ready();
+    eventually(DEADLINE, "a warning", || {
+        relay
+            .command(&["replay"], &replay)
+            .stderr
+            .contains("may not be the order")
+    });
 }
 
 over_each!(ids_in_blocks_give_way_to_the_time_and_ties_are_counted: postgres + mysql, mariadb);

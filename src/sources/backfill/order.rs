@@ -86,11 +86,14 @@ impl RowOrder {
         } else {
             format!("concat_ws(',', {})", table.list(telling))
         };
-        // PostgreSQL knows the order inside one transaction. An UPDATE gives a row another transaction.
+        // PostgreSQL knows the order inside one transaction. After an UPDATE, it knows only the order of the updates.
         let (writer, is_unknown) = match table.dialect {
             Dialect::Postgres => (
-                "xmin::text",
-                format!("min(x) <> max(x) OR sum(count(*)) OVER (PARTITION BY t) > {PAGE_ROWS}"),
+                "concat(tableoid, ' ', xmin)",
+                format!(
+                    "min(x) <> max(x) OR sum(count(*)) OVER (PARTITION BY t) > {PAGE_ROWS} OR \
+                     pg_stat_get_tuples_updated(split_part(min(x), ' ', 1)::oid) > 0"
+                ),
             ),
             Dialect::Mysql => ("0", "TRUE".to_owned()),
         };
