@@ -103,6 +103,20 @@ fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
 }
 
 #[test]
+fn a_limit_of_the_server_does_not_cut_the_queries() {
+    let server = OwnServer::of(Db::Mariadb, "");
+    let bed = stored::with_table(Bed::on(Db::Mariadb, &server));
+    stored::insert(&mut bed.app(), 0..4000);
+    bed.admin().run("SET GLOBAL sql_select_limit = 1000");
+    let mut relay = stored::relay(&bed, ALL, "");
+    relay.run_once();
+    assert_eq!(
+        (relay.count_log("backfill started"), bed.reader(&["events"]).all().len()),
+        (1, 4000)
+    );
+}
+
+#[test]
 fn row_level_security_is_named_with_its_remedy() {
     let bed = stored::bed(Db::Postgres);
     bed.app()

@@ -35,6 +35,7 @@ const ER_ROW_IS_REFERENCED: [u16; 2] = [1451, 1217];
 const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
     "SET SESSION time_zone = '+00:00', sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 1, \
+     sql_select_limit = 18446744073709551615, \
      wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0 */",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
 ];
