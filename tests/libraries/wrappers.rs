@@ -107,3 +107,21 @@ fn wolverine_has_tombstones_group_ids_and_named_brokers() {
         .collect();
     assert_eq!(records, [(Some("customer-42"), None), (Some("order-7"), Some("{}"))]);
 }
+
+#[test]
+fn masstransit_keeps_the_routing_key_beside_the_exchange() {
+    let bed = Bed::new(Db::Postgres);
+    let pipeline = libraries(Db::Postgres)[0]
+        .prepare(&bed)
+        .0
+        .replace("layout:", "keep_envelope: true, key: '${exchange}', layout:");
+    bed.app()
+        .run(r#"UPDATE "OutboxMessage" SET "Properties" = '{"RMQ-RoutingKey": "eu"}'"#);
+    bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"))
+        .run_once();
+    let record = bed.reader(&["events"]).exactly(1)[0].clone();
+    assert_eq!(
+        (record.header("own-topic"), record.key_text()),
+        (Some("eu"), Some("Shop.Contracts:OrderPlaced"))
+    );
+}

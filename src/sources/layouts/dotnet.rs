@@ -50,8 +50,10 @@ pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<O
         ..LibraryMessage::default()
     };
     if keeps_envelope {
-        message.topic = entity_name(envelope).unwrap_or_else(|| event_type.to_owned());
-        message.own = Some(emptied(envelope, &mut message.headers).ok_or(malformed)?);
+        let exchange = entity_name(envelope).unwrap_or_else(|| event_type.to_owned());
+        // For RabbitMQ, a record's topic is its routing key.
+        message.topic = header(&row.headers("Properties")?, "RMQ-RoutingKey").unwrap_or_else(|| exchange.clone());
+        message.own = vec![emptied(envelope, &mut message.headers).ok_or(malformed)?, exchange];
         message
             .headers
             .insert("Content-Type".to_owned(), "application/vnd.masstransit+json".into());

@@ -23,7 +23,7 @@ pub(super) fn eventuate(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, L
         payload: row.bytes("payload").cloned().unwrap_or_default(),
         headers,
         // The wrapper has only the payload and the headers.
-        own: Some("{}".to_owned()),
+        own: vec!["{}".to_owned()],
         ..LibraryMessage::default()
     }))
 }

@@ -104,23 +104,23 @@ pub(super) struct LibraryMessage {
     pub(super) headers: LibraryHeaders,
     /// Whether the record has no value at all.
     pub(super) is_tombstone: bool,
-    /// The value of the layout's [own field](own_field).
-    pub(super) own: Option<String>,
+    /// The values of the layout's [own fields](own_fields).
+    pub(super) own: Vec<String>,
     pub(super) is_scheduled: bool,
 }
 
-/// The name of the field that only this layout's events have.
-pub(super) fn own_field(layout: TableLayout, options: &LayoutOptions) -> Option<&'static str> {
+/// The names of the fields that only this layout's events have.
+pub(super) fn own_fields(layout: TableLayout, options: &LayoutOptions) -> &'static [&'static str] {
     match layout {
-        TableLayout::MassTransit => options.keep_envelope.then_some(TableLayout::ENVELOPE),
-        TableLayout::Eventuate => Some(TableLayout::ENVELOPE),
-        TableLayout::Wolverine => Some("group_id"),
-        TableLayout::NServiceBus | TableLayout::Cap | TableLayout::SpringModulith | TableLayout::Namastack => None,
+        TableLayout::MassTransit if options.keep_envelope => &[TableLayout::ENVELOPE, "exchange"],
+        TableLayout::Eventuate => &[TableLayout::ENVELOPE],
+        TableLayout::Wolverine => &["group_id"],
+        _ => &[],
     }
 }
 
 /// The table of the unpacked events. Its columns have the names that an outbox processor reads by default.
-pub(super) fn unpacked_table(table: &Table, more: [Option<&str>; 2]) -> Arc<Table> {
+pub(super) fn unpacked_table(table: &Table, more: &[&str]) -> Arc<Table> {
     let column = |name: &str| Column {
         name: name.to_owned(),
         kind: if [TableLayout::HEADERS, TableLayout::ENVELOPE].contains(&name) {
@@ -139,11 +139,7 @@ pub(super) fn unpacked_table(table: &Table, more: [Option<&str>; 2]) -> Arc<Tabl
         TableLayout::HEADERS,
     ];
     Arc::new(Table {
-        columns: names
-            .into_iter()
-            .chain(more.into_iter().flatten())
-            .map(column)
-            .collect(),
+        columns: names.into_iter().chain(more.iter().copied()).map(column).collect(),
         keyed: false,
         id_restarts: false,
         ..table.clone()

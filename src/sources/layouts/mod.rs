@@ -17,7 +17,7 @@ use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
 use crate::model::row::{Table, Value};
 use crate::model::skip::SkipReason;
 
-use message::{LayoutError, LibraryMessage, LibraryRow, own_field, unpacked_table};
+use message::{LayoutError, LibraryMessage, LibraryRow, own_fields, unpacked_table};
 
 /// A table's layout, and the tables of its unpacked events.
 #[derive(Debug)]
@@ -169,12 +169,12 @@ impl Unpacker {
         let (_, layout) = self.known.insert(known.unwrap_or_else(|| {
             let fields = self.fields.of_table(table);
             let known = fields.layout.map(|layout| {
-                let own = own_field(layout, &fields.layout_options);
+                let own = own_fields(layout, &fields.layout_options);
                 Arc::new(KnownLayout {
                     layout,
                     options: fields.layout_options,
-                    unpacked: unpacked_table(table, [own, None]),
-                    scheduled: unpacked_table(table, [own, Some(TableLayout::SCHEDULED)]),
+                    unpacked: unpacked_table(table, own),
+                    scheduled: unpacked_table(table, &[own, &[TableLayout::SCHEDULED]].concat()),
                 })
             });
             (Arc::clone(table), known)

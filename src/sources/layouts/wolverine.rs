@@ -61,7 +61,7 @@ pub(super) fn message(row: LibraryRow<'_>, named_brokers: &[String]) -> Result<O
         payload,
         headers,
         is_tombstone,
-        own: Some(group_id),
+        own: vec![group_id],
         is_scheduled: false,
     }))
 }
