@@ -80,7 +80,7 @@ over_each!(backfilled_and_filtered_rows_are_deleted: postgres, mysql, mariadb);
 fn backfilled_and_filtered_rows_are_deleted(db: Db) {
     let bed = bed(db);
     stored::insert(&mut bed.app(), 0..300);
-    let filter = "processors: [{type: filter, where: {id: {ne: e299}}}, ";
+    let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e299}}}, ";
     let mut relay = bed.relay(&stored::pipeline(&bed, "{backfill: true}", AT_ONCE).replace("processors: [", filter));
     relay.start_ready();
     reaches(300, "deleted rows", || cleaned(&relay));

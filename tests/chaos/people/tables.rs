@@ -82,7 +82,7 @@ impl TableStage {
             .replace("<schema>.events", "'<schema>.box_*'")
             .replace(
                 "processors: [",
-                "processors: [{type: filter, where: {event_type: {ne: noise}}}, ",
+                "processors: [{type: filter, outboxes: true, where: {event_type: {ne: noise}}}, ",
             )
             .replace(
                 "id: k1,",
