@@ -54,7 +54,12 @@ fn where_finds_a_masked_value_and_a_derived_id() {
 over_each!(a_cloud_event_from_rows_equals_the_original);
 fn a_cloud_event_from_rows_equals_the_original(db: Db) {
     let bed = stored::bed(db);
-    let pipeline = stored::pipeline(&bed, "", "").replace(", raw_payload: true", "");
+    let own_time = if db == Db::Postgres {
+        ""
+    } else {
+        ", columns: {timestamp: created_at}"
+    };
+    let pipeline = stored::pipeline(&bed, "", "").replace(", raw_payload: true", own_time);
     let mut relay = bed.relay(&pipeline.replace("id: k1,", "id: k1, envelope: {type: cloudevents},"));
     relay.start_ready();
     stored::insert(&mut bed.app(), 0..1);
