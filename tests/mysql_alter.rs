@@ -296,3 +296,16 @@ fn hidden_columns_of_mysql_stop_nothing() {
 fn ordinary(bed: &MysqlBed) -> Relay {
     bed.relay(&ordinary_tables("<name>.t"))
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn check_says_that_it_has_not_searched_more_than_20000_table_maps() {
+    let outbox = Outbox::new(Db::Mariadb);
+    // A table gets a new id each time it is opened.
+    outbox.bed.run(
+        "CREATE PROCEDURE fill() FOR n IN 0..20000 DO INSERT INTO outbox (payload) VALUES (n); FLUSH LOCAL TABLES outbox; END FOR",
+    );
+    outbox.bed.run("CALL fill()");
+    outbox.bed.run(SWAP);
+    outbox.bed.relay(ANY_OUTBOX).checked(0, &["found too many versions"]);
+}
