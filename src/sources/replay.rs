@@ -8,7 +8,7 @@ use super::stored::TimeRange;
 use crate::model::event::ChangeEvent;
 use crate::model::position::{FirstRun, Position};
 
-/// What a replay has noticed beside the events that it sent.
+/// The counts of the events that a replay left out or could not reach.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ReplayFindings {
     /// Events that the pipeline has still to publish.

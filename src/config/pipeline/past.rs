@@ -16,7 +16,7 @@ pub struct Backfill {
     pub order_by: Vec<String>,
 }
 
-/// What happens to the rows that a table has when the pipeline begins to select it.
+/// Says whether a table's rows are sent when the pipeline begins to select that table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExistingRows {
     Publish,

@@ -1,4 +1,4 @@
-//! What a replay must know about a pipeline's past: where its events begin, and how far back its log is kept.
+//! The facts about a pipeline's past that a replay needs: where its events begin, and how far back its log is kept.
 
 use std::time::Duration;
 

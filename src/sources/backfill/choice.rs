@@ -9,7 +9,7 @@ use crate::model::row::NameCase;
 use crate::model::scope::Scope;
 use crate::sources::OperatorWord;
 
-/// What one start does with the rows that the tables already have.
+/// The decision of one start about the rows that the tables already have.
 #[derive(Debug)]
 pub(in crate::sources) struct OldRows {
     plan: Arc<BackfillPlan>,
