@@ -1,6 +1,7 @@
 //! A replay exits with 1 if it cannot reach all wanted events, and its slot keeps moving.
 
 use super::{count, incomplete, replay};
+use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
 
 #[test]
@@ -145,4 +146,23 @@ fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
     assert_eq!(count(&replay(&relay, &["--since", "5m", "--from", "rows"])), 5);
     bed.app().run("UPDATE events SET sent = true");
     incomplete(&relay, &["--since", "5m", "--from", "rows"], "deleted or changed");
+}
+
+over_each!(an_xa_transaction_from_an_earlier_file_is_found: mariadb, mysql);
+fn an_xa_transaction_from_an_earlier_file_is_found(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = stored::with_table(Bed::on(db, &server));
+    let (mut relay, mut app) = (stored::relay(&bed, "latest", ""), bed.app());
+    relay.start_ready();
+    app.run("XA START 'x'");
+    stored::insert(&mut app, 0..5);
+    app.run("XA END 'x'; XA PREPARE 'x'");
+    bed.admin().run("FLUSH BINARY LOGS");
+    let since = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + 2).unwrap();
+    eventually(DEADLINE, "a time after the new file's first second", || {
+        jiff::Timestamp::now() > since
+    });
+    app.run("XA COMMIT 'x'");
+    relay.wait_published(5);
+    assert_eq!(count(&replay(&relay, &["--since", &since.to_string(), "--dry-run"])), 5);
 }

@@ -46,8 +46,13 @@ pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Re
 pub(crate) async fn file_at(config: &config::Mysql, time: SystemTime) -> Result<(String, Timestamp), MysqlError> {
     let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
     let facts = MysqlFacts::ask(&mut client).await?;
+    // The rows of an XA transaction may be in any file before that of its commit.
+    let runs_xa = super::server::runs_xa(&mut client).await?;
     client.close().await;
-    let (mut found, mut later) = (facts.oldest(), facts.files.get(1..).unwrap_or_default());
+    let (mut found, mut later) = (
+        facts.oldest(),
+        facts.files.get(1..).filter(|_| !runs_xa).unwrap_or_default(),
+    );
     while let Some(middle) = later.get(later.len() / 2) {
         // A file's time has no fraction, so the file before it can have events of the same second.
         let begun = begun_at(&endpoint, middle).await?;

@@ -167,6 +167,14 @@ pub(super) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogP
         .collect()
 }
 
+/// Whether the server has prepared or committed an XA transaction since it was started.
+pub(super) async fn runs_xa(client: &mut MysqlClient) -> Result<bool, MysqlError> {
+    let counters = Variables::show(client, "SHOW GLOBAL STATUS LIKE 'Com_xa_%'").await?;
+    Ok(["com_xa_prepare", "com_xa_commit"]
+        .iter()
+        .any(|name| counters.get(name) != Some("0")))
+}
+
 /// Returns MariaDB's GTID position at a file offset, or `None` if the binlog has no such offset.
 pub(super) async fn gtids_at(
     client: &mut MysqlClient,

@@ -11,7 +11,7 @@ use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::lock_watch::{ER_LOCK_WAIT_TIMEOUT, LockWatch};
 use super::schema::{Presence, SchemaConnection, quoted_table};
-use super::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote};
+use super::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote, runs_xa};
 use super::swap_watch::SwapWatch;
 use crate::config;
 use crate::model::event::Selection;
@@ -242,8 +242,7 @@ impl MysqlTables {
     pub(in crate::sources) async fn wait_for_prepared_transactions(&mut self) -> Result<(), MysqlError> {
         let mut awaited = match self.prepared_transactions().await {
             Err(MysqlError::Server { source, .. }) if !source.heals() => {
-                let counters = Variables::show(&mut self.client, "SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?;
-                if counters.get("com_xa_prepare") != Some("0") {
+                if runs_xa(&mut self.client).await? {
                     tracing::warn!(
                         "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
                          rows may be missing: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
