@@ -166,3 +166,21 @@ fn an_xa_transaction_from_an_earlier_file_is_found(db: Db) {
     relay.wait_published(5);
     assert_eq!(count(&replay(&relay, &["--since", &since.to_string(), "--dry-run"])), 5);
 }
+
+over_each!(a_time_that_was_never_set_fails_a_replay);
+fn a_time_that_was_never_set_fails_a_replay(db: Db) {
+    let bed = stored::bed(db);
+    bed.app()
+        .run("ALTER TABLE events ADD millis bigint DEFAULT 0, ADD dated date DEFAULT '0001-01-01', ADD nothing date");
+    let mut relay = stored::relay(&bed, "", "");
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..2);
+    relay.wait_published(2);
+    for column in ["millis", "dated", "nothing"] {
+        incomplete(
+            &relay,
+            &["--since", "1h", "--from", "rows", "--time-column", column],
+            "have no time",
+        );
+    }
+}

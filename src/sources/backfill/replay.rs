@@ -6,6 +6,7 @@ use super::plan::matches;
 use crate::config::{Backfill, TableFields};
 use crate::model::moment::TimeForm;
 use crate::model::position::FirstRun;
+use crate::model::row::ColumnKind;
 use crate::sources::SourceError;
 use crate::sources::chronicle::integer_key;
 use crate::sources::replay::{ReplayTally, ReplayedTable};
@@ -68,13 +69,19 @@ impl RowReplay {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
             until: now + EASTMOST,
         };
+        let column = &table.columns[time.at].quoted;
+        // Languages write 0, the year 1 or the start of 1970 for a time that was never set.
+        let least = if table.kind(time.at) == ColumnKind::Integer {
+            "1"
+        } else {
+            "TIMESTAMP '1970-01-02 00:00:00'"
+        };
+        let is_unset = format!("({column} >= {least} OR {in_range}) IS NOT TRUE");
         let found = ReplayedTable {
             before_start: connection
                 .count(table, &format!("({in_range}) AND ({earlier})"))
                 .await?,
-            timeless: connection
-                .count(table, &format!("{} IS NULL", table.columns[time.at].quoted))
-                .await?,
+            timeless: connection.count(table, &is_unset).await?,
             future: connection.count(table, &table.time_condition(time, future)).await?,
             lacks_zone: table.lacks_zone(time),
             is_behind_commits: self.first_run.as_ref().is_some_and(is_behind_commits),
