@@ -49,22 +49,24 @@ fn a_delete_without_an_effect_is_reported() {
 
 over_each!(the_application_never_loses_a_deadlock: mysql + mariadb);
 fn the_application_never_loses_a_deadlock(db: Db) {
-    let bed = bed(db);
-    let mut app = bed.app();
-    let mut relay = stored::relay(&bed, "", AT_ONCE);
-    stored::insert(&mut app, 0..100);
-    relay.run_once();
-    app.run("BEGIN; UPDATE events SET created_at = now() WHERE seq = 100");
-    relay.start_ready();
-    // The transaction takes one earlier row after another, until the count ends the first round.
-    let mut rows = (2..100).rev();
-    eventually(DEADLINE, "a round of the clean-up", || {
-        app.run(&format!(
-            "SELECT 1 FROM events WHERE seq = {} FOR UPDATE",
-            rows.next().unwrap_or(1)
-        ));
-        stored::kept(&relay).is_some()
-    });
-    app.commit();
-    stored::wait_rows(&bed, "events", 0);
+    for lock in [
+        "SELECT 1 FROM events WHERE seq = ? FOR UPDATE",
+        "INSERT IGNORE INTO events (id) VALUES ('e?')",
+    ] {
+        let bed = bed(db);
+        let (mut relay, mut app) = (stored::relay(&bed, "", AT_ONCE), bed.app());
+        app.run("ALTER TABLE events ADD UNIQUE (id)");
+        stored::insert(&mut app, 0..100);
+        relay.run_once();
+        app.run(&format!("BEGIN; {}", lock.replace('?', "99")));
+        relay.start_ready();
+        // The transaction takes one earlier row after another, until the count ends the first round.
+        let mut rows = (2..99).rev();
+        eventually(DEADLINE, "a round of the clean-up", || {
+            app.run(&lock.replace('?', &rows.next().unwrap_or(1).to_string()));
+            stored::kept(&relay).is_some()
+        });
+        app.commit();
+        stored::wait_rows(&bed, "events", 0);
+    }
 }

@@ -1,5 +1,7 @@
 //! Reads and deletes the rows of the selected tables.
 
+mod delete;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use super::client::MysqlClient;
 use super::coverage::{self, ListedTable};
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
-use super::lock_watch::{ER_LOCK_WAIT_TIMEOUT, LockWatch};
+use super::lock_watch::LockWatch;
 use super::schema::{Presence, SchemaConnection, quoted_table};
 use super::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote, runs_xa};
 use super::swap_watch::SwapWatch;
@@ -20,15 +22,10 @@ use crate::model::position::{BinlogPlace, DescribedColumn, MysqlBase, Position};
 use crate::model::row::{Column, ColumnKind, Table};
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
-use crate::sources::stored::{Cells, ColumnUse, Deletion, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
+use crate::sources::stored::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
-const ER_LOCK_DEADLOCK: u16 = 1213;
-const ER_LOCK_NOWAIT: u16 = 3572;
-const GAVE_WAY: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK, ER_LOCK_NOWAIT];
-/// The error with and without the key's name.
-const ER_ROW_IS_REFERENCED: [u16; 2] = [1451, 1217];
 
 /// Values get the same text as in the binlog. READ COMMITTED keeps a DELETE from locking the gaps between rows, into which
 /// the application inserts.
@@ -93,40 +90,6 @@ impl MysqlTables {
         let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
         let is_set = |name| status.get(name).and_then(|text| text.parse::<f64>().ok()) > Some(0.0);
         Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
-    }
-
-    /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
-    /// table that the query may concern, so only the outbox's own database is searched there.
-    pub(in crate::sources) async fn cascading_key(
-        &mut self,
-        table: &StoredTable,
-    ) -> Result<Option<String>, MysqlError> {
-        const ACTION: &str = "list the foreign keys that refer to an outbox";
-        let (schema, name) = (quote(&table.table.schema), quote(&table.table.name));
-        let searched = match self.facts.flavor {
-            Flavor::Mysql => "TRUE".to_owned(),
-            Flavor::Mariadb => format!("TABLE_SCHEMA = {schema}"),
-        };
-        let statement = format!(
-            "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME FROM information_schema.KEY_COLUMN_USAGE \
-             WHERE {searched} AND REFERENCED_TABLE_SCHEMA = {schema} AND REFERENCED_TABLE_NAME = {name}"
-        );
-        for row in self.client.query(ACTION, &statement).await? {
-            let [Some(schema), Some(name), Some(key)] = &row[..] else {
-                continue;
-            };
-            let is_harmless = format!(
-                "SELECT 1 FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {} AND TABLE_NAME = {} \
-                 AND CONSTRAINT_NAME = {} AND DELETE_RULE IN ('RESTRICT', 'NO ACTION')",
-                quote(schema),
-                quote(name),
-                quote(key)
-            );
-            if self.client.query(ACTION, &is_harmless).await?.is_empty() {
-                return Ok(Some(format!("{name}.{key}")));
-            }
-        }
-        Ok(None)
     }
 
     pub(in crate::sources) fn has_gtids(&self) -> bool {
@@ -353,47 +316,6 @@ impl MysqlTables {
         take: &mut (dyn FnMut(Cells) + Send),
     ) -> Result<(), MysqlError> {
         self.client.each_row(READ, statement, take).await
-    }
-
-    /// A DELETE that waits for a lock holds other locks, and InnoDB ends a deadlock by rolling back the smaller transaction,
-    /// which is the application's. MariaDB is told never to wait. MySQL first locks all rows without waiting.
-    pub(in crate::sources) async fn delete(
-        &mut self,
-        table: &StoredTable,
-        condition: &str,
-        statement: &str,
-    ) -> Result<Deletion, MysqlError> {
-        const ACTION: &str = "delete delivered rows";
-        let deleting = async {
-            self.client.query(ACTION, "BEGIN").await?;
-            if self.facts.flavor == Flavor::Mysql {
-                let index = table
-                    .key_index
-                    .map(|index| format!("FORCE INDEX ({index})"))
-                    .unwrap_or_default();
-                let lock = format!(
-                    "SELECT count(*) FROM {} {index} WHERE {condition} FOR UPDATE /*!80001 NOWAIT */",
-                    table.quoted
-                );
-                self.client.query(ACTION, &lock).await?;
-            }
-            self.client.query(ACTION, statement).await?;
-            let count = self.client.query(ACTION, "SELECT ROW_COUNT()").await?;
-            self.client.query(ACTION, "COMMIT").await?;
-            super::server::cell(&count, 0, "ROW_COUNT()", "a number")
-        };
-        let error: MysqlError = match deleting.await {
-            Ok(rows) => return Ok(Deletion::Rows(rows)),
-            Err(error) => error,
-        };
-        self.client.query(ACTION, "ROLLBACK").await?;
-        match &error {
-            MysqlError::Server { source, .. } if GAVE_WAY.contains(&source.code) => Ok(Deletion::GaveWay),
-            MysqlError::Server { source, .. } if ER_ROW_IS_REFERENCED.contains(&source.code) => {
-                Ok(Deletion::Refused(Box::new(error.into())))
-            }
-            _ => Err(error),
-        }
     }
 }
 
