@@ -24,16 +24,21 @@ fn a_cascading_foreign_key_needs_the_files_consent(db: Db) {
     stored::wait_rows(&bed, "jobs", 0);
 }
 
-over_each!(a_row_that_a_foreign_key_needs_holds_back_no_other: postgres + mysql, mariadb);
-fn a_row_that_a_foreign_key_needs_holds_back_no_other(db: Db) {
+over_each!(a_row_that_a_foreign_key_or_a_trigger_keeps_holds_back_no_other: postgres + mysql, mariadb);
+fn a_row_that_a_foreign_key_or_a_trigger_keeps_holds_back_no_other(db: Db) {
     let bed = bed(db);
     stored::insert(&mut bed.app(), 0..1200);
     bed.app()
         .run("CREATE TABLE jobs (seq bigint, FOREIGN KEY (seq) REFERENCES events (seq)); INSERT INTO jobs VALUES (7)");
     let mut relay = stored::relay(&bed, "{backfill: true}", AT_ONCE);
+    bed.admin().run(match db {
+        Db::Postgres => "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'kept'; END $$; \
+             CREATE TRIGGER keep BEFORE DELETE ON events FOR EACH ROW WHEN (OLD.seq = 9) EXECUTE FUNCTION keep()",
+        _ => "CREATE TRIGGER keep BEFORE DELETE ON events FOR EACH ROW IF OLD.seq = 9 THEN SIGNAL SQLSTATE '45000'; END IF",
+    });
     relay.start();
-    stored::wait_rows(&bed, "events", 1);
-    relay.wait_log("foreign key");
+    stored::wait_rows(&bed, "events", 2);
+    relay.wait_log("the clean-up failed");
 }
 
 #[test]

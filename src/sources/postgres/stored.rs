@@ -211,9 +211,10 @@ impl PostgresTables {
         };
         match (deleted, code) {
             (_, SqlState::LOCK_NOT_AVAILABLE) => Ok(Deletion::GaveWay),
-            (Err(error), SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION) => {
-                Ok(Deletion::Refused(Box::new(error.into())))
-            }
+            (
+                Err(error),
+                SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION | SqlState::RAISE_EXCEPTION,
+            ) => Ok(Deletion::Refused(Box::new(error.into()))),
             (deleted, _) => deleted.map(Deletion::Rows),
         }
     }

@@ -48,7 +48,7 @@ pub(super) enum Deletion {
     Rows(u64),
     /// The statement gave way to a lock of the application.
     GaveWay,
-    /// A constraint needs one of the rows.
+    /// A constraint or a trigger keeps one of the rows.
     Refused(Box<SourceError>),
 }
 

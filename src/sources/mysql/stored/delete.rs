@@ -9,8 +9,8 @@ use crate::sources::stored::{Deletion, StoredTable};
 const ER_LOCK_DEADLOCK: u16 = 1213;
 const ER_LOCK_NOWAIT: u16 = 3572;
 const GAVE_WAY: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK, ER_LOCK_NOWAIT];
-/// The error with and without the key's name.
-const ER_ROW_IS_REFERENCED: [u16; 2] = [1451, 1217];
+/// A foreign key's error with and without its name, and a trigger's SIGNAL.
+const ROW_MUST_STAY: [u16; 3] = [1451, 1217, 1644];
 
 impl MysqlTables {
     /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
@@ -105,7 +105,7 @@ impl MysqlTables {
         self.client.query(ACTION, "ROLLBACK").await?;
         match &error {
             MysqlError::Server { source, .. } if GAVE_WAY.contains(&source.code) => Ok(Deletion::GaveWay),
-            MysqlError::Server { source, .. } if ER_ROW_IS_REFERENCED.contains(&source.code) => {
+            MysqlError::Server { source, .. } if ROW_MUST_STAY.contains(&source.code) => {
                 Ok(Deletion::Refused(Box::new(error.into())))
             }
             _ => Err(error),
