@@ -27,7 +27,7 @@ pub(super) struct NoteBook {
     /// The text of the position at which the session began; `None` if there is none.
     began_at: Option<String>,
     /// False in a process that only reads the notes.
-    has_begun: bool,
+    pub(super) has_begun: bool,
     /// The last failure that nobody has reported.
     pub(super) failure: Option<DeliveryError>,
 }

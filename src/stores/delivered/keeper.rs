@@ -112,6 +112,12 @@ impl NoteKeeper {
         let Some(error) = self.book.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;
         };
+        if !self.book.has_begun {
+            return tracing::warn!(
+                error,
+                "some notes cannot be read, so delivered rows may count as kept rows"
+            );
+        }
         self.status.count(|totals| totals.cleanup_failures += 1);
         let is_due =
             |(last, at): &(String, Instant)| at.elapsed() >= if *last == error { REMINDER } else { REMINDER / 10 };
