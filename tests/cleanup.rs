@@ -150,6 +150,11 @@ fn a_row_waits_for_a_second_sink_unless_that_sink_is_optional() {
     stored::insert(&mut bed.app(), 0..1);
     target.wait(1);
     bed.values(1);
+    let refused = relay.command(&["replay"], &["--kept"]);
+    assert!(
+        refused.code == 2 && refused.stderr.contains("--sink k1, --sink second"),
+        "{refused:?}"
+    );
     let counted = relay.command(&["cleanup"], &["--yes"]);
     assert_eq!(
         (counted.code, stored::count(&mut bed.app(), "events")),

@@ -141,6 +141,16 @@ pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
 impl ReplayArguments {
     async fn replay(&self, whole: Pipeline) -> Result<ExitCode, ReplayError> {
         let pipeline = super::tail::of_sink(whole.clone(), self.sink.as_deref()).map_err(ReplayError::Usage)?;
+        if self.kept && self.sink.is_none() && !whole.further_sinks.is_empty() {
+            let sinks = [&whole.sink]
+                .into_iter()
+                .chain(whole.further_sinks.iter().map(|further| &further.sink));
+            let options: Vec<String> = sinks.map(|sink| format!("--sink {}", sink.id())).collect();
+            return Err(ReplayError::Usage(format!(
+                "each sink may lack the kept rows, so run this command once for each before you delete them: {}",
+                options.join(", ")
+            )));
+        }
         let times = self.times().map_err(ReplayError::Usage)?;
         let place = self.place(&pipeline).map_err(ReplayError::Usage)?;
         if self.until.is_none() {
