@@ -283,7 +283,7 @@ impl ReplayArguments {
             );
             let begins_us = KeptSpan::continued(earlier, cleanup.after, now_us).begins_us(now_us);
             let cause = format!(
-                "the clean-up has deleted older rows (`cleanup.after` is {}). Give --kept for the rows that were never delivered",
+                "the clean-up deletes older rows (`cleanup.after` is {}). Give --kept for the rows that were never delivered",
                 show_duration(cleanup.after)
             );
             verdict.reaches_back_to(begins_us, first_run.map(FirstRun::rows_since_us), &cause);
@@ -356,10 +356,11 @@ impl ReplayArguments {
             ""
         };
         verdict.reaches_back_to(begins_us, first_run.map(FirstRun::log_since_us), &(cause + remedy));
-        if pipeline.backfill.is_some() && first_run.is_none_or(|run| verdict.since_us() < run.started_us) {
+        let run = published.read_by().and_then(|read_by| read_by.first_run.as_ref());
+        let has_backfilled = run.map(|run| verdict.wants(run.rows_since_us(), run.backfilled_us.unwrap_or(0)));
+        if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
             let text = "the log does not have the rows of a backfill; --from rows replays those too";
-            match self.from.is_none() && first_run.is_some_and(|run| verdict.wants(run.rows_since_us(), run.started_us))
-            {
+            match self.from.is_none() && has_backfilled.is_some() {
                 true => verdict.fail(format!("{text}. Give --from log if the log is enough")),
                 false => complain!("note: {text}"),
             }

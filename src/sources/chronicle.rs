@@ -55,7 +55,9 @@ impl Chronicle {
         };
         for event in &batch.events {
             self.watch_row(event, &mut first_run);
-            if !event.position.is_backfilled() {
+            if event.position.is_backfilled() {
+                first_run.backfilled_us = Some(event.commit_time_us);
+            } else {
                 first_run
                     .first_event
                     .get_or_insert_with(|| (event.commit_time_us, event.position.to_string()));

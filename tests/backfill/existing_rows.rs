@@ -13,14 +13,28 @@ fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
         let bed = stored::bed(db);
         bed.create_like("other", "events");
         stored::insert(&mut bed.app(), 0..20);
-        let with_tables = |tables| bed.fill(&stored::pipeline(&bed, "latest", key).replace("<schema>.events", tables));
+        let pipeline = stored::pipeline(&bed, "latest", key)
+            + if db == Db::Postgres {
+                "  replay: {keep: 1h}\n"
+            } else {
+                ""
+            };
+        let with_tables = |tables| bed.fill(&pipeline.replace("<schema>.events", tables));
         let mut relay = bed.relay(&with_tables("<schema>.other"));
         relay.run_once();
+        let first_started = jiff::Timestamp::now().to_string();
         relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
         relay.checked(0, &["existing rows", "20 rows"]);
         relay.start_ready();
         stored::insert(&mut bed.app(), 20..21);
         relay.wait_published(records);
+        if db == Db::Postgres && key.ends_with("publish") {
+            let replayed = relay.command(&["replay"], &["--since", &first_started, "--dry-run"]);
+            assert!(
+                replayed.code == 1 && replayed.stderr.contains("the rows of a backfill"),
+                "{replayed:?}"
+            );
+        }
         relay.stop();
         relay.run_once();
         assert_eq!(bed.reader(&["events"]).all().len() as u64, records, "{key}");

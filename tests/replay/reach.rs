@@ -119,7 +119,7 @@ fn rows_that_an_earlier_clean_up_or_the_application_deleted_fail_a_replay() {
     stored::insert(&mut bed.app(), 0..10);
     stored::wait_rows(&bed, "events", 0);
     for (more, cause) in [
-        ("cleanup: {after: 24h}", "the clean-up has deleted"),
+        ("cleanup: {after: 24h}", "the clean-up deletes"),
         ("", "published rows were deleted"),
     ] {
         relay.stop();

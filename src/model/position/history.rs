@@ -18,6 +18,9 @@ pub struct FirstRun {
     /// The earliest value that an outbox row had in its time column.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest_row_us: Option<i64>,
+    /// When a backfill last read a row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backfilled_us: Option<i64>,
     /// The first outbox with an integer key, and the lowest key of its rows. It tells apart the rows of one second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lowest_key: Option<(String, i64)>,
