@@ -161,7 +161,7 @@ fn dropped_repeats_are_counted_and_only_a_first_sending_gets_a_warning() {
     assert_eq!(first.count_log(WARNING), 0);
     let replayed = first.command(&["replay"], &["--since", "1h", "--from", "rows"]);
     assert!(
-        replayed.stderr.contains("dropped 1 of them") && !replayed.stderr.contains(WARNING),
+        replayed.code == 1 && replayed.stderr.contains("dropped 1 more events") && !replayed.stderr.contains(WARNING),
         "{replayed:?}"
     );
 
