@@ -284,7 +284,7 @@ mod tests {
         let range = range(Some("2026-01-15T09:00:00Z"));
         assert_eq!(
             range.condition("t", ColumnKind::Text, &TimeForm::default()),
-            "(t >= '2026-01-15 09:00:00.000000'\n) AND (t < '2026-01-15 10:00:00.500000'\n)"
+            "(t >= TIMESTAMP '2026-01-15 09:00:00.000000'\n) AND (t < TIMESTAMP '2026-01-15 10:00:00.500000'\n)"
         );
         let (since, until) = (1_768_467_600_000_000, 1_768_471_200_500_000);
         let found = [since - 1, since, until - 1, until].map(|micros| range.contains(micros));
@@ -295,7 +295,7 @@ mod tests {
     fn an_integer_is_compared_in_the_unit_that_its_size_suggests() {
         assert_eq!(
             range(None).condition("t", ColumnKind::Integer, &TimeForm::default()),
-            "t >= 100000000 AND t < 1768471200 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
+            "t >= 100000000 AND t < 1768471201 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
              t < 1768471200500000 OR t >= 100000000000000000 AND t < 1768471200500000000"
         );
     }
