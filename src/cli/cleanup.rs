@@ -63,18 +63,14 @@ enum CleanupError {
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let loaded = super::load_one(&arguments.path).and_then(|pipeline| Ok((pipeline, super::runtime()?)));
-    let (pipeline, runtime) = match loaded {
-        Ok(loaded) => loaded,
-        Err(code) => return code,
-    };
-    let ended = runtime.block_on(Box::pin(arguments.clean(&pipeline)));
-    runtime.shutdown_background();
-    ended.unwrap_or_else(|error| {
-        complain!("error: {}", error_chain(&error));
-        ExitCode::from(match error {
-            CleanupError::NoCleanup | CleanupError::NoTable(_) => super::BAD_CONFIG,
-            _ => super::FAILURE,
+    super::with_pipeline(&arguments.path, async |pipeline| {
+        let ended = Box::pin(arguments.clean(&pipeline)).await;
+        ended.unwrap_or_else(|error| {
+            complain!("error: {}", error_chain(&error));
+            ExitCode::from(match error {
+                CleanupError::NoCleanup | CleanupError::NoTable(_) => super::BAD_CONFIG,
+                _ => super::FAILURE,
+            })
         })
     })
 }

@@ -197,6 +197,18 @@ fn runtime() -> Result<Runtime, ExitCode> {
     Runtime::new().map_err(report_runtime_error)
 }
 
+/// Runs a command for the pipeline in this file.
+fn with_pipeline(path: &Path, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
+    let (pipeline, runtime) = match load_one(path).and_then(|pipeline| Ok((pipeline, runtime()?))) {
+        Ok(loaded) => loaded,
+        Err(code) => return code,
+    };
+    let code = runtime.block_on(Box::pin(command(pipeline)));
+    // Exit without waiting for threads that are still blocked on a broker.
+    runtime.shutdown_background();
+    code
+}
+
 /// Reports on standard error that a Tokio runtime cannot be created, and returns the exit code.
 fn report_runtime_error(error: std::io::Error) -> ExitCode {
     complain!("error: cannot start the async runtime: {error}");

@@ -122,19 +122,15 @@ enum ReplayError {
 
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let loaded = super::load_one(&arguments.path).and_then(|pipeline| Ok((pipeline, super::runtime()?)));
-    let (pipeline, runtime) = match loaded {
-        Ok(loaded) => loaded,
-        Err(code) => return code,
-    };
-    let ended = runtime.block_on(Box::pin(arguments.replay(pipeline)));
-    runtime.shutdown_background();
-    ended.unwrap_or_else(|error| {
-        complain!("error: {}", error_chain(&error));
-        match error {
-            ReplayError::Usage(_) => ExitCode::from(super::BAD_CONFIG),
-            _ => ExitCode::from(super::FAILURE),
-        }
+    super::with_pipeline(&arguments.path, async |pipeline| {
+        let ended = Box::pin(arguments.replay(pipeline)).await;
+        ended.unwrap_or_else(|error| {
+            complain!("error: {}", error_chain(&error));
+            match error {
+                ReplayError::Usage(_) => ExitCode::from(super::BAD_CONFIG),
+                _ => ExitCode::from(super::FAILURE),
+            }
+        })
     })
 }
 
