@@ -244,10 +244,9 @@ impl TableConnection {
 
     /// Deletes the rows that meet the condition, in a transaction of its own.
     pub(super) async fn delete(&mut self, table: &StoredTable, condition: &str) -> Result<Deletion, SourceError> {
-        let statement = format!("{} WHERE {condition}", table.delete());
         Ok(match self {
-            Self::Postgres(connection) => connection.delete(&statement).await?,
-            Self::Mysql(connection) => connection.delete(table, condition, &statement).await?,
+            Self::Postgres(connection) => connection.delete(&table.delete(condition)).await?,
+            Self::Mysql(connection) => connection.delete(table, condition).await?,
         })
     }
 

@@ -118,13 +118,13 @@ impl StoredTable {
         format!("SELECT {} FROM {}", values.join(", "), self.quoted)
     }
 
-    /// The start of a DELETE by keys.
-    pub(in crate::sources) fn delete(&self) -> String {
+    /// A DELETE of the rows that a condition on their keys selects.
+    pub(in crate::sources) fn delete(&self, condition: &str) -> String {
         let table = &self.quoted;
         match &self.key_index {
             // InnoDB would read all of a small table, and wait for each row that the application is inserting.
-            Some(index) => format!("DELETE {table} FROM {table} FORCE INDEX ({index})"),
-            None => format!("DELETE FROM {table}"),
+            Some(index) => format!("DELETE {table} FROM {table} FORCE INDEX ({index}) WHERE {condition}"),
+            None => format!("DELETE FROM {table} WHERE {condition}"),
         }
     }
 

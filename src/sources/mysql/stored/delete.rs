@@ -85,7 +85,6 @@ impl MysqlTables {
         &mut self,
         table: &StoredTable,
         condition: &str,
-        statement: &str,
     ) -> Result<Deletion, MysqlError> {
         const ACTION: &str = "delete delivered rows";
         let deleting = async {
@@ -93,7 +92,7 @@ impl MysqlTables {
             if self.facts.flavor == Flavor::Mysql {
                 self.lock_at_once(table, condition).await?;
             }
-            self.client.query(ACTION, statement).await?;
+            self.client.query(ACTION, &table.delete(condition)).await?;
             let count = self.client.query(ACTION, "SELECT ROW_COUNT()").await?;
             self.client.query(ACTION, "COMMIT").await?;
             cell(&count, 0, "ROW_COUNT()", "a number")
