@@ -99,9 +99,11 @@ pub(super) async fn remake(
 
 fn stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
     match to.or(letter.target.as_deref()) {
-        _ if letter.is_stub() => {
-            Remade::LeftOut("the dead letter is only a stub: the event's content was not stored".to_owned())
-        }
+        _ if letter.is_stub() => Remade::LeftOut(
+            "the dead letter is only a stub: the event's content was not stored. `tailpost replay` can \
+                 send it while the log or the outbox has it; with `cleanup`, give --kept"
+                .to_owned(),
+        ),
         Some(target) => Remade::Record(Box::new(letter.record(Arc::from(target)))),
         None => Remade::LeftOut("the target of the dead letter is not known; pass --to with a topic or URL".to_owned()),
     }
