@@ -19,6 +19,7 @@ use crate::config::quantity::show_duration;
 use crate::config::{Pipeline, SinkConfig, SourceConfig};
 use crate::model::error_text::error_chain;
 use crate::model::position::{FirstRun, KeptSpan, Position};
+use crate::model::scope::Scope;
 use crate::observe::logs::{self, LogFormat};
 use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
 use crate::relay::supervise::PipelineError;
@@ -65,7 +66,7 @@ pub(super) struct ReplayArguments {
     /// For a replay from rows: the columns that give their order. The default is the order of a backfill.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     order_by: Vec<String>,
-    /// Also send the events from before the pipeline's first start, which it never published.
+    /// Also send the events from before the pipeline's first start, or from before it selected their table or prefix.
     #[arg(long)]
     before_start: bool,
     /// Send only the rows that the clean-up keeps, because nothing shows their delivery. Implies --from rows and
@@ -160,7 +161,20 @@ impl ReplayArguments {
         let mut verdict = ReplayVerdict::new(times, self.dry_run, refused);
         let first_run = published.read_by().and_then(|read_by| read_by.first_run.clone());
         let first_run = first_run.filter(|_| !self.before_start && !self.kept);
+        let selections = published
+            .read_by()
+            .map(|read_by| &read_by.selections)
+            .filter(|_| !self.kept);
+        if let Some(selections) = selections {
+            self.tell_dropped(
+                &selections
+                    .dropped_after(verdict.since_us())
+                    .beyond(&whole.source.scope()),
+                &mut verdict,
+            );
+        }
         let request = ReplayRequest {
+            selections: selections.filter(|_| !self.before_start).cloned().unwrap_or_default(),
             origin: match place {
                 EventPlace::Rows => {
                     self.in_rows(&whole, &published, first_run.as_ref(), &mut verdict)
@@ -187,6 +201,21 @@ impl ReplayArguments {
         match totals? {
             totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
             totals => Ok(verdict.report(&totals)),
+        }
+    }
+
+    /// Reports the patterns that the pipeline had within the range, and that the file lacks.
+    fn tell_dropped(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
+        let text = format!(
+            "the pipeline has also published {dropped} after --since, and this file does not select those events: replay \
+             with a copy of the file that does"
+        );
+        match self.from {
+            _ if dropped.is_empty() => {}
+            Some(_) => complain!("note: {text}"),
+            None => verdict.fail(format!(
+                "{text}. Give --from log or --from rows if the other events are enough"
+            )),
         }
     }
 

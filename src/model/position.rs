@@ -12,6 +12,7 @@ mod parts;
 mod postgres;
 mod reach;
 mod read_by;
+mod selections;
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub use mysql::{
 pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
 pub use read_by::{BareIds, FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity};
+pub use selections::SelectionHistory;
+pub(crate) use selections::SelectionPeriod;
 
 /// The position at which a source resumes reading. Everything before it is processed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

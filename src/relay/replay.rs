@@ -19,13 +19,13 @@ use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
 use crate::config::pipeline::OnFault;
 use crate::config::{ErrorPolicy, MysqlStart, Pipeline, Processor, SourceConfig, Start};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, FirstRun, Position};
+use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, FirstRun, Position, SelectionHistory};
 use crate::model::status::{PipelineStatus, Totals};
 use crate::processors::{Chain, RefusedEvents};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
-use crate::sources::replay::{PublishedSpan, ReplayFilter, ReplayTally};
+use crate::sources::replay::{LaterSelections, PublishedSpan, ReplayFilter, ReplayTally};
 use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::stores::checkpoints::CheckpointError;
 
@@ -47,6 +47,8 @@ pub(crate) struct ReplayRequest {
     pub(crate) published: Position,
     /// `None` if the events from before the pipeline's first start are wanted too, or cannot be told.
     pub(crate) first_run: Option<FirstRun>,
+    /// Empty if the events from before their selection are wanted too.
+    pub(crate) selections: SelectionHistory,
     pub(crate) refused: Arc<RefusedEvents>,
     pub(crate) tally: ReplayTally,
     pub(crate) is_dry_run: bool,
@@ -88,6 +90,7 @@ pub(crate) async fn replay(
         ..
     } = request;
     let bare_ids = published.read_by().map(|read_by| read_by.bare_ids.clone());
+    let later = LaterSelections::new(request.selections, tally.clone());
     let (purpose, from, filter) = match request.origin {
         // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
         ReplayOrigin::Rows {
@@ -107,7 +110,7 @@ pub(crate) async fn replay(
             (
                 BackfillPurpose::Replay(Box::new(rows)),
                 Some(from),
-                kept.map(ReplayFilter::Kept),
+                kept.map_or(ReplayFilter::Rows(later), ReplayFilter::Kept),
             )
         }
         ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {
@@ -117,7 +120,7 @@ pub(crate) async fn replay(
                 first_run,
                 tally,
             };
-            (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
+            (BackfillPurpose::None, None, ReplayFilter::Log(Box::new(span), later))
         }
     };
     let parts = ReplayParts {
@@ -205,7 +208,7 @@ struct ReplayParts {
     from: Option<Position>,
     /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
     bare_ids: Arc<OnceLock<BareIds>>,
-    filter: Option<ReplayFilter>,
+    filter: ReplayFilter,
     conditions: Vec<(String, String)>,
     refused: Arc<RefusedEvents>,
     /// `None` for a dry run.
@@ -238,7 +241,7 @@ impl Parts for ReplayParts {
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.keep_only(self.filter.as_ref());
+        log.batches.keep_only(&self.filter);
         self.source.run(options, log).await
     }
 }

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::cleanup::KeptRowSet;
 use super::stored::TimeRange;
-use crate::model::event::ChangeEvent;
-use crate::model::position::{FirstRun, Position};
+use crate::model::event::{Change, ChangeEvent};
+use crate::model::position::{FirstRun, Position, SelectionHistory};
+use crate::model::scope::{Scope, includes};
 
 /// The counts of the events that a replay left out or could not reach.
 #[derive(Debug, Clone, Default)]
@@ -15,6 +16,8 @@ pub(crate) struct ReplayFindings {
     pub(crate) unpublished: u64,
     /// Events in the log from before the pipeline's first start.
     pub(crate) before_start: u64,
+    /// Events from before the pipeline selected their table or prefix, by that name.
+    pub(crate) before_selection: BTreeMap<String, u64>,
     /// The time of the oldest published row. It becomes `None` when a table shows that row, or a later one from before the
     /// wanted range. Otherwise somebody may have deleted wanted rows.
     pub(crate) unproven_since_us: Option<i64>,
@@ -47,7 +50,8 @@ impl ReplayTally {
 /// Chooses a replay's events among those that a source reads.
 #[derive(Debug, Clone)]
 pub(crate) enum ReplayFilter {
-    Log(Box<PublishedSpan>),
+    Log(Box<PublishedSpan>, LaterSelections),
+    Rows(LaterSelections),
     Kept(Arc<KeptRowSet>),
 }
 
@@ -66,9 +70,59 @@ impl ReplayFilter {
     /// Must be called for each event, in the order of the log.
     pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
         match self {
-            Self::Log(span) => span.has(event),
+            Self::Log(span, later) => span.has(event) && later.keeps(event),
+            Self::Rows(later) => later.keeps(event),
             Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.has(receipt)),
         }
+    }
+}
+
+/// Leaves out the events from before the pipeline selected their table or prefix.
+#[derive(Debug, Clone)]
+pub(crate) struct LaterSelections {
+    history: SelectionHistory,
+    tally: ReplayTally,
+    /// The time from which each table or prefix was selected, in microseconds since 1970.
+    since_us: BTreeMap<String, i64>,
+}
+
+impl LaterSelections {
+    /// An application can make up a prefix for each message.
+    const MOST_NAMES: usize = 1024;
+
+    pub(crate) fn new(history: SelectionHistory, tally: ReplayTally) -> Self {
+        Self {
+            history,
+            tally,
+            since_us: BTreeMap::new(),
+        }
+    }
+
+    fn keeps(&mut self, event: &ChangeEvent) -> bool {
+        let (name, table) = match event.change.salvaged() {
+            Change::Message(message) => (message.prefix.to_string(), None),
+            Change::Row(row) => (format!("{}.{}", row.table.schema, row.table.name), Some(&row.table)),
+            Change::Oversized(_) | Change::Unreadable(_) => return true,
+        };
+        let selects = |scope: &Scope| match table {
+            Some(table) => scope.has_table(table.name_case, &table.schema, &table.name),
+            None => scope.prefixes.iter().any(|pattern| includes(pattern, &name)),
+        };
+        if self.since_us.len() > Self::MOST_NAMES {
+            self.since_us.clear();
+        }
+        let since_us = *self.since_us.entry(name.clone()).or_insert_with(|| {
+            let added = self
+                .history
+                .added(selects)
+                .filter(|period| table.is_none() || !period.has_old_rows);
+            // An event's time may have whole seconds.
+            added.map_or(i64::MIN, |period| period.since_us / 1_000_000 * 1_000_000)
+        });
+        if event.commit_time_us < since_us {
+            *self.tally.findings().before_selection.entry(name).or_default() += 1;
+        }
+        event.commit_time_us >= since_us
     }
 }
 

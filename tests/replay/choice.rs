@@ -2,7 +2,7 @@
 
 use super::{count, incomplete, replay};
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEAD_LETTERS, Db, over_each, stored};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, over_each, stored};
 
 over_each!(refused_events_and_those_before_the_first_start_are_left_out: postgres + mysql, mariadb);
 fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
@@ -91,4 +91,37 @@ fn a_replay_into_the_pipelines_own_file_says_what_to_do() {
         .relay(&stored::pipeline(&bed, "", "").replace("type: kafka, config: {id: k1, brokers: '<brokers>'}", &file));
     relay.start_ready();
     incomplete(&relay, &["--since", "1h"], "stop the pipeline");
+}
+
+over_each!(a_change_of_the_selection_within_the_range_is_reported: postgres + mysql, mariadb);
+fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
+    let bed = stored::bed(db);
+    bed.create_like("other", "events");
+    let pipeline = stored::pipeline(&bed, "latest", "existing_rows: skip");
+    let with_tables = |tables| bed.fill(&pipeline.replace("<schema>.events", tables));
+    let mut relay = bed.relay(&with_tables("<schema>.other"));
+    relay.run_once();
+    bed.app().run("INSERT INTO other (id, payload) VALUES ('o', '1')");
+    stored::insert(&mut bed.app(), 0..5);
+    let written = jiff::Timestamp::now().as_second();
+    relay.run_once();
+    eventually(DEADLINE, "the next second", || {
+        jiff::Timestamp::now().as_second() > written
+    });
+    relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 5..7);
+    relay.wait_published(2);
+    let options = ["--since", "1m", "--dry-run"];
+    assert_eq!(count(&incomplete(&relay, &options, "5 events of")), 3);
+    let with_earlier = relay.command(&["replay"], &["--since", "1m", "--dry-run", "--before-start"]);
+    assert_eq!(count(&with_earlier), 8);
+
+    relay.stop();
+    relay.rewrite(&with_tables("<schema>.events"));
+    stored::insert(&mut bed.app(), 7..8);
+    relay.run_once();
+    incomplete(&relay, &options, ".other` after --since");
+    relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
+    assert_eq!(count(&incomplete(&relay, &options, "5 events of")), 4);
 }

@@ -110,6 +110,12 @@ impl ReplayVerdict {
                         missing: replay from the log, or give a later --since";
             self.fail(text.to_owned());
         }
+        for (name, count) in found.before_selection {
+            self.fail(format!(
+                "{count} events of `{name}` are from before the pipeline file selected it, and were not replayed, because they \
+                 may never have been published: --before-start sends them too"
+            ));
+        }
         for (name, table) in found.tables {
             if let count @ 1.. = table.timeless {
                 self.fail(format!(

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FirstRun, KeptSpan};
+use super::{FirstRun, KeptSpan, SelectionHistory};
 use crate::model::scope::Scope;
 
 /// The pipeline that read the log up to a position.
@@ -40,6 +40,8 @@ pub struct ReadBy {
     /// `None` if an earlier version of tailpost or an operator began the pipeline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_run: Option<FirstRun>,
+    #[serde(skip_serializing_if = "SelectionHistory::is_empty")]
+    pub selections: SelectionHistory,
     /// `None` without `replay.keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_log: Option<KeptSpan>,

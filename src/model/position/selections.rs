@@ -1,0 +1,95 @@
+//! The patterns with which a pipeline has run. A replay knows from them which events the pipeline cannot have published.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::scope::Scope;
+
+/// A checkpoint must stay small, also if two machines with different files take turns.
+const MOST_PERIODS: usize = 8;
+
+/// The last selections of a pipeline, oldest first. Times are microseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SelectionHistory(Vec<SelectionPeriod>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelectionPeriod {
+    pub(crate) since_us: i64,
+    pub(crate) scope: Scope,
+    /// Whether the pipeline also sent the rows that its new tables already had.
+    pub(crate) has_old_rows: bool,
+}
+
+impl SelectionHistory {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The history after a start.
+    pub(crate) fn continued(&self, start: SelectionPeriod) -> Self {
+        let mut periods = self.0.clone();
+        if periods.last().is_none_or(|last| last.scope != start.scope) {
+            periods.push(start);
+        }
+        Self(periods.split_off(periods.len().saturating_sub(MOST_PERIODS)))
+    }
+
+    /// The patterns that the pipeline had at some time after `since_us`, and has no longer.
+    pub(crate) fn dropped_after(&self, since_us: i64) -> Scope {
+        let changes = self.0.iter().zip(self.0.iter().skip(1));
+        let earlier = changes
+            .filter(|(_, next)| next.since_us > since_us)
+            .fold(Scope::default(), |all, (period, _)| all.with(&period.scope));
+        self.0
+            .last()
+            .map(|last| earlier.beyond(&last.scope))
+            .unwrap_or_default()
+    }
+
+    /// The first period whose scope passes the test; `None` if that is the oldest period, or if there is none.
+    pub(crate) fn added(&self, selects: impl Fn(&Scope) -> bool) -> Option<&SelectionPeriod> {
+        let first = self.0.iter().position(|period| selects(&period.scope));
+        self.0.get(first.filter(|at| *at > 0)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One start for each list of prefixes, at the times 0, 1, 2 and so on.
+    fn history(starts: &[&str]) -> SelectionHistory {
+        starts
+            .iter()
+            .zip(0..)
+            .fold(SelectionHistory::default(), |history, (prefixes, since_us)| {
+                let scope = Scope {
+                    prefixes: prefixes.split(' ').map(str::to_owned).collect(),
+                    ..Scope::default()
+                };
+                history.continued(SelectionPeriod {
+                    since_us,
+                    scope,
+                    has_old_rows: false,
+                })
+            })
+    }
+
+    #[test]
+    fn a_pattern_that_was_put_back_is_neither_added_nor_dropped() {
+        let history = history(&["a b c", "a b c", "a", "a b d"]);
+        let added = |name: &str| {
+            history
+                .added(|scope| scope.prefixes.contains(name))
+                .map(|period| period.since_us)
+        };
+        assert_eq!(["a", "b", "d", "e"].map(added), [None, None, Some(3), None]);
+        assert_eq!(history.dropped_after(1).to_string(), "prefix `c`");
+        assert!(history.dropped_after(2).is_empty());
+    }
+
+    #[test]
+    fn restarts_and_changes_do_not_grow_the_history_without_bound() {
+        assert_eq!(history(&["a"; 20]).0.len(), 1);
+        assert_eq!(history(&["a", "b"].repeat(20)).0.len(), MOST_PERIODS);
+    }
+}
