@@ -280,3 +280,32 @@ fn the_clean_up_leaves_the_rows_that_the_library_delivers(db: Db) {
         assert_eq!((deleted, relay.published()), (1.0, 1), "{}", library.file);
     }
 }
+
+over_each!(rows_that_their_library_has_marked_as_sent_fail_a_replay);
+fn rows_that_their_library_has_marked_as_sent_fail_a_replay(db: Db) {
+    let dispatch =
+        r#"UPDATE "Sales_OutboxData" SET "Dispatched" = TRUE, "Operations" = '[]', "DispatchedAt" = '2026-01-15'"#;
+    for (library, time, update) in [
+        (1, "DispatchedAt", dispatch),
+        (4, "creation_time", "UPDATE message SET published = 1"),
+    ] {
+        let bed = Bed::new(db);
+        let (pipeline, _) = libraries(db)[library].prepare(&bed);
+        let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
+        relay.run_once();
+        bed.app()
+            .run(&update.replace('"', if db == Db::Postgres { "\"" } else { "`" }));
+        let ended = relay.command(
+            &["replay"],
+            &[
+                "--since",
+                "2026-01-01T00:00:00Z",
+                "--from",
+                "rows",
+                "--time-column",
+                time,
+            ],
+        );
+        assert!(ended.code == 1 && ended.stderr.contains("marked as sent"), "{ended:?}");
+    }
+}

@@ -32,6 +32,8 @@ pub(crate) struct ReplayedTable {
     pub(crate) timeless: u64,
     /// Rows whose time is in the future, and after the range.
     pub(crate) future: u64,
+    /// Wanted rows that their library has marked as sent.
+    pub(crate) spent: u64,
     /// Whether the times have no zone, and the pipeline file names none.
     pub(crate) lacks_zone: bool,
     /// Whether the first row's time lay before its commit as it does in a zone west of UTC.

@@ -117,6 +117,9 @@ impl ReplayVerdict {
             ));
         }
         for (name, table) in found.tables {
+            if let count @ 1.. = table.spent {
+                self.fail(format!("{count} rows of `{name}` are marked as sent by their library, and were not replayed: replay from the log"));
+            }
             if let count @ 1.. = table.timeless {
                 self.fail(format!(
                     "{count} rows of `{name}` have no time, and were not replayed: name another --time-column"

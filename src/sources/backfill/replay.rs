@@ -7,10 +7,10 @@ use crate::config::{Backfill, TableFields};
 use crate::model::moment::TimeForm;
 use crate::model::position::FirstRun;
 use crate::model::row::ColumnKind;
-use crate::sources::SourceError;
 use crate::sources::chronicle::integer_key;
 use crate::sources::replay::{ReplayTally, ReplayedTable};
 use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
+use crate::sources::{SourceError, layouts};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
@@ -77,18 +77,26 @@ impl RowReplay {
             "TIMESTAMP '1970-01-02 00:00:00'"
         };
         let is_unset = format!("({column} >= {least} OR {in_range}) IS NOT TRUE");
+        let wanted = format!("({in_range}) AND ({earlier}) IS NOT TRUE");
+        let spent = fields.layout.and_then(|layout| layouts::spent_rows(layout, table));
+        let conditions = [
+            format!("({in_range}) AND ({earlier})"),
+            is_unset,
+            table.time_condition(time, future),
+            spent.map_or("FALSE".to_owned(), |spent| format!("{wanted} AND {spent}")),
+        ];
+        let [before_start, timeless, future, spent] = connection.count_each(table, conditions).await?;
         let found = ReplayedTable {
-            before_start: connection
-                .count(table, &format!("({in_range}) AND ({earlier})"))
-                .await?,
-            timeless: connection.count(table, &is_unset).await?,
-            future: connection.count(table, &table.time_condition(time, future)).await?,
+            before_start,
+            timeless,
+            future,
+            spent,
             lacks_zone: table.lacks_zone(time),
             is_behind_commits: self.first_run.as_ref().is_some_and(is_behind_commits),
         };
         self.find_older_row(connection, table, fields, &earlier).await?;
         self.tally.findings().tables.insert(table.name.clone(), found);
-        Ok(format!("({in_range}) AND ({earlier}) IS NOT TRUE"))
+        Ok(wanted)
     }
 
     /// Looks for a published row that is not younger than the wanted range. A purge takes the oldest rows first.

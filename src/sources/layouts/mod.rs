@@ -274,6 +274,16 @@ pub(super) fn deletable_rows(
     }))
 }
 
+/// The SQL condition for the rows that give no message because the library has marked them as sent; `None` if no row does.
+pub(super) fn spent_rows(layout: TableLayout, table: &StoredTable) -> Option<String> {
+    let (name, test) = match layout {
+        TableLayout::NServiceBus => ("Dispatched", "IS TRUE"),
+        TableLayout::Eventuate => ("published", "= 1"),
+        _ => return None,
+    };
+    Some(format!("{} {test}", table.columns[table.column(name, "").ok()?].quoted))
+}
+
 /// Describes the rows for which [`messages_of`] returns a message.
 fn wanted_rows(layout: TableLayout) -> &'static str {
     match layout {

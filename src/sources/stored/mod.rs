@@ -207,6 +207,32 @@ impl TableConnection {
         .await
     }
 
+    /// Counts the rows of each condition in one scan.
+    pub(super) async fn count_each<const N: usize>(
+        &mut self,
+        table: &StoredTable,
+        conditions: [String; N],
+    ) -> Result<[u64; N], SourceError> {
+        let sums = conditions
+            .each_ref()
+            .map(|condition| format!("count(CASE WHEN {condition} THEN 1 END)"));
+        let statement = format!(
+            "SELECT {} FROM {} WHERE ({})",
+            sums.join(", "),
+            table.quoted,
+            conditions.join(") OR (")
+        );
+        let mut row = Cells::new();
+        self.each_row(&statement, &mut |cells| row = cells).await?;
+        let counts: Vec<u64> = row
+            .into_iter()
+            .map(|cell| table.number(cell))
+            .collect::<Result<_, _>>()?;
+        Ok(counts
+            .try_into()
+            .map_err(|_| table.unexpected("one number for each condition"))?)
+    }
+
     /// Like [`Self::count`], but stops at `most`.
     pub(super) async fn count_up_to(
         &mut self,
