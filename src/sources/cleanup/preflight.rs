@@ -87,7 +87,7 @@ async fn check_table(
         }
     }
     // The server checks the privileges for EXPLAIN as it does for the statement itself.
-    let deleting = format!("EXPLAIN {} WHERE {}", table.delete(), cleaned.old_rows(until));
+    let deleting = format!("EXPLAIN {}", table.delete(&cleaned.old_rows(until)));
     let tried = async {
         cleaned.select(connection, &cleaned.prints, "FALSE").await?;
         connection.each_row(&deleting, &mut drop).await
