@@ -125,3 +125,25 @@ fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
     relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
     assert_eq!(count(&incomplete(&relay, &options, "5 events of")), 4);
 }
+
+#[test]
+fn a_replay_without_the_file_of_dead_letters_sends_nothing() {
+    let bed = stored::bed(Db::Postgres);
+    let with_file = |name| {
+        stored::pipeline(
+            &bed,
+            "",
+            &format!("dead_letter: {{type: sqlite, config: {{path: {name}}}}}"),
+        )
+    };
+    let mut relay = bed.relay(&with_file("here.sqlite"));
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..1);
+    relay.wait_published(1);
+    assert_eq!(count(&replay(&relay, &["--since", "1m", "--dry-run"])), 1);
+    relay.rewrite(&bed.fill(&with_file("elsewhere.sqlite")));
+    assert_eq!(
+        incomplete(&relay, &["--since", "1m"], "elsewhere.sqlite does not exist").stdout,
+        ""
+    );
+}

@@ -14,6 +14,11 @@ use crate::stores::dead_letters::{DeadLetterId, DeadLetterStoreError, DeadLetter
 pub(in crate::cli) enum DlqError {
     #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
     NoDeadLetterStore { pipeline: String },
+    #[error(
+        "{path} does not exist, and the pipeline creates it at its start: run this command on the pipeline's machine, with its \
+         --state-dir. If the file is lost, start the pipeline first"
+    )]
+    FileElsewhere { path: String },
     #[error("{place} has no dead letter {id} of pipeline `{pipeline}`")]
     Unknown {
         id: DeadLetterId,

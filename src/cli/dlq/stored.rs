@@ -194,7 +194,11 @@ pub(in crate::cli) async fn refused_events(
     let mut refused = RefusedEvents::default();
     match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
         None => return Ok(refused),
-        Some(DeadLetterPlace::File(file)) if !file.in_folder(state_dir).path.exists() => return Ok(refused),
+        Some(DeadLetterPlace::File(file)) if !file.in_folder(state_dir).path.exists() => {
+            return Err(DlqError::FileElsewhere {
+                path: file.in_folder(state_dir).path.display().to_string(),
+            });
+        }
         Some(_) => {}
     }
     let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
