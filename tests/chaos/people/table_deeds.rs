@@ -105,7 +105,7 @@ fn grant_late(stage: &mut TableStage, random: &mut StdRng) {
     }
 }
 
-/// One of the restored rows takes the key of a delivered row, whose note may still be there.
+/// Adds rows outside the log. The first of them takes the key of a delivered row, whose note may still be there.
 fn restore(stage: &mut TableStage, _: &mut StdRng) {
     let mut app = stage.bed.app();
     let newest =
