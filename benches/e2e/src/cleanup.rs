@@ -37,6 +37,11 @@ trait KeptRows {
     /// Says whether the next rows reach the pipeline.
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError>;
 
+    /// Whether the next start would read old log again. Then lets the following drain move past that log.
+    fn rereads_log(&mut self) -> Result<bool, BenchError> {
+        Ok(false)
+    }
+
     /// Inserts up to a million rows in one statement.
     fn insert(&mut self, rows: u64, payload: &str, time: &str) -> Result<(), BenchError> {
         let hundred = self.hundred();
@@ -57,6 +62,13 @@ impl KeptRows for postgres::Backlog<'_> {
 
     fn hundred(&self) -> &'static str {
         "generate_series(1, 100)"
+    }
+
+    fn rereads_log(&mut self) -> Result<bool, BenchError> {
+        self.execute("CHECKPOINT")?;
+        let behind = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = current_database() \
+                      AND pg_current_wal_lsn() - restart_lsn > 1000000";
+        Ok(self.count(behind)? > 0)
     }
 
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError> {

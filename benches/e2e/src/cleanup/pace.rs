@@ -67,6 +67,10 @@ pub(super) fn drain(
     bench.tailpost.drain(slice::from_ref(plain))?;
     let drain = |pipeline: &Pipeline| {
         database.borrow_mut().run("TRUNCATE kept")?;
+        while database.borrow_mut().rereads_log()? {
+            database.borrow_mut().insert(1, PAYLOAD, NOW)?;
+            bench.tailpost.drain(slice::from_ref(pipeline))?;
+        }
         for _ in 0..100 {
             database.borrow_mut().insert(events / 100, PAYLOAD, NOW)?;
         }
