@@ -20,6 +20,15 @@ const WRITING_SECONDS: u32 = 40;
 const MOST_SECONDS_LEFT: u64 = 15;
 const NOW: &str = "current_timestamp(6)";
 
+/// PostgreSQL decodes the log before a slot's position again at each start, until the slot has moved past it.
+fn pass_old_log(bench: &Bench, database: &mut dyn KeptRows, pipeline: &Pipeline) -> Result<(), BenchError> {
+    while database.rereads_log()? {
+        database.insert(1, PAYLOAD, NOW)?;
+        bench.tailpost.drain(slice::from_ref(pipeline))?;
+    }
+    Ok(())
+}
+
 /// Writes at a steady rate into a table that has ten million other rows, and counts the new rows that are left.
 pub(super) fn keep_up(
     bench: &Bench,
@@ -32,6 +41,7 @@ pub(super) fn keep_up(
         database.insert(bench.settings.events(1_000_000), "'7'", LONG_AGO)?;
     }
     database.set_logged(true)?;
+    pass_old_log(bench, database, cleaning)?;
     let last_old = database.rows("SELECT max(id) FROM kept")?;
     bench.tailpost.drain(slice::from_ref(cleaning))?;
     let (running, begun) = (bench.tailpost.start(slice::from_ref(cleaning))?, Instant::now());
@@ -67,10 +77,7 @@ pub(super) fn drain(
     bench.tailpost.drain(slice::from_ref(plain))?;
     let drain = |pipeline: &Pipeline| {
         database.borrow_mut().run("TRUNCATE kept")?;
-        while database.borrow_mut().rereads_log()? {
-            database.borrow_mut().insert(1, PAYLOAD, NOW)?;
-            bench.tailpost.drain(slice::from_ref(pipeline))?;
-        }
+        pass_old_log(bench, *database.borrow_mut(), pipeline)?;
         for _ in 0..100 {
             database.borrow_mut().insert(events / 100, PAYLOAD, NOW)?;
         }
