@@ -56,13 +56,14 @@ fn under_load(db: Db, more: &str, from: &str) {
     let (_, times) = counted.stdout.trim().split_once(": ").unwrap();
     let options: Vec<&str> = times.split(' ').chain(["--from", from, "--to", &again]).collect();
     assert_eq!(count(&replay(&relay, &options)), count(&counted));
+    // Each replay reads all rows so far, so on a slow machine the load must not go on through all of them.
+    let written = writer.stop();
     let narrow = ["--where", "aggregate_id=42", "--where", "event_id=e1042", "--dry-run"];
     assert_eq!(count(&replay(&relay, &[&options[..], &narrow].concat())), 1);
     let before = ["--since", "1h", "--until", &since, "--from", from, "--dry-run"];
     // MariaDB's binlog has whole seconds.
     assert!(count(&replay(&relay, &before)) <= if (db, from) == (Db::Mariadb, "log") { 1_100 } else { 0 });
 
-    let written = writer.stop();
     relay.wait_published(written);
     let (mut first, mut second) = (bed.reader(&["events"]), bed.reader(&["again"]));
     let (published, replayed) = (first.all(), second.exactly(count(&counted)));

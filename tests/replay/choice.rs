@@ -20,12 +20,12 @@ fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
         "{insert} ('1', 'a', '1', 1), ('2', 'a', '2', 1), ('3', 'a', '3', 2)"
     ));
     relay.wait_settled(3);
-    let said = replay(&relay, &["--since", "5m"]).stderr;
+    let said = replay(&relay, &["--since", "1h"]).stderr;
     assert!(
         said.contains("open dead letters") && said.contains("--before-start"),
         "{said}"
     );
-    replay(&relay, &["--since", "5m", "--before-start", "--from", "rows"]);
+    replay(&relay, &["--since", "1h", "--before-start", "--from", "rows"]);
     assert_eq!(bed.values(7).concat(), ["13", "13", "013"].concat());
 }
 
@@ -112,9 +112,9 @@ fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
     relay.start_ready();
     stored::insert(&mut bed.app(), 5..7);
     relay.wait_published(2);
-    let options = ["--since", "1m", "--dry-run"];
+    let options = ["--since", "1h", "--dry-run"];
     assert_eq!(count(&incomplete(&relay, &options, "5 events of")), 3);
-    let with_earlier = relay.command(&["replay"], &["--since", "1m", "--dry-run", "--before-start"]);
+    let with_earlier = relay.command(&["replay"], &["--since", "1h", "--dry-run", "--before-start"]);
     assert_eq!(count(&with_earlier), 8);
 
     relay.stop();
@@ -140,10 +140,10 @@ fn a_replay_without_the_file_of_dead_letters_sends_nothing() {
     relay.start_ready();
     stored::insert(&mut bed.app(), 0..1);
     relay.wait_published(1);
-    assert_eq!(count(&replay(&relay, &["--since", "1m", "--dry-run"])), 1);
+    assert_eq!(count(&replay(&relay, &["--since", "1h", "--dry-run"])), 1);
     relay.rewrite(&bed.fill(&with_file("elsewhere.sqlite")));
     assert_eq!(
-        incomplete(&relay, &["--since", "1m"], "elsewhere.sqlite does not exist").stdout,
+        incomplete(&relay, &["--since", "1h"], "elsewhere.sqlite does not exist").stdout,
         ""
     );
 }

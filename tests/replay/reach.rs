@@ -142,10 +142,10 @@ fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
     let mut relay = stored::relay(&bed, "{backfill: {where: sent IS NULL}}", "replay: {keep: 1h}");
     relay.run_once();
     relay.start_ready();
-    incomplete(&relay, &["--since", "5m"], "the rows of a backfill");
-    assert_eq!(count(&replay(&relay, &["--since", "5m", "--from", "rows"])), 5);
+    incomplete(&relay, &["--since", "1h"], "the rows of a backfill");
+    assert_eq!(count(&replay(&relay, &["--since", "1h", "--from", "rows"])), 5);
     bed.app().run("UPDATE events SET sent = true");
-    incomplete(&relay, &["--since", "5m", "--from", "rows"], "deleted or changed");
+    incomplete(&relay, &["--since", "1h", "--from", "rows"], "deleted or changed");
 }
 
 over_each!(an_xa_transaction_from_an_earlier_file_is_found: mariadb, mysql);
