@@ -228,11 +228,11 @@ impl ReplayArguments {
         loop {
             let saved = super::position::peek(pipeline, &self.state_dir).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
-            if saved.backfill().is_some() {
-                return Err(ReplayError::InBackfill);
-            }
             if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
-                return Ok(saved);
+                return match saved.backfill() {
+                    Some(_) => Err(ReplayError::InBackfill),
+                    None => Ok(saved),
+                };
             }
             sleep(CHECKPOINT_POLL).await;
         }
