@@ -2,7 +2,7 @@
 
 use crate::support::stored;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, Db};
+use crate::support::{Bed, DEADLINE, Db, eventually};
 
 const DROPPING: &str = "cleanup: {after: 1s, drop_partitions: true}";
 
@@ -102,4 +102,26 @@ fn a_partition_waits_for_the_open_transaction_of_another_role() {
     assert_eq!(partitions(&bed), "p0 p1");
     other.commit();
     relay.wait_log("old partition dropped");
+}
+
+#[test]
+fn a_partition_that_an_operator_detaches_after_a_failed_drop_stays() {
+    let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
+    let (mut relay, mut app) = (stored::relay(&bed, "", DROPPING), bed.app());
+    relay.run_once();
+    app.run(
+        "COMMENT ON TABLE p0 IS 'mine'; INSERT INTO events VALUES ('a', '1', '2019-06-01'); \
+         CREATE TABLE uses (id text, at timestamptz, FOREIGN KEY (id, at) REFERENCES events); INSERT INTO uses VALUES ('a', '2019-06-01')",
+    );
+    relay.start_ready();
+    relay.wait_log("violates foreign key");
+    eventually(DEADLINE, "the partition's own comment", || {
+        app.text("SELECT obj_description('p0'::regclass)") == "mine"
+    });
+    relay.stop();
+    app.run("DROP TABLE uses; ALTER TABLE events DETACH PARTITION p0; ALTER TABLE p0 RENAME TO p9");
+    relay.start_ready();
+    // The count ends the first round.
+    stored::wait_kept(&relay, 0);
+    assert_eq!(partitions(&bed), "p1 p9");
 }

@@ -61,9 +61,10 @@ impl OldPartition {
     }
 }
 
-/// The comment by which a detached partition is found again, as an SQL literal.
-fn comment(table: &StoredTable) -> String {
-    quote_literal(&format!("tailpost drops this old partition of {}", table.name))
+/// The start of the comment by which a detached partition is found again. The partition's own name follows, so that a
+/// table is spared if an operator has renamed it since.
+fn mark(table: &StoredTable) -> String {
+    format!("tailpost drops this old partition of {}: ", table.name)
 }
 
 impl PostgresTables {
@@ -92,12 +93,13 @@ impl PostgresTables {
             until
         };
         let is_old = TimeRange { since: None, until }.condition("ends", table.kind(time.at), &time.form);
-        let (parent, comment) = (quote_literal(&table.quoted), comment(table));
+        let (parent, mark) = (quote_literal(&table.quoted), quote_literal(&mark(table)));
         let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";
         let statement = format!(
             "WITH parts AS MATERIALIZED (SELECT c.oid, i.inhdetachpending, nullif({end}, 'MAXVALUE')::{key_type} AS ends \
                FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = {parent}::regclass), \
-             marked AS (SELECT objoid AS oid FROM pg_description WHERE classoid = 'pg_class'::regclass AND description = {comment}), \
+             marked AS (SELECT c.oid FROM pg_description JOIN pg_class c ON c.oid = objoid JOIN pg_namespace n ON n.oid = relnamespace \
+               WHERE classoid = 'pg_class'::regclass AND description = concat({mark}, nspname, '.', relname)), \
              found AS (SELECT oid, inhdetachpending::text AS state FROM parts p WHERE ({is_old}) \
                  AND EXISTS (SELECT FROM parts later WHERE later.ends IS NULL OR later.ends > p.ends) \
                  AND (NOT inhdetachpending OR oid IN (TABLE marked)) \
@@ -178,9 +180,11 @@ impl PostgresTables {
         let sql = "SELECT EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND $1::text::regclass IN (conrelid, confrelid))";
         let has_foreign_key = first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let patience = if has_foreign_key { "100ms" } else { "10s" };
+        let sql = "SELECT quote_nullable(obj_description($1::text::regclass, 'pg_class'))";
+        let own_comment: String = first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let prepare = format!(
             "SET lock_timeout = '{patience}'; COMMENT ON TABLE {name} IS {}",
-            comment(table)
+            quote_literal(&(mark(table) + &partition.name()))
         );
         control.execute(ACTION, &prepare).await?;
         let how = match std::mem::replace(&mut partition.attachment, Attachment::HalfDetached) {
@@ -193,6 +197,15 @@ impl PostgresTables {
                 &format!("ALTER TABLE {} DETACH PARTITION {name} {how}", table.quoted),
             )
             .await;
+        let sql =
+            "SELECT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = $1::text::regclass AND NOT inhdetachpending)";
+        if detached.is_err() && first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)? {
+            // With the mark, the partition would be dropped after an operator has detached it.
+            partition.attachment = Attachment::Attached;
+            control
+                .execute(ACTION, &format!("COMMENT ON TABLE {name} IS {own_comment}"))
+                .await?;
+        }
         control.execute(ACTION, "RESET lock_timeout").await?;
         detached.map(|()| partition.attachment = Attachment::Detached)
     }
