@@ -89,6 +89,8 @@ fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
     let mut hidden = stored::relay(&bed, ALL, "");
     hidden.start();
     hidden.wait_halted(&["cannot see table", "GRANT SELECT ON"]);
+    admin.run("GRANT SELECT (seq, id, payload) ON events TO tailpost@'%'");
+    hidden.checked(1, &["cannot read all columns"]);
     admin.run("GRANT SELECT ON *.* TO tailpost@'%'");
 
     app.run("XA START 'x'");

@@ -178,9 +178,20 @@ impl MysqlTables {
             key,
             key_index: (!order.is_empty()).then_some("PRIMARY"),
             hides_rows: false,
+            hides_columns: self.hides_columns(listed).await?,
             published: None,
             obstacle: (!has_engine(listed, "InnoDB")).then(|| obstacle.to_owned()),
         })
+    }
+
+    /// The catalog lists only the columns on which the user has a right. `*` needs the right on all of them.
+    async fn hides_columns(&mut self, listed: &ListedTable) -> Result<bool, MysqlError> {
+        const DENIED: [u16; 2] = [1142, 1143];
+        let statement = format!("SELECT * FROM {} LIMIT 0", quoted_table(&listed.full_name()));
+        match self.client.query(READ, &statement).await {
+            Err(MysqlError::Server { source, .. }) if DENIED.contains(&source.code) => Ok(true),
+            answer => answer.map(|_| false),
+        }
     }
 
     pub(in crate::sources) async fn hidden_tables(&self, seen: &[StoredTable]) -> Result<Vec<String>, MysqlError> {

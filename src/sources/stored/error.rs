@@ -111,6 +111,11 @@ pub enum TableError {
         "row-level security hides rows of `{table}` from the DSN's role: run ALTER ROLE ... BYPASSRLS for that role"
     )]
     RowSecurity { table: String },
+    #[error(
+        "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log: run \
+         GRANT SELECT ON {table} for that user"
+    )]
+    HiddenColumns { table: String },
     #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
     Answer { table: String, expected: &'static str },
     #[error(

@@ -30,6 +30,8 @@ pub(in crate::sources) struct StoredTable {
     pub(in crate::sources) published: Option<String>,
     /// Whether row-level security applies to the DSN's role.
     pub(in crate::sources) hides_rows: bool,
+    /// Whether the table may have more columns than the DSN's user can read.
+    pub(in crate::sources) hides_columns: bool,
     /// Why the rows cannot be read in a consistent order; `None` if they can.
     pub(in crate::sources) obstacle: Option<String>,
 }
@@ -98,6 +100,7 @@ impl StoredTable {
                 reason: reason.clone(),
             }),
             None if self.hides_rows => Err(TableError::RowSecurity { table }),
+            None if self.hides_columns => Err(TableError::HiddenColumns { table }),
             None if self.key.is_empty() => Err(TableError::NoKey { table }),
             None => self.demand_order(&self.key),
         }

@@ -150,6 +150,8 @@ async fn describe(
         table: Arc::new(table),
         key,
         key_index: None,
+        // The catalog lists all columns, so a query for a forbidden one fails.
+        hides_columns: false,
         hides_rows: first(&traits, ACTION)?,
         published: own.and_then(|own| own.row_filter.clone()),
         obstacle: obstacle.map(str::to_owned),
