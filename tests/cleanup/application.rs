@@ -75,3 +75,19 @@ fn the_application_never_loses_a_deadlock(db: Db) {
         stored::wait_rows(&bed, "events", 0);
     }
 }
+
+#[test]
+fn a_table_that_the_user_cannot_see_is_reported_and_empties_after_the_grant() {
+    let server = OwnServer::of(Db::Mariadb, "");
+    let bed = stored::with_table(Bed::on(Db::Mariadb, &server));
+    let mut admin = bed.admin();
+    admin.run("REVOKE SELECT ON *.* FROM tailpost@'%'; GRANT SELECT ON outbox TO tailpost@'%'");
+    let mut relay = bed.relay(
+        &stored::pipeline(&bed, "latest", "cleanup: {after: 0s}").replace("<schema>.events", "'<schema>.even*'"),
+    );
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..3);
+    relay.wait_log("cannot see that table");
+    admin.run("GRANT SELECT, DELETE ON events TO tailpost@'%'");
+    stored::wait_rows(&bed, "events", 0);
+}

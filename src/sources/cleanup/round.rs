@@ -10,6 +10,7 @@ use super::receipts::PrintColumns;
 use super::table::{CleanedTable, DeletedBatch, FoundRow};
 use super::{Cleaner, ago, index_of};
 use crate::model::receipt::{RowPrint, RowTimes};
+use crate::model::row::NameCase;
 use crate::sources::SourceError;
 use crate::sources::stored::{TableConnection, TableError};
 use crate::stores::delivered::{DeliveryNote, NoteId, NoteSection};
@@ -108,6 +109,9 @@ impl Cleaner {
         for section in &note.sections {
             visit.rows += section.prints().count();
             let table = index_of(tables, &section.table.name).map(|at| &tables[at]);
+            if table.is_none() && connection.postgres().is_none() {
+                self.miss_table(section);
+            }
             let columns = table.and_then(|table| PrintColumns::find(&table.table.table, &section.table));
             if let Some((table, columns)) = table.zip(columns) {
                 match self.sort_rows(connection, table, columns, section, &mut visit).await {
@@ -120,6 +124,21 @@ impl Cleaner {
             visit.keep(section, section.prints(), 5 * self.pause);
         }
         Ok(visit)
+    }
+
+    /// MySQL and MariaDB list no table on which the user has no right. A dropped table is reported only for a short time.
+    fn miss_table(&mut self, section: &NoteSection) {
+        let table = section.table.name.clone();
+        let is_selected = |(schema, name)| {
+            self.context
+                .source
+                .scope()
+                .has_table(NameCase::Insensitive, schema, name)
+        };
+        let is_recent = section.times.committed_us > ago(self.context.cleanup.after + super::REMINDER).as_microsecond();
+        if is_recent && table.split_once('.').is_some_and(is_selected) {
+            self.fail(&TableError::Unseen { table });
+        }
     }
 
     /// Sorts the section's rows into old ones, ones that keep their note, and ones that are gone.

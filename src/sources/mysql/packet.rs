@@ -98,7 +98,7 @@ impl MysqlServerError {
             ),
             1044 | 1049 => Some("check the database's name in the DSN, and the user's privileges"),
             1130 => Some("allow the DSN's user to connect from this host"),
-            1142 | 1143 => Some("GRANT SELECT on the pipeline's tables to the DSN's user"),
+            1142 | 1143 => Some("GRANT SELECT on the pipeline's tables to the DSN's user, and DELETE for a clean-up"),
             1227 if self.message.contains("REPLICATION SLAVE") => {
                 Some("GRANT REPLICATION SLAVE ON *.* to the DSN's user")
             }

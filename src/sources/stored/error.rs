@@ -98,6 +98,11 @@ pub enum TableError {
         "a DELETE leaves the rows of `{table}` in place: remove the trigger or rule that keeps them, or remove `cleanup`"
     )]
     Undeletable { table: String },
+    #[error(
+        "`{table}` has delivered rows, but the DSN's user cannot see that table: unless it was dropped, run GRANT SELECT, \
+         DELETE ON {table} for that user"
+    )]
+    Unseen { table: String },
     #[error("cannot use the notes of delivered rows")]
     Notes(#[source] DeliveryError),
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]
