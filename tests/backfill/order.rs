@@ -27,7 +27,6 @@ fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() 
         ALL,
         "delivery: {max_in_flight_events: 15}",
     )));
-    assert!(!relay.checked(0, &[]).contains("may not be the order"));
     relay.arm(Some("send:160"));
     relay.start();
     relay.wait_killed();
@@ -39,17 +38,22 @@ fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() 
         .iter()
         .map(|record| record.value_text().unwrap().parse().unwrap());
     assert_eq!(numbers.collect::<Vec<u32>>(), Vec::from_iter(0..300));
+}
 
-    // The server publishes a connection's count of updates when the connection ends.
-    bed.app().run("UPDATE events SET aggregate_id = 'j'");
-    let replay = ["--since", "1h", "--dry-run"];
-    relay.start_ready();
-    eventually(DEADLINE, "a warning", || {
-        relay
-            .command(&["replay"], &replay)
-            .stderr
-            .contains("may not be the order")
-    });
+#[test]
+fn an_update_and_a_statement_that_fills_several_pages_put_the_order_in_doubt() {
+    let insert =
+        |rows: u32| format!("INSERT INTO events SELECT gen_random_uuid(), 'k', n FROM generate_series(1, {rows}) n;");
+    for change in ["UPDATE events SET aggregate_id = 'j'".to_owned(), insert(500)] {
+        let bed = bed_with_key(Db::Postgres, "uuid");
+        bed.app().run(&insert(5));
+        let relay = stored::relay(&bed, ALL, "");
+        let warns = || relay.checked(0, &[]).contains("may not be the order");
+        assert!(!warns());
+        // The server publishes a connection's count of updates when the connection ends.
+        bed.app().run(&change);
+        eventually(DEADLINE, "a warning", warns);
+    }
 }
 
 over_each!(ids_in_blocks_give_way_to_the_time_and_ties_are_counted: postgres + mysql, mariadb);

@@ -87,19 +87,21 @@ impl RowOrder {
             format!("concat_ws(',', {})", table.list(telling))
         };
         // PostgreSQL knows the order inside one transaction. After an UPDATE, it knows only the order of the updates.
+        // The rows of one statement may fill gaps in earlier pages, so their order is known only within a page.
         let (writer, is_unknown) = match table.dialect {
             Dialect::Postgres => (
-                "concat(tableoid, ' ', xmin)",
+                "concat(tableoid, ' ', xmin) AS x, cmin::text AS c, (ctid::text::point)[0] AS p",
                 format!(
-                    "min(x) <> max(x) OR sum(count(*)) OVER (PARTITION BY t) > {PAGE_ROWS} OR \
+                    "min(x) <> max(x) OR count(DISTINCT c) < count(DISTINCT (c, p)) OR \
+                     sum(count(*)) OVER (PARTITION BY t) > {PAGE_ROWS} OR \
                      pg_stat_get_tuples_updated(split_part(min(x), ' ', 1)::oid) > 0"
                 ),
             ),
-            Dialect::Mysql => ("0", "TRUE".to_owned()),
+            Dialect::Mysql => ("0 AS x", "TRUE".to_owned()),
         };
         let statement = format!(
             "SELECT {counted} FROM (SELECT a, count(*) AS n, {is_unknown} AS is_unknown FROM \
-             (SELECT {aggregate} AS a, {tie} AS t, {writer} AS x FROM {} WHERE {wanted} LIMIT {MOST_SEARCHED}) searched \
+             (SELECT {aggregate} AS a, {tie} AS t, {writer} FROM {} WHERE {wanted} LIMIT {MOST_SEARCHED}) searched \
              GROUP BY a, t) ties WHERE n > 1 AND is_unknown",
             table.quoted
         );
