@@ -86,3 +86,11 @@ fn ids_in_blocks_give_way_to_the_time_and_ties_are_counted(db: Db) {
     assert_eq!(ended.code, 0, "{ended:?}");
     assert_eq!(bed.values(14)[7..].concat(), "1345602");
 }
+
+over_each!(a_time_that_each_update_sets_puts_the_order_in_doubt: mysql, mariadb);
+fn a_time_that_each_update_sets_puts_the_order_in_doubt(db: Db) {
+    let bed = bed_with_key(db, "char(36)");
+    bed.app()
+        .run("ALTER TABLE events MODIFY created_at timestamp DEFAULT now() ON UPDATE now()");
+    stored::relay(&bed, ALL, "").checked(0, &["warn  backfill", "which each UPDATE changes"]);
+}

@@ -70,6 +70,13 @@ impl RowOrder {
         fields: &TableFields<'_>,
         wanted: &str,
     ) -> Result<Option<String>, SourceError> {
+        if let Some(at) = self.columns.iter().find(|at| table.columns[**at].follows_updates) {
+            return Ok(Some(format!(
+                "`{}` is read in the order of `{}`, which each UPDATE changes. So an updated row comes late, and may come \
+                 twice after a restart: name other columns in `start.backfill.order_by`, or with --order-by for a replay",
+                table.name, table.table.columns[*at].name
+            )));
+        }
         let Some(telling) = self.telling.map(|count| &self.columns[..count]) else {
             return Ok(None);
         };

@@ -135,20 +135,20 @@ impl MysqlTables {
             quote(&listed.schema),
             quote(&listed.name)
         );
-        let statement = format!(
-            "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {of_table} AND EXTRA LIKE '%auto_increment%'"
-        );
-        let counter = self
+        let statement = format!("SELECT COLUMN_NAME, lower(EXTRA) FROM information_schema.COLUMNS WHERE {of_table}");
+        for row in self
             .client
-            .query("read a table's counter", &statement)
+            .query("read the columns that the server fills", &statement)
             .await?
-            .into_iter()
-            .flatten()
-            .flatten()
-            .next();
-        let is_counter = |column: &Column| Some(&column.name) == counter.as_ref() && column.kind == ColumnKind::Integer;
-        if let Some(at) = columns.iter().position(is_counter) {
-            stored[at].usable_as = ColumnUse::Counter { is_in_blocks: false };
+        {
+            let [Some(name), Some(extra)] = &row[..] else { continue };
+            let Some(at) = columns.iter().position(|column| column.name == *name) else {
+                continue;
+            };
+            stored[at].follows_updates = extra.contains("on update");
+            if extra.contains("auto_increment") && columns[at].kind == ColumnKind::Integer {
+                stored[at].usable_as = ColumnUse::Counter { is_in_blocks: false };
+            }
         }
         let statement = format!(
             "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE {of_table} AND INDEX_NAME = 'PRIMARY' \
@@ -373,6 +373,7 @@ fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
         selected,
         usable_as,
         is_widened: type_name == "float",
+        follows_updates: false,
     };
     (column, stored)
 }

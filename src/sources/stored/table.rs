@@ -45,6 +45,8 @@ pub(in crate::sources) struct StoredColumn {
     pub(in crate::sources) usable_as: ColumnUse,
     /// Whether the query returns MySQL's FLOAT as a DOUBLE.
     pub(in crate::sources) is_widened: bool,
+    /// Whether MySQL's `ON UPDATE` sets the column.
+    pub(in crate::sources) follows_updates: bool,
 }
 
 /// The comparisons that a column's type allows.

@@ -131,6 +131,7 @@ async fn describe(
         quoted: quote_identifier(&column.name),
         selected: quote_identifier(&column.name),
         is_widened: false,
+        follows_updates: false,
         usable_as: match column.kind {
             ColumnKind::Json => ColumnUse::Nothing,
             ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
