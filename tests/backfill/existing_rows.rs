@@ -61,3 +61,26 @@ fn a_backfilled_table_is_not_copied_when_it_joins_the_publication() {
     relay.run_once();
     stored::account(11, bed.committed_reader(&["events"]).exactly(11)).assert_exact();
 }
+
+over_each!(a_table_stays_new_when_an_operator_confirms_the_selection: postgres + mariadb, mysql);
+fn a_table_stays_new_when_an_operator_confirms_the_selection(db: Db) {
+    for (key, records) in [("existing_rows: publish", 4), ("existing_rows: skip", 1)] {
+        let bed = stored::bed(db);
+        bed.create_like("other", "events");
+        stored::insert(&mut bed.app(), 0..3);
+        let pipeline = stored::pipeline(&bed, "latest", key);
+        let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
+        relay.run_once();
+        relay.rewrite(&bed.fill(&pipeline));
+        assert_eq!(
+            relay
+                .command(&["position", "set"], &["--selection", "--accept-gap"])
+                .code,
+            0
+        );
+        relay.run_once();
+        stored::insert(&mut bed.app(), 3..4);
+        relay.run_once();
+        assert_eq!(bed.reader(&["events"]).all().len(), records, "{key}");
+    }
+}

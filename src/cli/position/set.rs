@@ -70,7 +70,7 @@ async fn set_selection(stored: &StoredPosition<'_>) -> Result<(), PositionError>
         };
         let mut position = Position::clone(saved);
         if let Some(read_by) = position.read_by_mut() {
-            Arc::make_mut(read_by).selected = scope.clone();
+            Arc::make_mut(read_by).confirm(scope.clone());
         }
         Ok(position)
     };

@@ -20,7 +20,10 @@ pub struct ReadBy {
     pub database: Option<String>,
     /// The patterns of the pipeline file, and earlier patterns whose removal nobody has confirmed.
     pub selected: Scope,
-    /// Whether an event of those earlier patterns has been skipped.
+    /// The earlier value of `selected`, if an operator has replaced it since the last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Scope>,
+    /// Whether an event of an unconfirmed pattern has been skipped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_left_out: bool,
     /// Hashes of the topics and paths that the events go to. They tell a renamed pipeline from a second pipeline.
@@ -51,6 +54,17 @@ pub struct ReadBy {
 }
 
 impl ReadBy {
+    /// The patterns of the last run. Every other table is new to the pipeline.
+    pub fn known(&self) -> &Scope {
+        self.replaced.as_ref().unwrap_or(&self.selected)
+    }
+
+    /// Confirms these patterns for an operator. Their new tables stay new.
+    pub fn confirm(&mut self, scope: Scope) {
+        self.replaced
+            .get_or_insert(std::mem::replace(&mut self.selected, scope));
+    }
+
     /// The DSN's database, if a pattern names no database. Two files with such a pattern look equal, although their authors
     /// mean different tables.
     pub fn implied_database(&self) -> Option<&str> {

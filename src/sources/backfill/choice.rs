@@ -32,7 +32,7 @@ impl OldRows {
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),
             (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.with(&scope.earlier)),
-            (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.selected.clone()),
+            (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.known().clone()),
         };
         let selected = plan.source.scope();
         let earlier = earlier.filter(|earlier| selected.has_tables_beyond(earlier));

@@ -116,8 +116,7 @@ impl Sweep {
     /// A table whose old rows the pipeline may still publish, although the log does not have them.
     pub(crate) fn new_table(&self, checkpoint: &Position) -> Option<&str> {
         let is_new = |StoredTable { table, name, .. }: &&StoredTable| {
-            let is_unknown =
-                |read_by: &ReadBy| !read_by.selected.has_table(table.name_case, &table.schema, &table.name);
+            let is_unknown = |read_by: &ReadBy| !read_by.known().has_table(table.name_case, &table.schema, &table.name);
             checkpoint.read_by().map(AsRef::as_ref).is_some_and(is_unknown)
                 || self.awaiting_copy.iter().any(|copied| **copied == **name)
         };

@@ -115,7 +115,7 @@ impl PipelineIdentity {
             tracing::warn!("{OTHER_DESTINATION}");
         }
         let is_past_backfill = match checkpoint {
-            _ if home.marks.pipeline.backfill.is_none() || self.scope().has_tables_beyond(&continued.selected) => false,
+            _ if home.marks.pipeline.backfill.is_none() || self.scope().has_tables_beyond(continued.known()) => false,
             Some(checkpoint) => word != OperatorWord::FromSlot && checkpoint.backfill().is_none(),
             None => word == OperatorWord::Nothing && continued.is_past_backfill,
         };

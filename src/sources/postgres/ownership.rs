@@ -84,7 +84,7 @@ impl SlotClaimant<'_> {
                 .filter(|_| !self.identity.is_visitor()),
             selected: evidence
                 .and_then(Evidence::read_by)
-                .map(|earlier| earlier.selected.clone()),
+                .map(|earlier| earlier.known().clone()),
             terms,
         };
         if admission.terms.word == OperatorWord::FromSlot {
