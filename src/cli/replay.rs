@@ -24,6 +24,7 @@ use crate::observe::logs::{self, LogFormat};
 use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
 use crate::relay::supervise::PipelineError;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
+use crate::sources::replay::PipelinePast;
 use crate::sources::{LogEnd, SourceError, TimeRange, mysql};
 use verdict::ReplayVerdict;
 
@@ -159,33 +160,13 @@ impl ReplayArguments {
             .await
             .map_err(Box::new)?;
         let mut verdict = ReplayVerdict::new(times, self.dry_run, refused);
-        let first_run = published.read_by().and_then(|read_by| read_by.first_run.clone());
-        let first_run = first_run.filter(|_| !self.before_start && !self.kept);
-        let selections = published
-            .read_by()
-            .map(|read_by| &read_by.selections)
-            .filter(|_| !self.kept);
-        if let Some(selections) = selections {
-            self.tell_dropped(
-                &selections
-                    .dropped_after(verdict.since_us())
-                    .beyond(&whole.source.scope()),
-                &mut verdict,
-            );
-        }
+        let past = PipelinePast::of(&published, self.before_start || self.kept);
         let request = ReplayRequest {
-            selections: selections.filter(|_| !self.before_start).cloned().unwrap_or_default(),
             origin: match place {
-                EventPlace::Rows => {
-                    self.in_rows(&whole, &published, first_run.as_ref(), &mut verdict)
-                        .await?
-                }
-                EventPlace::Log => {
-                    self.in_log(&whole, &published, first_run.as_ref(), &mut verdict)
-                        .await?
-                }
+                EventPlace::Rows => self.in_rows(&whole, &published, &past, &mut verdict).await?,
+                EventPlace::Log => self.in_log(&whole, &published, &past, &mut verdict).await?,
             },
-            first_run,
+            past,
             refused: Arc::clone(&verdict.refused),
             tally: verdict.tally.clone(),
             times,
@@ -208,14 +189,12 @@ impl ReplayArguments {
     fn tell_dropped(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
         let text = format!(
             "the pipeline has also published {dropped} after --since, and this file does not select those events: replay \
-             with a copy of the file that does"
+             with a copy of the file that selects them too"
         );
         match self.from {
             _ if dropped.is_empty() => {}
             Some(_) => complain!("note: {text}"),
-            None => verdict.fail(format!(
-                "{text}. Give --from log or --from rows if the other events are enough"
-            )),
+            None => verdict.fail(format!("{text}. Give --from log if the other events are enough")),
         }
     }
 
@@ -290,7 +269,7 @@ impl ReplayArguments {
         &self,
         pipeline: &Pipeline,
         published: &Position,
-        first_run: Option<&FirstRun>,
+        past: &PipelinePast,
         verdict: &mut ReplayVerdict,
     ) -> Result<ReplayOrigin, ReplayError> {
         let (source, mut kept) = (&pipeline.source, None);
@@ -311,10 +290,8 @@ impl ReplayArguments {
                 "the clean-up deletes older rows (`cleanup.after` is {}). Give --kept for the rows that were never delivered",
                 show_duration(cleanup.after)
             );
-            verdict.reaches_back_to(begins_us, first_run.map(FirstRun::rows_since_us), &cause);
-        } else if let Some(run) = published.read_by().and_then(|read_by| read_by.first_run.as_ref()) {
-            verdict.tally.findings().unproven_since_us = run.oldest_row_us;
-        } else {
+            verdict.reaches_back_to(begins_us, past.limit().map(FirstRun::rows_since_us), &cause);
+        } else if past.run.started_us == 0 || past.run.is_full() {
             complain!("note: only the rows that the tables still have are replayed");
         }
         let has_messages = matches!(source, SourceConfig::Postgres(source) if !source.outbox.prefixes.is_empty());
@@ -343,7 +320,7 @@ impl ReplayArguments {
         &self,
         pipeline: &Pipeline,
         published: &Position,
-        first_run: Option<&FirstRun>,
+        past: &PipelinePast,
         verdict: &mut ReplayVerdict,
     ) -> Result<ReplayOrigin, ReplayError> {
         let (origin, begins_us, cause) = match &pipeline.source {
@@ -355,14 +332,11 @@ impl ReplayArguments {
                 let read_by = published.read_by();
                 let begins_us =
                     KeptSpan::continued(read_by.and_then(|read_by| read_by.kept_log), keep, now_us).begins_us(now_us);
-                let started_us = read_by
-                    .and_then(|read_by| read_by.first_run.as_ref())
-                    .map_or(0, FirstRun::log_since_us);
                 let cause = format!(
                     "the slot for replays has no older log (`replay.keep` is {})",
                     show_duration(keep)
                 );
-                (ReplayOrigin::Slot, begins_us.max(started_us), cause)
+                (ReplayOrigin::Slot, begins_us.max(past.run.log_since_us()), cause)
             }
             SourceConfig::Mysql(source) => {
                 let (file, created) = mysql::file_at(source, self.since.unwrap_or(UNIX_EPOCH))
@@ -380,8 +354,10 @@ impl ReplayArguments {
         } else {
             ""
         };
-        verdict.reaches_back_to(begins_us, first_run.map(FirstRun::log_since_us), &(cause + remedy));
-        let run = published.read_by().and_then(|read_by| read_by.first_run.as_ref());
+        verdict.reaches_back_to(begins_us, past.limit().map(FirstRun::log_since_us), &(cause + remedy));
+        let dropped = past.selections.dropped_after(verdict.since_us());
+        self.tell_dropped(&dropped.beyond(&pipeline.source.scope()), verdict);
+        let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
         let has_backfilled = run.map(|run| verdict.wants(run.rows_since_us(), run.backfilled_us.unwrap_or(0)));
         if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
             let text = "the log does not have the rows of a backfill; --from rows replays those too";

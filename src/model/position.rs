@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
-pub use history::{FirstRun, KeptSpan};
+pub use history::{FirstRun, KeptSpan, OutboxHistory};
 pub use landmark::Landmark;
 pub use mysql::{
     BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
@@ -31,7 +31,6 @@ pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
 pub use read_by::{BareIds, FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity};
 pub use selections::SelectionHistory;
-pub(crate) use selections::SelectionPeriod;
 
 /// The position at which a source resumes reading. Everything before it is processed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

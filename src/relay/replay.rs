@@ -19,13 +19,13 @@ use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
 use crate::config::pipeline::OnFault;
 use crate::config::{ErrorPolicy, MysqlStart, Pipeline, Processor, SourceConfig, Start};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, FirstRun, Position, SelectionHistory};
+use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, Position};
 use crate::model::status::{PipelineStatus, Totals};
 use crate::processors::{Chain, RefusedEvents};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
-use crate::sources::replay::{LaterSelections, PublishedSpan, ReplayFilter, ReplayTally};
+use crate::sources::replay::{PipelinePast, PublishedSpan, ReplayFilter, ReplayTally};
 use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::stores::checkpoints::CheckpointError;
 
@@ -45,10 +45,7 @@ pub(crate) struct ReplayRequest {
     pub(crate) to: Option<String>,
     /// The pipeline's checkpoint. Later events are not published yet, so they are left out.
     pub(crate) published: Position,
-    /// `None` if the events from before the pipeline's first start are wanted too, or cannot be told.
-    pub(crate) first_run: Option<FirstRun>,
-    /// Empty if the events from before their selection are wanted too.
-    pub(crate) selections: SelectionHistory,
+    pub(crate) past: PipelinePast,
     pub(crate) refused: Arc<RefusedEvents>,
     pub(crate) tally: ReplayTally,
     pub(crate) is_dry_run: bool,
@@ -80,17 +77,17 @@ pub(crate) async fn replay(
     stop: CancellationToken,
 ) -> Result<Totals, PipelineError> {
     let span = tracing::info_span!("replay", name = pipeline.name);
+    let is_cleaned = pipeline.cleanup.is_some();
     let pipeline = for_replay(pipeline, &request);
     let status = super::status_of(&pipeline);
     let ReplayRequest {
         times,
         published,
-        first_run,
+        past,
         tally,
         ..
     } = request;
     let bare_ids = published.read_by().map(|read_by| read_by.bare_ids.clone());
-    let later = LaterSelections::new(request.selections, tally.clone());
     let (purpose, from, filter) = match request.origin {
         // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
         ReplayOrigin::Rows {
@@ -103,24 +100,20 @@ pub(crate) async fn replay(
                 times,
                 time_column,
                 order_by,
-                first_run,
+                past,
+                is_cleaned,
                 backfill: pipeline.backfill.clone(),
                 tally,
             };
             (
                 BackfillPurpose::Replay(Box::new(rows)),
                 Some(from),
-                kept.map_or(ReplayFilter::Rows(later), ReplayFilter::Kept),
+                kept.map(ReplayFilter::Kept),
             )
         }
         ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {
-            let span = PublishedSpan {
-                times,
-                published,
-                first_run,
-                tally,
-            };
-            (BackfillPurpose::None, None, ReplayFilter::Log(Box::new(span), later))
+            let span = PublishedSpan::new(times, published, past, tally);
+            (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
         }
     };
     let parts = ReplayParts {
@@ -208,7 +201,7 @@ struct ReplayParts {
     from: Option<Position>,
     /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
     bare_ids: Arc<OnceLock<BareIds>>,
-    filter: ReplayFilter,
+    filter: Option<ReplayFilter>,
     conditions: Vec<(String, String)>,
     refused: Arc<RefusedEvents>,
     /// `None` for a dry run.
@@ -241,7 +234,7 @@ impl Parts for ReplayParts {
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.keep_only(&self.filter);
+        log.batches.keep_only(self.filter.as_ref());
         self.source.run(options, log).await
     }
 }

@@ -28,7 +28,7 @@ pub struct BatchSender {
     unpacker: Option<Unpacker>,
     /// `None` unless the pipeline has a clean-up.
     receipts: Option<ReceiptMaker>,
-    /// `None` unless this is a replay.
+    /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,
     chronicle: Chronicle,
     /// Whether this connection has skipped an event that the pipeline file no longer selects.
@@ -80,8 +80,8 @@ impl BatchSender {
     }
 
     /// Leaves out the events that the filter does not keep. A filter that is already there stays, with what it has seen.
-    pub(crate) fn keep_only(&mut self, filter: &ReplayFilter) {
-        self.replayed.get_or_insert_with(|| filter.clone());
+    pub(crate) fn keep_only(&mut self, filter: Option<&ReplayFilter>) {
+        self.replayed = self.replayed.take().or_else(|| filter.cloned());
     }
 
     /// Notes the position at which the next batch begins.

@@ -1,5 +1,6 @@
 //! Adds to each position what the stream has shown about the pipeline's past, for later replays.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::config::OutboxFields;
@@ -7,27 +8,28 @@ use crate::config::pipeline::find_column;
 use crate::model::batch::LogBatch;
 use crate::model::event::{ChangeEvent, Selection};
 use crate::model::moment::EarliestTime;
-use crate::model::position::{FirstRun, ReadBy};
-use crate::model::row::{ColumnKind, Table};
+use crate::model::position::{EventPosition, FirstRun, ReadBy};
+use crate::model::row::{ColumnKind, Row, Table};
 
-/// All rows from the log are watched for this long after the first start, which covers every time zone. Later, only the first
-/// row of a batch is.
-const WATCHED_US: i64 = 24 * 3600 * 1_000_000;
-const MOST_TABLES: usize = 256;
+/// The end of an outbox's rows moves in steps of this size, so that most batches share their facts.
+const STEP_US: i64 = 1_000_000;
+const MOST_TABLES: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Chronicle {
     fields: OutboxFields,
-    /// `None` before the first batch, and for a pipeline whose first run is not known.
+    /// `None` before the first batch, and for a reader that saves no position.
     first_run: Option<FirstRun>,
-    tables: Vec<WatchedTable>,
+    /// The tables that were seen, by the addresses of their descriptions.
+    tables: HashMap<usize, WatchedTable>,
     /// The source's last facts, and the same with the additions.
     last: Option<(Arc<ReadBy>, Arc<ReadBy>)>,
 }
 
 #[derive(Debug)]
 struct WatchedTable {
-    table: Arc<Table>,
+    /// Keeps another table from getting this address.
+    _description: Arc<Table>,
     name: String,
     time_column: Option<usize>,
     earliest: EarliestTime,
@@ -38,6 +40,14 @@ struct WatchedTable {
 pub(super) fn integer_key(table: &Table) -> Option<usize> {
     let first = table.columns.iter().position(|column| column.key);
     first.filter(|at| table.keyed && table.columns[*at].kind == ColumnKind::Integer)
+}
+
+fn outbox_row(event: &ChangeEvent) -> Option<(&Arc<Table>, &Row)> {
+    event.change.inserted().filter(|_| event.selection == Selection::Outbox)
+}
+
+fn lower(known: &mut Option<i64>, seen: Option<i64>) {
+    *known = seen.into_iter().chain(*known).min();
 }
 
 impl Chronicle {
@@ -53,63 +63,70 @@ impl Chronicle {
         let Some(mut first_run) = self.first_run.take().or_else(known) else {
             return;
         };
-        for event in &batch.events {
-            self.watch_row(event, &mut first_run);
-            if event.position.is_backfilled() {
-                first_run.backfilled_us = Some(event.commit_time_us);
-            } else {
-                first_run
-                    .first_event
-                    .get_or_insert_with(|| (event.commit_time_us, event.position.to_string()));
-                if event.commit_time_us > first_run.started_us + WATCHED_US {
-                    break;
-                }
+        // A batch comes either from a backfill or from the log.
+        match batch.events.first() {
+            Some(event) if event.position.is_backfilled() => first_run.backfilled_us = Some(event.commit_time_us),
+            Some(event) if first_run.first_event.is_none() => {
+                first_run.first_event = Some((event.commit_time_us, event.position.to_string()))
             }
+            _ => {}
+        }
+        let table_of = |event| outbox_row(event).map(|(table, _)| Arc::as_ptr(table));
+        let mut rest = &batch.events[..];
+        while let Some(table) = rest.first().map(table_of) {
+            let rows;
+            (rows, rest) = rest.split_at(rest.iter().take_while(|event| table_of(event) == table).count());
+            self.watch_rows(rows, &mut first_run);
         }
         self.first_run = Some(first_run);
     }
 
-    fn watch_row(&mut self, event: &ChangeEvent, first_run: &mut FirstRun) {
-        let Some((table, row)) = event.change.inserted().filter(|_| event.selection == Selection::Outbox) else {
-            return;
+    /// The events belong to one table. Returns `None` if that table has no history.
+    fn watch_rows(&mut self, events: &[ChangeEvent], first_run: &mut FirstRun) -> Option<()> {
+        let (first, last) = events.first().zip(events.last())?;
+        let watched = self.watched(outbox_row(first)?.0);
+        let cells = |at: Option<usize>| {
+            events
+                .iter()
+                .filter_map(move |event| outbox_row(event)?.1.values.get(at?)?.bytes())
         };
-        let watched = self.watched(table);
-        let cell = |at: Option<usize>| row.values.get(at?)?.bytes();
-        if let Some(text) = cell(watched.time_column) {
-            watched.earliest.see(text);
-            first_run.oldest_row_us = watched
-                .earliest
-                .micros()
-                .into_iter()
-                .chain(first_run.oldest_row_us)
-                .min();
+        cells(watched.time_column).for_each(|text| watched.earliest.see(text));
+        lower(&mut first_run.oldest_row_us, watched.earliest.micros());
+
+        let history = first_run.outbox_mut(&watched.name, last.commit_time_us)?;
+        lower(&mut history.oldest_row_us, watched.earliest.micros());
+        let keys = cells(watched.integer_key).filter_map(|text| str::from_utf8(text).ok()?.parse().ok());
+        lower(&mut history.lowest_key, keys.min());
+        if history.until_us <= last.commit_time_us {
+            history.until_us = last.commit_time_us.saturating_add(STEP_US);
         }
-        if let Some(key) = cell(watched.integer_key).and_then(|text| str::from_utf8(text).ok()?.parse().ok()) {
-            let (name, lowest) = first_run.lowest_key.get_or_insert_with(|| (watched.name.clone(), key));
-            if key < *lowest && *name == watched.name {
-                *lowest = key;
+        match (&first.position, &last.position) {
+            (EventPosition::Backfill(first), EventPosition::Backfill(last)) => {
+                // A restart may repeat some rows under their numbers.
+                let continued = history
+                    .backfilled
+                    .filter(|(from, to)| (*from..=to + 1).contains(&first.number));
+                history.backfilled = Some((continued.map_or(first.number, |(from, _)| from), last.number));
             }
+            _ => lower(&mut history.first_us, Some(first.commit_time_us)),
         }
+        Some(())
     }
 
     fn watched(&mut self, table: &Arc<Table>) -> &mut WatchedTable {
-        let found = self
-            .tables
-            .iter()
-            .position(|watched| Arc::ptr_eq(&watched.table, table));
-        let at = found.unwrap_or_else(|| {
+        if self.tables.len() > MOST_TABLES {
+            self.tables.clear();
+        }
+        self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
             let fields = self.fields.of_table(table);
-            self.tables.truncate(MOST_TABLES);
-            self.tables.push(WatchedTable {
-                table: Arc::clone(table),
+            WatchedTable {
+                _description: Arc::clone(table),
                 name: format!("{}.{}", table.schema, table.name),
                 time_column: find_column(table, fields.time_column),
                 earliest: EarliestTime::new(fields.time_form),
                 integer_key: integer_key(table),
-            });
-            self.tables.len() - 1
-        });
-        &mut self.tables[at]
+            }
+        })
     }
 
     /// `slot_made_us` is when this process made the slot for replays, or 0.

@@ -7,6 +7,7 @@ use super::cleanup::KeptRowSet;
 use super::stored::TimeRange;
 use crate::model::event::{Change, ChangeEvent};
 use crate::model::position::{FirstRun, Position, SelectionHistory};
+use crate::model::row::Table;
 use crate::model::scope::{Scope, includes};
 
 /// The counts of the events that a replay left out or could not reach.
@@ -18,9 +19,8 @@ pub(crate) struct ReplayFindings {
     pub(crate) before_start: u64,
     /// Events from before the pipeline selected their table or prefix, by that name.
     pub(crate) before_selection: BTreeMap<String, u64>,
-    /// The time of the oldest published row. It becomes `None` when a table shows that row, or a later one from before the
-    /// wanted range. Otherwise somebody may have deleted wanted rows.
-    pub(crate) unproven_since_us: Option<i64>,
+    /// The outboxes that had rows within the range, and that the replay does not find.
+    pub(crate) lost_tables: Vec<String>,
     pub(crate) tables: BTreeMap<Arc<str>, ReplayedTable>,
 }
 
@@ -34,6 +34,10 @@ pub(crate) struct ReplayedTable {
     pub(crate) future: u64,
     /// Wanted rows that their library has marked as sent.
     pub(crate) spent: u64,
+    /// Whether the table's oldest published rows are gone, and wanted rows may have gone with them.
+    pub(crate) is_purged: bool,
+    /// Whether rows were left out, although the backfill sent more rows than its condition chooses today.
+    pub(crate) has_changed_since_backfill: bool,
     /// Whether the times have no zone, and the pipeline file names none.
     pub(crate) lacks_zone: bool,
     /// Whether the first row's time lay before its commit as it does in a zone west of UTC.
@@ -49,99 +53,140 @@ impl ReplayTally {
     }
 }
 
+/// The checkpoint's facts about the events that were published.
+#[derive(Debug, Clone)]
+pub(crate) struct PipelinePast {
+    pub(crate) run: FirstRun,
+    pub(crate) selections: SelectionHistory,
+    /// Whether the events from before the first start, or from before their selection, are wanted too.
+    pub(crate) wants_earlier: bool,
+}
+
+impl PipelinePast {
+    pub(crate) fn of(checkpoint: &Position, wants_earlier: bool) -> Self {
+        let read_by = checkpoint.read_by();
+        Self {
+            run: read_by
+                .and_then(|read_by| read_by.first_run.clone())
+                .unwrap_or_default(),
+            selections: read_by.map(|read_by| read_by.selections.clone()).unwrap_or_default(),
+            wants_earlier,
+        }
+    }
+
+    /// The first run, unless earlier events are wanted.
+    pub(crate) fn limit(&self) -> Option<&FirstRun> {
+        (!self.wants_earlier).then_some(&self.run)
+    }
+
+    /// When the pipeline began to select the table; `None` if it did from its first start.
+    pub(super) fn table_added_us(&self, table: &Table) -> Option<i64> {
+        self.added_us(|scope| scope.has_table(table.name_case, &table.schema, &table.name))
+    }
+
+    fn added_us(&self, selects: impl Fn(&Scope) -> bool) -> Option<i64> {
+        self.selections
+            .added_us(selects, jiff::Timestamp::now().as_microsecond())
+    }
+}
+
+/// The start of a time's second. An event's own time may have whole seconds.
+pub(super) fn whole_second(micros: i64) -> i64 {
+    micros / 1_000_000 * 1_000_000
+}
+
 /// Chooses a replay's events among those that a source reads.
 #[derive(Debug, Clone)]
 pub(crate) enum ReplayFilter {
-    Log(Box<PublishedSpan>, LaterSelections),
-    Rows(LaterSelections),
+    Log(Box<PublishedSpan>),
     Kept(Arc<KeptRowSet>),
 }
 
 /// The part of the log that a replay sends again.
 #[derive(Debug, Clone)]
 pub(crate) struct PublishedSpan {
-    pub(crate) times: TimeRange,
+    times: TimeRange,
     /// The pipeline's checkpoint.
-    pub(crate) published: Position,
-    /// `None` if earlier events are wanted, and once the stream has reached the pipeline's first start.
-    pub(crate) first_run: Option<FirstRun>,
-    pub(crate) tally: ReplayTally,
+    published: Position,
+    past: PipelinePast,
+    /// Whether the stream has still to reach the pipeline's first start.
+    is_before_start: bool,
+    /// For each table or prefix, the time from which its events were published.
+    since_us: BTreeMap<String, i64>,
+    tally: ReplayTally,
 }
 
 impl ReplayFilter {
     /// Must be called for each event, in the order of the log.
     pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
         match self {
-            Self::Log(span, later) => span.has(event) && later.keeps(event),
-            Self::Rows(later) => later.keeps(event),
+            Self::Log(span) => span.has(event),
             Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.has(receipt)),
         }
     }
 }
 
-/// Leaves out the events from before the pipeline selected their table or prefix.
-#[derive(Debug, Clone)]
-pub(crate) struct LaterSelections {
-    history: SelectionHistory,
-    tally: ReplayTally,
-    /// The time from which each table or prefix was selected, in microseconds since 1970.
-    since_us: BTreeMap<String, i64>,
-}
-
-impl LaterSelections {
+impl PublishedSpan {
     /// An application can make up a prefix for each message.
     const MOST_NAMES: usize = 1024;
 
-    pub(crate) fn new(history: SelectionHistory, tally: ReplayTally) -> Self {
+    pub(crate) fn new(times: TimeRange, published: Position, past: PipelinePast, tally: ReplayTally) -> Self {
         Self {
-            history,
-            tally,
+            times,
+            published,
+            is_before_start: !past.wants_earlier,
+            past,
             since_us: BTreeMap::new(),
+            tally,
         }
     }
 
-    fn keeps(&mut self, event: &ChangeEvent) -> bool {
+    fn has(&mut self, event: &ChangeEvent) -> bool {
+        // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
+        let (run, is_first) = (&self.past.run, |(_, position): &(i64, String)| {
+            *position == event.position.to_string()
+        });
+        self.is_before_start = self.is_before_start
+            && event.commit_time_us <= run.log_since_us()
+            && !run.first_event.as_ref().is_some_and(is_first);
+        if !self.times.contains(event.commit_time_us) {
+            return false;
+        }
+        match (self.published.covers(&event.position), self.is_before_start) {
+            (true, false) => return self.past.wants_earlier || self.was_selected(event),
+            (true, true) => self.tally.findings().before_start += 1,
+            (false, _) => self.tally.findings().unpublished += 1,
+        }
+        false
+    }
+
+    /// Whether the pipeline selected the event's table or prefix when it passed the event.
+    fn was_selected(&mut self, event: &ChangeEvent) -> bool {
         let (name, table) = match event.change.salvaged() {
             Change::Message(message) => (message.prefix.to_string(), None),
             Change::Row(row) => (format!("{}.{}", row.table.schema, row.table.name), Some(&row.table)),
             Change::Oversized(_) | Change::Unreadable(_) => return true,
         };
-        let selects = |scope: &Scope| match table {
-            Some(table) => scope.has_table(table.name_case, &table.schema, &table.name),
-            None => scope.prefixes.iter().any(|pattern| includes(pattern, &name)),
-        };
         if self.since_us.len() > Self::MOST_NAMES {
             self.since_us.clear();
         }
+        let history = || self.past.run.outboxes.get(&name).copied().unwrap_or_default();
         let since_us = *self.since_us.entry(name.clone()).or_insert_with(|| {
-            let added = self
-                .history
-                .added(selects)
-                .filter(|period| table.is_none() || !period.has_old_rows);
-            // An event's time may have whole seconds.
-            added.map_or(i64::MIN, |period| period.since_us / 1_000_000 * 1_000_000)
+            let added_us = match table {
+                Some(table) => self.past.table_added_us(table),
+                None => self
+                    .past
+                    .added_us(|scope| scope.prefixes.iter().any(|pattern| includes(pattern, &name))),
+            };
+            // The new file also applied to the log that the pipeline had not read yet.
+            added_us.map_or(i64::MIN, |added_us| {
+                whole_second(added_us).min(history().first_us.unwrap_or(i64::MAX))
+            })
         });
-        if event.commit_time_us < since_us {
+        // The command itself says that a backfill's rows are not replayed from the log.
+        if event.commit_time_us < since_us && history().backfilled.is_none() {
             *self.tally.findings().before_selection.entry(name).or_default() += 1;
         }
         event.commit_time_us >= since_us
-    }
-}
-
-impl PublishedSpan {
-    fn has(&mut self, event: &ChangeEvent) -> bool {
-        // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
-        let is_first = |(_, position): &(i64, String)| *position == event.position.to_string();
-        self.first_run
-            .take_if(|run| event.commit_time_us > run.log_since_us() || run.first_event.as_ref().is_some_and(is_first));
-        if !self.times.contains(event.commit_time_us) {
-            return false;
-        }
-        match (self.published.covers(&event.position), &self.first_run) {
-            (true, None) => return true,
-            (true, Some(_)) => self.tally.findings().before_start += 1,
-            (false, _) => self.tally.findings().unpublished += 1,
-        }
-        false
     }
 }

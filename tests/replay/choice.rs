@@ -103,11 +103,8 @@ fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
     relay.run_once();
     bed.app().run("INSERT INTO other (id, payload) VALUES ('o', '1')");
     stored::insert(&mut bed.app(), 0..5);
-    let written = jiff::Timestamp::now().as_second();
     relay.run_once();
-    eventually(DEADLINE, "the next second", || {
-        jiff::Timestamp::now().as_second() > written
-    });
+    wait_for_next_second();
     relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
     relay.start_ready();
     stored::insert(&mut bed.app(), 5..7);
@@ -121,7 +118,7 @@ fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
     relay.rewrite(&with_tables("<schema>.events"));
     stored::insert(&mut bed.app(), 7..8);
     relay.run_once();
-    incomplete(&relay, &options, ".other` after --since");
+    incomplete(&relay, &options, ".other`");
     relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
     assert_eq!(count(&incomplete(&relay, &options, "5 events of")), 4);
 }
@@ -146,4 +143,33 @@ fn a_replay_without_the_file_of_dead_letters_sends_nothing() {
         incomplete(&relay, &["--since", "1h"], "elsewhere.sqlite does not exist").stdout,
         ""
     );
+}
+
+#[test]
+fn a_later_tables_old_rows_are_replayed_as_far_as_they_were_published() {
+    for (start, key, published) in [
+        ("", "", 5),
+        ("{backfill: {where: seq <> 3}}", "existing_rows: publish", 4),
+    ] {
+        let bed = stored::bed(Db::Postgres);
+        bed.create_like("other", "events");
+        let pipeline = stored::pipeline(&bed, start, key);
+        let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
+        relay.run_once();
+        stored::insert(&mut bed.app(), 0..5);
+        wait_for_next_second();
+        relay.rewrite(&bed.fill(&pipeline.replace("<schema>.events", "<schema>.other, <schema>.events")));
+        relay.start_ready();
+        relay.wait_published(published as u64);
+        relay.stop();
+        relay.run_once();
+        assert_eq!(count(&replay(&relay, &["--since", "1h", "--dry-run"])), published);
+    }
+}
+
+fn wait_for_next_second() {
+    let second = jiff::Timestamp::now().as_second();
+    eventually(DEADLINE, "the next second", || {
+        jiff::Timestamp::now().as_second() > second
+    });
 }

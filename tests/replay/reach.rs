@@ -144,6 +144,8 @@ fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
     relay.start_ready();
     incomplete(&relay, &["--since", "1h"], "the rows of a backfill");
     assert_eq!(count(&replay(&relay, &["--since", "1h", "--from", "rows"])), 5);
+    bed.app().run("UPDATE events SET sent = true WHERE seq > 1");
+    incomplete(&relay, &["--since", "1h", "--from", "rows"], "no longer tells");
     bed.app().run("UPDATE events SET sent = true");
     incomplete(&relay, &["--since", "1h", "--from", "rows"], "deleted or changed");
 }
@@ -183,4 +185,21 @@ fn a_time_that_was_never_set_fails_a_replay(db: Db) {
             "have no time",
         );
     }
+}
+
+over_each!(a_second_outbox_that_was_emptied_or_renamed_fails_a_replay);
+fn a_second_outbox_that_was_emptied_or_renamed_fails_a_replay(db: Db) {
+    let bed = stored::bed(db);
+    bed.create_like("events2", "events");
+    let mut relay = bed.relay(&stored::pipeline(&bed, "latest", "").replace("<schema>.events", "'<schema>.events*'"));
+    relay.run_once();
+    stored::insert(&mut bed.app(), 0..1);
+    bed.app().run("INSERT INTO events2 (id, payload) VALUES ('o', '1')");
+    relay.run_once();
+    let options = ["--since", "1h", "--from", "rows", "--dry-run"];
+    assert_eq!(count(&replay(&relay, &options)), 2);
+    bed.app().run("DELETE FROM events2");
+    incomplete(&relay, &options, "events2` does not reach back");
+    bed.app().run("ALTER TABLE events2 RENAME TO old_events");
+    incomplete(&relay, &options, "events2` had events within the range");
 }

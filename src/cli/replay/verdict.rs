@@ -94,7 +94,8 @@ impl ReplayVerdict {
         }
         if let count @ 1.. = found.before_start + found.tables.values().map(|table| table.before_start).sum::<u64>() {
             complain!(
-                "note: {count} events from before the pipeline's first start are left out; --before-start sends them too"
+                "note: {count} events from before the pipeline's first start with their table are left out; \
+                 --before-start sends them too"
             );
         }
         if let count @ 1.. = self.refused.left_out.load(Ordering::Relaxed) {
@@ -102,13 +103,11 @@ impl ReplayVerdict {
                 "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them"
             );
         }
-        if found
-            .unproven_since_us
-            .is_some_and(|since_us| self.wants(since_us, i64::MAX))
-        {
-            let text = "published rows were deleted or changed, and the tables do not reach back to --since, so events may be \
-                        missing: replay from the log, or give a later --since";
-            self.fail(text.to_owned());
+        for name in found.lost_tables {
+            self.fail(format!(
+                "`{name}` had events within the range, but it is gone, hidden from the DSN's user, or not in this file: \
+                 replay from the log. If the table was renamed, select its new name; --before-start then sends its rows"
+            ));
         }
         for (name, count) in found.before_selection {
             self.fail(format!(
@@ -117,6 +116,18 @@ impl ReplayVerdict {
             ));
         }
         for (name, table) in found.tables {
+            if table.is_purged {
+                self.fail(format!(
+                    "published rows were deleted or changed, and `{name}` does not reach back to --since, so events may be \
+                     missing: replay from the log, or give a later --since"
+                ));
+            }
+            if table.has_changed_since_backfill {
+                self.fail(format!(
+                    "backfilled rows of `{name}` were deleted or changed, so `start.backfill.where` no longer tells which rows \
+                     were published: --before-start sends all rows of the range"
+                ));
+            }
             if let count @ 1.. = table.spent {
                 self.fail(format!("{count} rows of `{name}` are marked as sent by their library, and were not replayed: replay from the log"));
             }

@@ -1,5 +1,6 @@
 //! The facts about a pipeline's past that a replay needs: where its events begin, and how far back its log is kept.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FirstRun {
+    /// 0 if an earlier version of tailpost or an operator began the pipeline.
     pub started_us: i64,
     /// The commit time and the position of the first event from the log.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -21,12 +23,54 @@ pub struct FirstRun {
     /// When a backfill last read a row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backfilled_us: Option<i64>,
-    /// The first outbox with an integer key, and the lowest key of its rows. It tells apart the rows of one second.
+    /// The outboxes that have had rows, as `schema.table`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outboxes: BTreeMap<String, OutboxHistory>,
+}
+
+/// The rows that a pipeline has read from one outbox. Times are microseconds since 1970.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OutboxHistory {
+    /// The commit time of the first row from the log.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub lowest_key: Option<(String, i64)>,
+    pub first_us: Option<i64>,
+    /// No row was committed or backfilled after this time.
+    pub until_us: i64,
+    /// The earliest value of the time column.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oldest_row_us: Option<i64>,
+    /// The lowest key, if that is an integer. It tells apart the rows of one second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lowest_key: Option<i64>,
+    /// The numbers of the first and the last backfilled row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backfilled: Option<(u64, u64)>,
 }
 
 impl FirstRun {
+    /// A checkpoint must stay small.
+    const MOST_OUTBOXES: usize = 32;
+    /// After this time without a row, an outbox gives its place to another one.
+    const IDLE_US: i64 = 30 * 24 * 3600 * 1_000_000;
+
+    /// Whether an outbox without a history may have had rows.
+    pub(crate) fn is_full(&self) -> bool {
+        self.outboxes.len() >= Self::MOST_OUTBOXES
+    }
+
+    /// The history of an outbox that has a row at `now_us`; `None` if there is no room for it.
+    pub(crate) fn outbox_mut(&mut self, name: &str, now_us: i64) -> Option<&mut OutboxHistory> {
+        if !self.outboxes.contains_key(name) {
+            if self.is_full() {
+                let is_idle = |outbox: &OutboxHistory| outbox.until_us < now_us.saturating_sub(Self::IDLE_US);
+                self.outboxes.extract_if(.., |_, outbox| is_idle(outbox)).next()?;
+            }
+            self.outboxes.insert(name.to_owned(), OutboxHistory::default());
+        }
+        self.outboxes.get_mut(name)
+    }
+
     /// The pipeline has published no earlier transaction.
     pub(crate) fn log_since_us(&self) -> i64 {
         self.first_event
@@ -64,5 +108,19 @@ impl KeptSpan {
     pub(crate) fn begins_us(self, now_us: i64) -> i64 {
         self.since_us
             .max(now_us.saturating_sub_unsigned(self.keep_seconds.saturating_mul(1_000_000)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_further_outbox_gets_only_the_place_of_an_idle_one() {
+        let mut run = FirstRun::default();
+        let placed = (0..100).filter(|number| run.outbox_mut(&number.to_string(), 0).is_some());
+        assert_eq!(placed.count(), FirstRun::MOST_OUTBOXES);
+        assert!(run.outbox_mut("later", 2 * FirstRun::IDLE_US).is_some());
+        assert_eq!(run.outboxes.len(), FirstRun::MOST_OUTBOXES);
     }
 }

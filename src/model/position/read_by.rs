@@ -40,7 +40,7 @@ pub struct ReadBy {
     /// Whether the pipeline is past its backfill. A start without a checkpoint then does not begin another one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_past_backfill: bool,
-    /// `None` if an earlier version of tailpost or an operator began the pipeline.
+    /// `None` if an earlier version of tailpost saved the position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_run: Option<FirstRun>,
     #[serde(skip_serializing_if = "SelectionHistory::is_empty")]

@@ -12,11 +12,9 @@ const MOST_PERIODS: usize = 8;
 pub struct SelectionHistory(Vec<SelectionPeriod>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SelectionPeriod {
-    pub(crate) since_us: i64,
-    pub(crate) scope: Scope,
-    /// Whether the pipeline also sent the rows that its new tables already had.
-    pub(crate) has_old_rows: bool,
+struct SelectionPeriod {
+    since_us: i64,
+    scope: Scope,
 }
 
 impl SelectionHistory {
@@ -25,10 +23,13 @@ impl SelectionHistory {
     }
 
     /// The history after a start.
-    pub(crate) fn continued(&self, start: SelectionPeriod) -> Self {
+    pub(crate) fn continued(&self, scope: &Scope, since_us: i64) -> Self {
         let mut periods = self.0.clone();
-        if periods.last().is_none_or(|last| last.scope != start.scope) {
-            periods.push(start);
+        if periods.last().is_none_or(|last| last.scope != *scope) {
+            periods.push(SelectionPeriod {
+                since_us,
+                scope: scope.clone(),
+            });
         }
         Self(periods.split_off(periods.len().saturating_sub(MOST_PERIODS)))
     }
@@ -45,10 +46,13 @@ impl SelectionHistory {
             .unwrap_or_default()
     }
 
-    /// The first period whose scope passes the test; `None` if that is the oldest period, or if there is none.
-    pub(crate) fn added(&self, selects: impl Fn(&Scope) -> bool) -> Option<&SelectionPeriod> {
-        let first = self.0.iter().position(|period| selects(&period.scope));
-        self.0.get(first.filter(|at| *at > 0)?)
+    /// The time of the first scope that passes the test, or `now_us` if the pipeline has never had one. `None` if it may
+    /// always have had one.
+    pub(crate) fn added_us(&self, selects: impl Fn(&Scope) -> bool, now_us: i64) -> Option<i64> {
+        match self.0.iter().position(|period| selects(&period.scope)) {
+            Some(at) => (at > 0).then(|| self.0[at].since_us),
+            None => (1..MOST_PERIODS).contains(&self.0.len()).then_some(now_us),
+        }
     }
 }
 
@@ -66,23 +70,15 @@ mod tests {
                     prefixes: prefixes.split(' ').map(str::to_owned).collect(),
                     ..Scope::default()
                 };
-                history.continued(SelectionPeriod {
-                    since_us,
-                    scope,
-                    has_old_rows: false,
-                })
+                history.continued(&scope, since_us)
             })
     }
 
     #[test]
     fn a_pattern_that_was_put_back_is_neither_added_nor_dropped() {
         let history = history(&["a b c", "a b c", "a", "a b d"]);
-        let added = |name: &str| {
-            history
-                .added(|scope| scope.prefixes.contains(name))
-                .map(|period| period.since_us)
-        };
-        assert_eq!(["a", "b", "d", "e"].map(added), [None, None, Some(3), None]);
+        let added = |name: &str| history.added_us(|scope| scope.prefixes.contains(name), 9);
+        assert_eq!(["a", "b", "d", "e"].map(added), [None, None, Some(3), Some(9)]);
         assert_eq!(history.dropped_after(1).to_string(), "prefix `c`");
         assert!(history.dropped_after(2).is_empty());
     }

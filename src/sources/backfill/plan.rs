@@ -139,6 +139,9 @@ impl BackfillPlan {
         scope: Option<&BackfillScope>,
         cursor: Option<&TableCursor>,
     ) -> Result<Vec<PlannedTable>, SourceError> {
+        if let Some(replay) = self.replay() {
+            replay.miss_tables(&tables);
+        }
         let only = self.only(scope);
         if let Some(pattern) = only
             .iter()

@@ -5,10 +5,10 @@ use jiff::{SignedDuration, Timestamp};
 use super::plan::matches;
 use crate::config::{Backfill, TableFields};
 use crate::model::moment::TimeForm;
-use crate::model::position::FirstRun;
+use crate::model::position::OutboxHistory;
 use crate::model::row::ColumnKind;
 use crate::sources::chronicle::integer_key;
-use crate::sources::replay::{ReplayTally, ReplayedTable};
+use crate::sources::replay::{PipelinePast, ReplayTally, ReplayedTable, whole_second};
 use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
 use crate::sources::{SourceError, layouts};
 
@@ -25,23 +25,66 @@ pub(crate) struct RowReplay {
     pub(crate) time_column: Option<String>,
     /// Empty to let tailpost choose.
     pub(crate) order_by: Vec<String>,
-    /// `None` if the rows from before the pipeline's first start are wanted too.
-    pub(crate) first_run: Option<FirstRun>,
-    /// The backfill of that start.
+    pub(crate) past: PipelinePast,
+    /// Whether the clean-up deletes the oldest rows. The command then knows how far back the rows reach.
+    pub(crate) is_cleaned: bool,
+    /// The pipeline file's backfill.
     pub(crate) backfill: Option<Backfill>,
     pub(crate) tally: ReplayTally,
 }
 
 /// Whether the oldest row is whole half hours older than the first commit, give or take a minute.
-fn is_behind_commits(run: &FirstRun) -> bool {
-    let times = run.first_event.as_ref().zip(run.oldest_row_us);
-    let minutes = times.map_or(0, |((commit_us, _), row_us)| {
+fn is_behind_commits(history: &OutboxHistory) -> bool {
+    let times = history
+        .first_us
+        .zip(history.oldest_row_us)
+        .filter(|_| history.backfilled.is_none());
+    let minutes = times.map_or(0, |(commit_us, row_us)| {
         commit_us.saturating_sub(row_us) / 60_000_000 + 1
     });
     (60..=721).contains(&minutes) && minutes % 30 <= 1
 }
 
+/// The SQL condition for the rows before this time.
+fn before(table: &StoredTable, time: &TimeColumn, micros: i64) -> String {
+    let until = Timestamp::from_microsecond(micros).unwrap_or_default();
+    table.time_condition(time, TimeRange { since: None, until })
+}
+
 impl RowReplay {
+    /// Notes the outboxes that had wanted rows, and are not among these tables.
+    pub(super) fn miss_tables(&self, tables: &[StoredTable]) {
+        let wanted = self
+            .past
+            .run
+            .outboxes
+            .iter()
+            .filter(|(_, history)| self.wants_rows_of(history));
+        let lost = wanted.filter(|(name, _)| !tables.iter().any(|table| table.is_logged_as(name)));
+        self.tally.findings().lost_tables = lost.map(|(name, _)| name.clone()).collect();
+    }
+
+    /// Whether the range overlaps the time of an outbox's rows. False for all kept rows, which have no range.
+    fn wants_rows_of(&self, history: &OutboxHistory) -> bool {
+        self.times
+            .since
+            .is_some_and(|since| since.as_microsecond() < history.until_us)
+            && history.oldest_row_us.or(history.first_us) < Some(self.times.until.as_microsecond())
+    }
+
+    /// The history of the table, or of its oldest partition; empty if it has none.
+    fn history(&self, table: &StoredTable) -> OutboxHistory {
+        let own = self
+            .past
+            .run
+            .outboxes
+            .iter()
+            .filter(|(name, _)| table.is_logged_as(name));
+        own.map(|(_, history)| *history)
+            .min_by_key(|history| history.oldest_row_us)
+            .unwrap_or_default()
+    }
+
     /// The SQL condition for the table's wanted rows. Counts the rows that it leaves out.
     pub(super) async fn rows_of(
         &self,
@@ -60,11 +103,7 @@ impl RowReplay {
             table.column(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
         }
         let (in_range, now) = (table.time_condition(time, self.times), Timestamp::now());
-        let earlier = self
-            .first_run
-            .as_ref()
-            .and_then(|run| self.before_start(run, table, fields, time));
-        let earlier = earlier.unwrap_or_else(|| "FALSE".to_owned());
+        let (history, earlier) = (self.history(table), self.before_start(table, fields, time));
         let future = TimeRange {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
             until: now + EASTMOST,
@@ -86,37 +125,59 @@ impl RowReplay {
             spent.map_or("FALSE".to_owned(), |spent| format!("{wanted} AND {spent}")),
         ];
         let [before_start, timeless, future, spent] = connection.count_each(table, conditions).await?;
-        let found = ReplayedTable {
+        let mut found = ReplayedTable {
             before_start,
             timeless,
             future,
             spent,
+            is_purged: self.is_purged(connection, table, fields, &earlier).await?,
+            has_changed_since_backfill: before_start > 0
+                && self.has_changed_since_backfill(connection, table, time).await?,
             lacks_zone: table.lacks_zone(time),
-            is_behind_commits: self.first_run.as_ref().is_some_and(is_behind_commits),
+            is_behind_commits: !self.past.wants_earlier && is_behind_commits(&history),
         };
-        self.find_older_row(connection, table, fields, &earlier).await?;
-        self.tally.findings().tables.insert(table.name.clone(), found);
+        let mut findings = self.tally.findings();
+        if before_start > 0 && history.backfilled.is_none() && self.past.table_added_us(&table.table).is_some() {
+            findings
+                .before_selection
+                .insert(table.name.to_string(), std::mem::take(&mut found.before_start));
+        }
+        findings.tables.insert(table.name.clone(), found);
         Ok(wanted)
     }
 
+    /// Whether the backfill's condition chooses fewer old rows than the backfill has sent.
+    async fn has_changed_since_backfill(
+        &self,
+        connection: &mut TableConnection,
+        table: &StoredTable,
+        time: &TimeColumn,
+    ) -> Result<bool, SourceError> {
+        let condition = self.backfill.as_ref().and_then(|backfill| backfill.condition.clone());
+        let (Some(_), Some((first, last)), Some(ended_us)) =
+            (&condition, self.history(table).backfilled, self.past.run.backfilled_us)
+        else {
+            return Ok(false);
+        };
+        let is_old = format!("({}) IS NOT FALSE", before(table, time, ended_us + 1_000_000));
+        Ok(connection.count(table, &all_of([condition, Some(is_old)])).await? <= last.saturating_sub(first))
+    }
+
     /// Looks for a published row that is not younger than the wanted range. A purge takes the oldest rows first.
-    async fn find_older_row(
+    async fn is_purged(
         &self,
         connection: &mut TableConnection,
         table: &StoredTable,
         fields: &TableFields<'_>,
         unpublished: &str,
-    ) -> Result<(), SourceError> {
-        let oldest = self
-            .tally
-            .findings()
-            .unproven_since_us
-            .and_then(|micros| Timestamp::from_microsecond(micros).ok());
+    ) -> Result<bool, SourceError> {
+        let history = Some(self.history(table)).filter(|history| !self.is_cleaned && self.wants_rows_of(history));
+        let oldest = history.and_then(|history| Timestamp::from_microsecond(history.oldest_row_us?).ok());
         let (Some(oldest), Ok(time)) = (
             oldest,
             table.time_column(fields.time_column, fields.time_form.clone(), ""),
         ) else {
-            return Ok(());
+            return Ok(false);
         };
         let up_to = |last: Timestamp| TimeRange {
             since: Some(oldest),
@@ -133,45 +194,49 @@ impl RowReplay {
             table.time_condition(&time, range),
             table.time_condition(&as_utc, up_to(oldest))
         );
-        if connection
-            .count_up_to(table, &format!("({older}) AND ({unpublished}) IS NOT TRUE"), 1)
-            .await?
-            > 0
-        {
-            self.tally.findings().unproven_since_us = None;
-        }
-        Ok(())
+        let published = format!("({older}) AND ({unpublished}) IS NOT TRUE");
+        Ok(connection.count_up_to(table, &published, 1).await? == 0)
     }
 
-    /// The SQL condition for the rows from before the first start that the pipeline did not publish.
-    fn before_start(
-        &self,
-        run: &FirstRun,
-        table: &StoredTable,
-        fields: &TableFields<'_>,
-        time: &TimeColumn,
-    ) -> Option<String> {
-        let before = |time: &TimeColumn, micros| {
-            let until = Timestamp::from_microsecond(micros).ok()?;
-            Some(table.time_condition(time, TimeRange { since: None, until }))
+    /// The SQL condition for the rows from before the table's selection that the pipeline did not publish.
+    fn before_start(&self, table: &StoredTable, fields: &TableFields<'_>, time: &TimeColumn) -> String {
+        let (run, history, added_us) = (
+            &self.past.run,
+            self.history(table),
+            self.past.table_added_us(&table.table),
+        );
+        let started_us = added_us.unwrap_or(run.started_us);
+        if self.past.wants_earlier || started_us == 0 {
+            return "FALSE".to_owned();
+        }
+        // A table that was there from the start may have been renamed since, so the oldest row of all tables counts.
+        let (oldest_us, first_us) = match added_us.is_some() && !run.is_full() {
+            true => (history.oldest_row_us, history.first_us),
+            false => (run.oldest_row_us, Some(run.log_since_us())),
         };
-        let own_time = table.time_column(fields.time_column, fields.time_form.clone(), "").ok();
-        let mut signs = Vec::from_iter(match &own_time {
-            Some(own_time) => before(own_time, run.rows_since_us()),
-            None if self.backfill.is_some() => None,
-            // A column may have whole seconds.
-            None => before(time, run.log_since_us() - 1_000_000),
-        });
-        if let Some(((_, lowest), at)) = run
-            .lowest_key
+        let or_start = |micros: Option<i64>| micros.map_or(started_us, |micros| micros.min(started_us));
+        let backfill = self
+            .backfill
             .as_ref()
-            .filter(|(name, _)| **name == *table.name)
+            .filter(|_| added_us.is_none() || history.backfilled.is_some());
+        let mut signs = Vec::from_iter(
+            match table.time_column(fields.time_column, fields.time_form.clone(), "") {
+                Ok(own_time) => Some(before(table, &own_time, or_start(oldest_us))),
+                Err(_) if backfill.is_some() => None,
+                // A column may have whole seconds.
+                Err(_) => Some(before(table, time, or_start(first_us) - 1_000_000)),
+            },
+        );
+        if let Some((lowest, at)) = history
+            .lowest_key
+            .filter(|_| !run.is_full())
             .zip(integer_key(&table.table))
         {
             signs.push(format!("{} < {lowest}", table.columns[at].quoted));
         }
-        if let Some(Backfill { tables, condition, .. }) = &self.backfill {
-            let is_listed = tables.is_empty() || tables.iter().any(|pattern| matches(pattern, table));
+        if let Some(Backfill { tables, condition, .. }) = backfill {
+            let is_listed =
+                added_us.is_some() || tables.is_empty() || tables.iter().any(|pattern| matches(pattern, table));
             let wanted = if is_listed {
                 all_of([condition.clone()])
             } else {
@@ -179,9 +244,9 @@ impl RowReplay {
             };
             signs.push(format!(
                 "({}) AND ({wanted}) IS NOT TRUE",
-                before(time, run.started_us / 1_000_000 * 1_000_000)?
+                before(table, time, whole_second(or_start(first_us)))
             ));
         }
-        Some(all_of([Some(before(time, run.started_us)?), Some(signs.join(" OR "))]))
+        all_of([Some(before(table, time, started_us)), Some(signs.join(" OR "))])
     }
 }

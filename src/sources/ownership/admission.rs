@@ -7,11 +7,8 @@ use jiff::Timestamp;
 
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
-use crate::config::ExistingRows;
 use crate::model::finding::Finding;
-use crate::model::position::{
-    BareIds, FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SelectionPeriod, SlotIdentity,
-};
+use crate::model::position::{BareIds, FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity};
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
@@ -124,17 +121,14 @@ impl PipelineIdentity {
         let cleanup = home.marks.pipeline.cleanup.as_ref();
         let keep = home.marks.pipeline.source.replay_keep();
         let read_by = ReadBy {
-            first_run: is_first
-                .then(|| FirstRun {
+            first_run: Some(match is_first {
+                true => FirstRun {
                     started_us,
                     ..FirstRun::default()
-                })
-                .or_else(|| continued.first_run.clone()),
-            selections: continued.selections.continued(SelectionPeriod {
-                since_us: started_us,
-                scope: self.scope().clone(),
-                has_old_rows: home.marks.pipeline.existing_rows == Some(ExistingRows::Publish),
+                },
+                false => continued.first_run.clone().unwrap_or_default(),
             }),
+            selections: continued.selections.continued(self.scope(), started_us),
             kept_log: keep.map(|keep| KeptSpan::continued(continued.kept_log, keep, started_us)),
             uncleaned: cleanup.map(|cleanup| KeptSpan::continued(continued.uncleaned, cleanup.after, started_us)),
             is_past_backfill,
