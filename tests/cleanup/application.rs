@@ -1,7 +1,8 @@
 //! The clean-up leaves the application's own rows and transactions alone.
 
 use super::{AT_ONCE, bed};
-use crate::support::{DEADLINE, Db, eventually, over_each, stored};
+use crate::support::server::OwnServer;
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
 
 over_each!(a_cascading_foreign_key_needs_the_files_consent: postgres + mysql + mariadb);
 fn a_cascading_foreign_key_needs_the_files_consent(db: Db) {
