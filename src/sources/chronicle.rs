@@ -11,8 +11,8 @@ use crate::model::moment::EarliestTime;
 use crate::model::position::{EventPosition, FirstRun, ReadBy};
 use crate::model::row::{ColumnKind, Row, Table};
 
-/// The end of an outbox's rows moves in steps of this size, so that most batches share their facts.
-const STEP_US: i64 = 1_000_000;
+/// The end of an outbox's rows moves in steps of this size, because each change of the facts writes the checkpoint's copy.
+const STEP_US: i64 = 10_000_000;
 const MOST_TABLES: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ impl Chronicle {
         let keys = cells(watched.integer_key).filter_map(|text| str::from_utf8(text).ok()?.parse().ok());
         lower(&mut history.lowest_key, keys.min());
         if history.until_us <= last.commit_time_us {
-            history.until_us = last.commit_time_us.saturating_add(STEP_US);
+            history.until_us = (last.commit_time_us / STEP_US * STEP_US).saturating_add(STEP_US);
         }
         match (&first.position, &last.position) {
             (EventPosition::Backfill(first), EventPosition::Backfill(last)) => {
