@@ -211,3 +211,17 @@ fn without_the_right_to_read_the_control_topics_the_machines_warn_once_and_go_on
     deliver(&bed, &["outbox", "payments"], &names, 3);
     assert_eq!([&narrow, &wide].map(|machine| machine.relay.count_log(REFUSED)), [1, 1]);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn a_substitute_without_an_assignment_leaves_the_group_when_it_stops() {
+    let bed = Bed::new(Db::Postgres);
+    let mut narrow = machine(&bed, "narrow", &["x"], "outbox");
+    let mut wide = machine(&bed, "wide", &["x"], "outbox, payments");
+    narrow.start();
+    wait_spread(&[&narrow], 1);
+    wide.start();
+    wait_gives_way(&narrow, &wide, 1);
+    wide.relay.stop();
+    assert_eq!(bed.kafka.group_size(&format!("tailpost-group.{}", bed.name)), 1);
+}

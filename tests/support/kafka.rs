@@ -135,6 +135,15 @@ impl Kafka {
         entry.value.clone().expect("a value")
     }
 
+    pub fn group_size(&self, group: &str) -> usize {
+        let list = self
+            .admin()
+            .inner()
+            .fetch_group_list(Some(group), super::DEADLINE)
+            .unwrap();
+        list.groups()[0].members().len()
+    }
+
     /// Deletes the topics with this prefix. A leftover topic does no harm, because its name is never used again.
     pub fn delete_topics(&self, prefix: &str) {
         let admin = self.admin();

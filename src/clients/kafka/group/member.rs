@@ -174,6 +174,10 @@ fn leave(mut consumer: Arc<MemberConsumer>) {
     // Kafka revokes only the pipelines that it has assigned.
     let substituted = consumer.context().share().substituted();
     consumer.context().wait_until_ended(&substituted);
+    // A consumer without an assignment closes without telling Kafka, so the others would wait for its session to end.
+    if !consumer.context().share().has_assignment() {
+        consumer.unsubscribe();
+    }
     // The exchange holds the consumer during each of its requests.
     while let Err(shared) = Arc::try_unwrap(consumer) {
         let _ = shared.poll(POLL / 10);

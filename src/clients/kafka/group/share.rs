@@ -77,6 +77,10 @@ impl MachineShare {
         self.waiting.retain(|_, since| *since > asked_at);
     }
 
+    pub(super) fn has_assignment(&self) -> bool {
+        !self.assigned.is_empty()
+    }
+
     /// The pipelines that this machine runs as a substitute.
     pub(super) fn substituted(&self) -> PipelineNames {
         let substituted = self.standings.iter().filter(|(_, standing)| standing.is_substitute);
