@@ -5,11 +5,39 @@ use crate::group::{Machine, wait_spread};
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
+use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, Db, over_each, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
 
 /// With this clean-up, an instance writes notes and deletes nothing during a test.
 const LATER: &str = "cleanup: {after: 1h}";
+
+/// A pipeline that sends to this server, and keeps its checkpoint there.
+fn kept_in(queue: &dyn Queue, bed: &Bed) -> String {
+    let more = format!("  {AT_ONCE}\n  checkpoint: {{type: {}}}\n", queue.sink().0);
+    queues::pipeline(queue.sink(), &queue.create(&bed.name), "", &more).replace("<outbox>", "tables: [public.events]")
+}
+
+/// A server whose only account has these limits.
+fn limited_nats(limits: &str) -> Nats {
+    Nats::start(&format!(
+        "accounts {{ A {{ jetstream {{ {limits} }}, users: [{{user: u, password: p}}] }} }}\nno_auth_user: u"
+    ))
+}
+
+/// Writes four notes, each in a run of its own. Then starts the clean-up.
+fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&Relay)) -> Relay {
+    let mut relay = bed.relay(&pipeline.replace(AT_ONCE, LATER));
+    relay.run_once();
+    for number in 0..4 {
+        stored::insert(&mut bed.app(), number..number + 1);
+        relay.run_once();
+    }
+    relay.rewrite(&bed.fill(pipeline));
+    before_start(&relay);
+    relay.start_ready();
+    relay
+}
 
 /// One instance delivers rows. A stand-by with its own state folder takes over, and must delete them.
 fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
@@ -38,9 +66,7 @@ fn a_stand_by_finds_the_notes_in_redis_and_in_nats() {
     let servers: [&dyn Queue; 2] = [&Redis::start("redis", ""), &Nats::start("")];
     for queue in servers {
         let bed = bed(Db::Postgres);
-        let more = format!("  {AT_ONCE}\n  checkpoint: {{type: {}}}\n", queue.sink().0);
-        let pipeline = queues::pipeline(queue.sink(), &queue.create(&bed.name), "", &more);
-        a_stand_by_empties_the_table(&bed, &pipeline.replace("<outbox>", "tables: [public.events]"));
+        a_stand_by_empties_the_table(&bed, &kept_in(queue, &bed));
     }
 }
 
@@ -115,4 +141,25 @@ fn notes_that_cannot_be_written_or_have_no_room_do_not_stop_the_delivery() {
     relay.wait_log("have reached `cleanup.max_notes_bytes`");
     assert_eq!(relay.published(), 20_000);
     assert!(relay.metric("tailpost_cleanup_notes_bytes", &[]) < 131_072.0);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn notes_in_nats_are_read_without_consumers() {
+    let (nats, bed) = (limited_nats(""), bed(Db::Postgres));
+    let consumers = || {
+        let asking = async {
+            async_nats::jetstream::new(nats.client().await)
+                .query_account()
+                .await
+                .unwrap()
+                .consumers
+        };
+        tokio::runtime::Runtime::new().unwrap().block_on(asking)
+    };
+    let _relay = clean_after_four_notes(&bed, &kept_in(&nats, &bed), |_| {
+        eventually(DEADLINE, "the end of the earlier runs' consumers", || consumers() == 0);
+    });
+    stored::wait_rows(&bed, "events", 0);
+    assert!(consumers() <= 1, "only the list of the notes needs a consumer");
 }

@@ -6,13 +6,13 @@ use std::future::Future;
 
 use async_nats::jetstream::context::GetStreamErrorKind;
 use async_nats::jetstream::kv::{self, Operation, UpdateErrorKind};
-use async_nats::jetstream::object_store::{self, DeleteErrorKind, GetErrorKind, ObjectStore};
+use async_nats::jetstream::object_store::{self, DeleteErrorKind, InfoErrorKind, ObjectStore};
+use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
-use tokio::io::AsyncReadExt;
 
 use super::{Shelf, StateServer};
 use crate::clients::nats::NatsConnection;
@@ -121,6 +121,11 @@ impl NatsState {
                 .map_err(failure),
             false => Ok(None),
         }
+    }
+
+    async fn object_stream(&self) -> Result<Stream<()>, DeliveryError> {
+        let name = format!("OBJ_{}", self.bucket.name);
+        self.jetstream.get_stream_no_info(name).await.map_err(failure)
     }
 
     /// The checkpoint and its revision, which is 0 for a key that never existed.
@@ -243,13 +248,27 @@ impl StateServer for NatsState {
             let Some(objects) = self.objects(false).await? else {
                 return Ok(None);
             };
-            let mut object = match objects.get(format!("{}{id}", self.folder(shelf))).await {
-                Err(error) if error.kind() == GetErrorKind::NotFound => return Ok(None),
+            let object = match objects.info(format!("{}{id}", self.folder(shelf))).await {
+                Err(error) if error.kind() == InfoErrorKind::NotFound => return Ok(None),
+                Ok(object) if object.deleted => return Ok(None),
                 object => object.map_err(failure)?,
             };
-            let mut document = String::new();
-            object.read_to_string(&mut document).await.map_err(failure)?;
-            Ok(Some(document))
+            // The library would make a consumer for each object, and an account may allow only a few.
+            let (stream, subject) = (
+                self.object_stream().await?,
+                format!("$O.{}.C.{}", self.bucket.name, object.nuid),
+            );
+            let (mut document, mut next) = (Vec::new(), 1);
+            for _ in 0..object.chunks {
+                let chunk = match stream.get_first_raw_message_by_subject(&subject, next).await {
+                    // The caller reports a document without its end as damaged.
+                    Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => break,
+                    chunk => chunk.map_err(failure)?,
+                };
+                document.extend_from_slice(&chunk.payload);
+                next = chunk.sequence + 1;
+            }
+            Ok(Some(String::from_utf8_lossy(&document).into_owned()))
         })
         .await
     }
@@ -274,12 +293,7 @@ impl StateServer for NatsState {
             let Some(objects) = self.objects(false).await? else {
                 return Ok(());
             };
-            let bucket = &self.bucket.name;
-            let stream = self
-                .jetstream
-                .get_stream_no_info(format!("OBJ_{bucket}"))
-                .await
-                .map_err(failure)?;
+            let (bucket, stream) = (&self.bucket.name, self.object_stream().await?);
             for id in ids {
                 let name = format!("{}{id}", self.folder(shelf));
                 match objects.delete(&name).await {
