@@ -163,3 +163,13 @@ fn notes_in_nats_are_read_without_consumers() {
     stored::wait_rows(&bed, "events", 0);
     assert!(consumers() <= 1, "only the list of the notes needs a consumer");
 }
+
+#[test]
+fn a_note_that_cannot_be_removed_is_reported_and_holds_up_no_other() {
+    let (redis, bed) = (Redis::start("redis", ""), bed(Db::Postgres));
+    let _relay = clean_after_four_notes(&bed, &kept_in(&redis, &bed), |relay| {
+        redis.run::<()>(&["ACL", "SETUSER", "default", "-hdel"]);
+        relay.checked(0, &["cannot be listed or removed"]);
+    });
+    stored::wait_rows(&bed, "events", 0);
+}

@@ -68,7 +68,15 @@ impl Cleaner {
         while rows < limit
             && let Some(id) = due.next()
         {
-            let visit = self.visit(connection, tables, id).await?;
+            let visit = match self.visit(connection, tables, id).await {
+                Ok(visit) => visit,
+                Err(error) => {
+                    self.set_aside(id, &error);
+                    // The store may be away, so the further notes wait for the next round.
+                    due = Vec::new().into_iter();
+                    break;
+                }
+            };
             rows += visit.rows;
             visits.push(visit);
         }
@@ -82,14 +90,18 @@ impl Cleaner {
                 self.postponed.insert(visit.id, Instant::now() + visit.wait);
             } else {
                 self.postponed.insert(visit.id, Instant::now() + self.pause);
-                self.context
-                    .notes
-                    .replace(visit.id, visit.rest)
-                    .await
-                    .map_err(TableError::Notes)?;
+                if let Err(error) = self.context.notes.replace(visit.id, visit.rest).await {
+                    self.set_aside(visit.id, &TableError::Notes(error));
+                }
             }
         }
         Ok(due.len() > 0)
+    }
+
+    /// Keeps a note that cannot be read or removed from holding up the later notes.
+    fn set_aside(&mut self, id: NoteId, error: &TableError) {
+        self.fail(error);
+        self.postponed.insert(id, Instant::now() + 30 * self.pause);
     }
 
     async fn visit<'a>(

@@ -18,13 +18,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::config::{Cleanup, CommitPolicy, Pipeline};
+use crate::config::{Checkpoint, Cleanup, CommitPolicy, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
 use crate::model::finding::Finding;
 use crate::model::position::Position;
 use crate::model::receipt::Receipt;
 use crate::model::status::PipelineStatus;
+use crate::stores::shared::{SharedState, Shelf};
 use keeper::{NoteKeeper, NoteRequest};
 
 pub(crate) use checkpoint::WithNotes;
@@ -198,9 +199,24 @@ impl DeliveryNotes {
     }
 }
 
-/// The warning of `tailpost check` if the notes cannot be kept beside the checkpoint topic.
+/// The warning of `tailpost check` if the notes cannot be kept beside the checkpoint.
 pub(crate) async fn preflight(pipeline: &Pipeline) -> Option<Finding> {
     pipeline.cleanup.as_ref()?;
+    if let Checkpoint::Shared(place) = &pipeline.checkpoint {
+        let mut state = SharedState::new(place, &pipeline.name);
+        // The checkpoint's own line reports a store that is away.
+        state.read().await.ok()?;
+        // No note has the number 0.
+        let error = state
+            .ids(Shelf::DeliveredRows)
+            .await
+            .and(state.remove(Shelf::DeliveredRows, &[0]).await)
+            .err()?;
+        return Some(Finding::warning(
+            "clean-up",
+            format!("the notes of delivered rows cannot be listed or removed: {error}"),
+        ));
+    }
     let error = topic::NoteTopic::of(pipeline)?.check().await.err()?;
     let text =
         format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
