@@ -173,3 +173,26 @@ fn a_note_that_cannot_be_removed_is_reported_and_holds_up_no_other() {
     });
     stored::wait_rows(&bed, "events", 0);
 }
+
+#[test]
+fn notes_leave_room_for_the_events_on_their_server() {
+    let servers: [&dyn Queue; 2] = [
+        &Redis::start("redis", "--maxmemory 3mb"),
+        &limited_nats("max_file: 2MB"),
+    ];
+    for queue in servers {
+        let bed = Bed::new(Db::Postgres);
+        let mut app = bed.app();
+        app.run("CREATE TABLE events (long_key text PRIMARY KEY, id serial, aggregate_id text DEFAULT 'a', payload text DEFAULT '1')");
+        let mut relay = bed.relay(&kept_in(queue, &bed).replace(AT_ONCE, LATER));
+        relay.start_ready();
+        // The notes of these keys take more than 3 MB, and the events very little.
+        app.run(
+            "INSERT INTO events SELECT string_agg(encode(sha512(gen_random_uuid()::text::bytea), 'base64'), '') \
+             FROM generate_series(1, 1500) n, generate_series(1, 25) part GROUP BY n",
+        );
+        relay.wait_log("half of the room");
+        app.run("INSERT INTO events VALUES ('last')");
+        relay.wait_published(1501);
+    }
+}

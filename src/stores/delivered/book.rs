@@ -13,6 +13,10 @@ use crate::model::delivery::DeliveryError;
 
 /// How long a place that has failed is left alone.
 const RETRY: Duration = Duration::from_secs(10);
+/// How long a place that tells no limit is not asked again.
+const UNLIMITED: Duration = Duration::from_secs(60);
+const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder: \
+                       raise the server's limit, or lower `cleanup.after`";
 
 pub(super) struct NoteBook {
     places: Vec<UsedPlace>,
@@ -36,6 +40,21 @@ struct UsedPlace {
     place: NotePlace,
     is_listed: bool,
     rests_until: Instant,
+    /// Until this time, the place counts as one without a limit.
+    unlimited_until: Instant,
+}
+
+impl UsedPlace {
+    async fn free_bytes(&mut self) -> Option<u64> {
+        if self.unlimited_until > Instant::now() {
+            return None;
+        }
+        let free = self.place.free_bytes().await;
+        if free.is_none() {
+            self.unlimited_until = Instant::now() + UNLIMITED;
+        }
+        free
+    }
 }
 
 struct OpenNote {
@@ -51,6 +70,7 @@ impl NoteBook {
             place,
             is_listed: false,
             rests_until: Instant::now(),
+            unlimited_until: Instant::now(),
         };
         Self {
             places: places.map(used).collect(),
@@ -178,7 +198,14 @@ impl NoteBook {
         if !used.is_listed || used.rests_until > Instant::now() {
             return false;
         }
-        let written = used.place.put(id, text.to_owned()).await;
+        let own = self.notes.iter().filter(|(_, place)| **place == at);
+        let written = match used.free_bytes().await {
+            // A full server takes no events, and without events no round would free a note.
+            Some(free) if own.map(|(id, _)| id.bytes()).sum::<u64>() + 2 * text.len() as u64 > free => {
+                Err(DeliveryError::refused(NO_ROOM.to_owned()))
+            }
+            _ => used.place.put(id, text.to_owned()).await,
+        };
         self.has_worked(at, written)
     }
 

@@ -58,6 +58,14 @@ impl NotePlace {
         }
     }
 
+    /// The room that is left on a server that the events may need too; `None` if that is not known.
+    pub(super) async fn free_bytes(&mut self) -> Option<u64> {
+        match self {
+            Self::Shared(state) => state.free_bytes(Shelf::DeliveredRows).await.ok()?,
+            Self::Folder(_) | Self::Topic(_) => None,
+        }
+    }
+
     /// Adds or replaces a note durably.
     pub(super) async fn put(&mut self, NoteId(id): NoteId, text: String) -> Result<(), DeliveryError> {
         match self {

@@ -66,6 +66,11 @@ trait StateServer {
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError>;
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError>;
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError>;
+
+    /// The room that the shelf's server has left, in bytes; `None` if it tells no limit.
+    async fn free_bytes(&mut self, _shelf: Shelf) -> Result<Option<u64>, DeliveryError> {
+        Ok(None)
+    }
 }
 
 #[derive(Debug)]
@@ -153,6 +158,7 @@ impl SharedState {
     operation!(document(shelf: Shelf, id: i64) -> Option<String>);
     operation!(ids(shelf: Shelf) -> Vec<i64>);
     operation!(remove(shelf: Shelf, ids: &[i64]) -> ());
+    operation!(free_bytes(shelf: Shelf) -> Option<u64>);
 
     fn named(&self, error: DeliveryError) -> DeliveryError {
         let text = format!("cannot use {}: {}", self.place, error.text);

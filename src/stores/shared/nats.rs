@@ -273,6 +273,20 @@ impl StateServer for NatsState {
         .await
     }
 
+    async fn free_bytes(&mut self, _: Shelf) -> Result<Option<u64>, DeliveryError> {
+        let account = self
+            .watched(async { self.jetstream.query_account().await.map_err(failure) })
+            .await?;
+        // An account can have other limits for each number of replicas.
+        let (limit, used) = match account.tiers.get(&format!("R{}", self.bucket.replicas)) {
+            Some(tier) => (tier.limits.max_storage, tier.storage),
+            None => (account.limits.max_storage, account.storage),
+        };
+        Ok(limit
+            .filter(|limit| *limit > 0)
+            .map(|limit| limit.unsigned_abs().saturating_sub(used)))
+    }
+
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         self.watched(async {
             let Some(objects) = self.objects(false).await? else {

@@ -221,6 +221,21 @@ impl StateServer for RedisState {
         }
     }
 
+    async fn free_bytes(&mut self, shelf: Shelf) -> Result<Option<u64>, DeliveryError> {
+        let key = key_of(&self.nodes.config, &self.pipeline, shelf.name());
+        let connection = connection_for(&mut self.connections, &self.nodes, &key).await?;
+        let info = connection.ask_if_allowed(redis::cmd("INFO").arg("memory")).await?;
+        let info = info.as_ref().and_then(text_of).unwrap_or_default();
+        let number = |name: &str| {
+            info.lines()
+                .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
+        };
+        let limit = number("maxmemory:").filter(|limit| *limit > 0);
+        Ok(limit
+            .zip(number("used_memory:"))
+            .map(|(limit, used)| limit.saturating_sub(used)))
+    }
+
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         let fields = self.run("HKEYS", shelf.name(), None::<&str>).await?;
         let fields = fields.as_sequence().unwrap_or_default().iter();
