@@ -55,6 +55,8 @@ impl TopicAddress {
         ensure_checkpoint_topic(&self.admin()?, &self.topic).map_err(|error| DeliveryError::from(error).text)?;
         let producer = client_config(&self.kafka)
             .set("acks", "all")
+            // A broker would create a deleted topic without compaction.
+            .set("allow.auto.create.topics", "false")
             .set("linger.ms", "0")
             .set("message.timeout.ms", "10000")
             .create_with_context(NoteReports)
