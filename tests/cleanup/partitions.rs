@@ -125,3 +125,10 @@ fn a_partition_that_an_operator_detaches_after_a_failed_drop_stays() {
     stored::wait_kept(&relay, 0);
     assert_eq!(partitions(&bed), "p1 p9");
 }
+
+#[test]
+fn check_fails_for_a_partition_of_another_owner() {
+    let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
+    bed.admin().run("ALTER TABLE p0 OWNER TO CURRENT_USER");
+    stored::relay(&bed, "", DROPPING).checked(1, &["does not own it and all its partitions"]);
+}

@@ -15,10 +15,12 @@ use crate::sources::stored::{StoredTable, TableError, TimeColumn, TimeRange};
 const ACTION: &str = "list the partitions of an outbox table";
 
 /// For a partitioned table: whether its only key is the range of the column `$2`, whether it has a default partition,
-/// whether our role owns it, and the type of that column.
+/// whether our role owns it and its partitions, and the type of that column.
 const PARTITIONING: &str = "
 SELECT p.partstrat = 'r' AND p.partnatts = 1 AND p.partattrs[0] IS NOT DISTINCT FROM a.attnum, p.partdefid <> 0,
-       pg_has_role(c.relowner, 'USAGE'), format_type(a.atttypid, NULL)
+       (SELECT bool_and(pg_has_role(o.relowner, 'USAGE')) FROM pg_class o
+        WHERE o.oid = c.oid OR o.oid IN (SELECT inhrelid FROM pg_inherits WHERE inhparent = c.oid)),
+       format_type(a.atttypid, NULL)
 FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid
      LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = $2
 WHERE c.oid = $1::text::regclass";
@@ -151,7 +153,7 @@ impl PostgresTables {
             "it has a default partition, so writers would have to wait for a detach; remove `drop_partitions`"
                 .to_owned()
         } else if !column::<bool>(row, 2, ACTION)? {
-            "the DSN's role does not own it; grant the owner's role to it, or remove `drop_partitions`".to_owned()
+            "the DSN's role does not own it and all its partitions; grant the owner's role to it, or remove `drop_partitions`".to_owned()
         } else if table.published.is_some() {
             "the publication leaves out some of its rows; remove `drop_partitions`".to_owned()
         } else if let Some(partition) = table.partitions.iter().find(is_selected) {
