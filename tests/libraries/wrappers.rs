@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{libraries, pipeline_of};
+use crate::support::relay::Relay;
 use crate::support::{Bed, DEAD_LETTERS, Db, stored};
 
 fn masking(pipeline: &str, path: &str) -> String {
@@ -124,4 +125,26 @@ fn masstransit_keeps_the_routing_key_beside_the_exchange() {
         (record.header("own-topic"), record.key_text()),
         (Some("eu"), Some("Shop.Contracts:OrderPlaced"))
     );
+}
+
+/// Runs MassTransit's first row, changed by these assignments, through a pipeline that keeps the envelope.
+fn enveloped(bed: &Bed, assignments: &str) -> Relay {
+    let pipeline = masking(&libraries(Db::Postgres)[0].prepare(bed).0, "headers.SourceAddress")
+        .replace("layout:", "keep_envelope: true, layout:");
+    bed.app().run(&format!(r#"UPDATE "OutboxMessage" SET {assignments}"#));
+    let mut relay = bed.relay(&stored::with_start(bed, &(pipeline + DEAD_LETTERS), "{backfill: true}"));
+    relay.run_once();
+    relay
+}
+
+#[test]
+fn masstransits_envelope_has_the_masked_addresses_and_the_headers_own_types() {
+    let bed = Bed::new(Db::Postgres);
+    enveloped(
+        &bed,
+        r#""Body" = "Body"::jsonb || '{"headers": {"n": 5, "list": [true]}}'"#,
+    );
+    let envelope: Value = serde_json::from_str(&bed.values(1)[0]).unwrap();
+    assert_eq!(envelope["sourceAddress"], "hidden");
+    assert_eq!(envelope["headers"], json!({"n": 5, "list": [true]}));
 }

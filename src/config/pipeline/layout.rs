@@ -30,6 +30,15 @@ impl TableLayout {
     pub const HEADERS: &str = "headers";
     /// The field with the wrapper that goes around the payload after the processors, without that payload.
     pub const ENVELOPE: &str = "envelope";
+    /// The members of MassTransit's envelope that are also columns, and headers of its Kafka rider.
+    pub const MASSTRANSIT_HEADERS: [&str; 6] = [
+        "MessageId",
+        "CorrelationId",
+        "ConversationId",
+        "InitiatorId",
+        "SourceAddress",
+        "DestinationAddress",
+    ];
     /// Only a message that its library has scheduled for later has this field.
     pub const SCHEDULED: &str = "scheduled";
     /// The start of the error for a row that cannot be unpacked. Dead letters have this text, so it must not change.

@@ -43,7 +43,7 @@ pub(super) fn wrapped(layout: TableLayout, event: &ChangeEvent) -> Result<Option
     Ok(Some(wrapped))
 }
 
-/// `envelope` has only the names of its headers. The message keeps its bytes.
+/// `envelope` has only the names of its headers, ids and addresses. The message keeps its bytes.
 fn masstransit(envelope: &[u8], payload: &str, headers: &Map<String, Json>) -> serde_json::Result<String> {
     let mut members: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(envelope).unwrap_or_default();
     let names: Option<Map<String, Json>> = members
@@ -55,6 +55,14 @@ fn masstransit(envelope: &[u8], payload: &str, headers: &Map<String, Json>) -> s
         .filter_map(|name| headers.get_key_value(name))
         .collect();
     members.insert("headers".to_owned(), to_raw_value(&own)?);
+    for (written, value) in &mut members {
+        if let Some(name) = TableLayout::MASSTRANSIT_HEADERS
+            .iter()
+            .find(|name| name.eq_ignore_ascii_case(written))
+        {
+            *value = to_raw_value(&headers.get(*name))?;
+        }
+    }
     members.insert(
         "message".to_owned(),
         serde_json::from_str(payload).or_else(|_| to_raw_value(payload))?,

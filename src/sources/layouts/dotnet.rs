@@ -12,18 +12,9 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::message::{
     LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header, headers, member, text_member, topic_of_type,
 };
+use crate::config::TableLayout;
 use crate::config::pipeline::find_column;
 use crate::model::row::Value;
-
-/// The columns that MassTransit's Kafka rider sends as headers with the same names.
-const MASSTRANSIT_HEADERS: [&str; 6] = [
-    "MessageId",
-    "CorrelationId",
-    "ConversationId",
-    "InitiatorId",
-    "SourceAddress",
-    "DestinationAddress",
-];
 
 /// A row of `OutboxMessage`. `None` for a row of a consumer's outbox, which MassTransit always delivers itself.
 pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<Option<LibraryMessage>, LayoutError> {
@@ -36,7 +27,7 @@ pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<O
     let urn = types.first().ok_or(malformed)?;
     let event_type = urn.strip_prefix("urn:message:").unwrap_or(urn);
     let mut headers = row.headers("Headers")?;
-    for name in MASSTRANSIT_HEADERS {
+    for name in TableLayout::MASSTRANSIT_HEADERS {
         headers.extend(guid_or_text(row, envelope, name).map(|text| (name.to_owned(), text.into())));
     }
     let mut message = LibraryMessage {
@@ -84,18 +75,27 @@ fn entity_name(envelope: &str) -> Option<String> {
     (!name.is_empty()).then(|| name.strip_prefix("urn:message:").unwrap_or(&name).to_owned())
 }
 
-/// The envelope without its message, and with only the names of its headers. Their values move to `moved`, where a mask
-/// finds them.
+/// The envelope without its message, and with only the names of its headers, ids and addresses. Their values move to
+/// `moved`, where a mask finds them.
 fn emptied(envelope: &str, moved: &mut LibraryHeaders) -> Option<String> {
-    let own = member(envelope, "headers")
-        .map_or(Ok(LibraryHeaders::new()), |text| headers(text, "Body"))
-        .ok()?;
+    let own: Option<LibraryHeaders> = serde_json::from_str(member(envelope, "headers").unwrap_or("null")).ok()?;
+    let mut own = own.unwrap_or_default();
+    own.retain(|_, value| !value.is_null());
     let names: BTreeMap<&String, ()> = own.keys().map(|name| (name, ())).collect();
     let names = to_raw_value(&names).ok()?;
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(envelope).ok()?;
     members.retain(|name, _| !name.eq_ignore_ascii_case("message") && !name.eq_ignore_ascii_case("headers"));
     members.insert("headers".to_owned(), &names);
     moved.extend(own);
+    for name in TableLayout::MASSTRANSIT_HEADERS {
+        let found = members
+            .iter_mut()
+            .find(|(written, _)| written.eq_ignore_ascii_case(name));
+        if let Some(((_, value), text)) = found.zip(text_member(envelope, name)) {
+            moved.insert(name.to_owned(), text.into());
+            *value = RawValue::NULL;
+        }
+    }
     serde_json::to_string(&members).ok()
 }
 
