@@ -148,3 +148,16 @@ fn masstransits_envelope_has_the_masked_addresses_and_the_headers_own_types() {
     assert_eq!(envelope["sourceAddress"], "hidden");
     assert_eq!(envelope["headers"], json!({"n": 5, "list": [true]}));
 }
+
+#[test]
+fn masstransits_due_time_and_fifo_group_survive_a_dead_letter() {
+    let bed = Bed::new(Db::Postgres);
+    let relay = enveloped(
+        &bed,
+        r#""EnqueueTime" = '2031-05-05 12:00Z', "Properties" = '{"SQS-GroupId": "order-7"}'"#,
+    );
+    let letter = relay.command(&["dlq", "show"], &["1"]).stdout;
+    assert!(letter.contains("2031-05-05"), "{letter}");
+    assert_eq!(relay.command(&["dlq", "replay"], &["--all"]).code, 0);
+    assert_eq!(bed.reader(&["events"]).exactly(1)[0].key_text(), Some("order-7"));
+}

@@ -30,6 +30,11 @@ pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<O
     for name in TableLayout::MASSTRANSIT_HEADERS {
         headers.extend(guid_or_text(row, envelope, name).map(|text| (name.to_owned(), text.into())));
     }
+    // The dead letter of a scheduled message must say when it is due, because the clean-up deletes the row.
+    headers.extend(
+        row.optional("EnqueueTime")
+            .map(|time| ("EnqueueTime".to_owned(), time.into())),
+    );
     let mut message = LibraryMessage {
         id: header(&headers, "MessageId").ok_or(LayoutError::Missing("MessageId"))?,
         topic: topic_of_type(event_type),
@@ -42,8 +47,10 @@ pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<O
     };
     if keeps_envelope {
         let exchange = entity_name(envelope).unwrap_or_else(|| event_type.to_owned());
+        let properties = row.headers("Properties")?;
+        message.key = header(&properties, "SQS-GroupId").or(message.key);
         // For RabbitMQ, a record's topic is its routing key.
-        message.topic = header(&row.headers("Properties")?, "RMQ-RoutingKey").unwrap_or_else(|| exchange.clone());
+        message.topic = header(&properties, "RMQ-RoutingKey").unwrap_or_else(|| exchange.clone());
         message.own = vec![emptied(envelope, &mut message.headers).ok_or(malformed)?, exchange];
         message
             .headers
