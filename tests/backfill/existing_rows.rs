@@ -84,3 +84,22 @@ fn a_table_stays_new_when_an_operator_confirms_the_selection(db: Db) {
         assert_eq!(bed.reader(&["events"]).all().len(), records, "{key}");
     }
 }
+
+#[test]
+fn a_position_that_an_operator_sets_cancels_no_backfill() {
+    let bed = stored::bed(Db::Postgres);
+    bed.create_like("other", "events");
+    stored::insert(&mut bed.app(), 0..20);
+    let pipeline = stored::pipeline(&bed, "", "existing_rows: publish");
+    let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
+    relay.run_once();
+    relay.rewrite(&bed.fill(&pipeline.replace("<schema>.events", "<schema>.other, <schema>.events")));
+    stored::skip_the_log(&bed, &relay);
+    relay.arm(Some("send:1"));
+    relay.start();
+    relay.wait_killed();
+    relay.arm(None);
+    stored::skip_the_log(&bed, &relay);
+    relay.run_once();
+    assert_eq!(relay.count_log("backfill complete rows=20"), 1);
+}

@@ -128,3 +128,20 @@ fn the_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
     );
     assert_eq!(stored::count(&mut bed.app(), "events"), 3);
 }
+
+#[test]
+fn delete_unpublished_stays_used_up_when_an_operator_sets_the_position() {
+    let bed = bed(Db::Postgres);
+    let mut relay = stored::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
+    relay.run_once();
+    stored::insert(&mut bed.app(), 0..3);
+    stored::skip_the_log(&bed, &relay);
+    assert_eq!(
+        relay
+            .command(&["position", "set"], &["--selection", "--accept-gap"])
+            .code,
+        0
+    );
+    relay.start_ready();
+    assert_keeps(&bed, &relay, 3);
+}

@@ -111,6 +111,16 @@ pub fn insert(app: &mut App, numbers: Range<u64>) {
     }
 }
 
+/// Sets the checkpoint of a PostgreSQL pipeline to the end of the log.
+pub fn skip_the_log(bed: &Bed, relay: &Relay) {
+    // A synchronous commit makes sure that the server has written the log so far.
+    bed.admin()
+        .run("SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'flush', '')");
+    let end = bed.admin().text("SELECT pg_current_wal_flush_lsn()::text");
+    let ended = relay.command(&["position", "set"], &["--lsn", &end, "--accept-gap"]);
+    assert_eq!(ended.code, 0, "{ended:?}");
+}
+
 /// Waits until the table has this many rows.
 pub fn wait_rows(bed: &Bed, table: &str, rows: u64) {
     let mut app = bed.app();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use clap::Args;
 
 use crate::config::{GtidStart, MysqlStart, SourceConfig};
-use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition};
+use crate::model::position::{BackfillPosition, LogPosition, Lsn, Position, PostgresPosition};
 use crate::sources;
 use crate::sources::SourceError;
 
@@ -56,7 +56,7 @@ pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
     let position = resolve(&stored.pipeline.source, &arguments.place).await?;
-    let chosen = |saved: &Saved| Ok(keep_last_event(position.clone(), saved));
+    let chosen = |saved: &Saved| Ok(keep_past(keep_last_event(position.clone(), saved), saved));
     let (saved, position) = stored.replace(chosen, Change::Position).await?;
     print_change(stored, &saved, &position)
 }
@@ -128,6 +128,23 @@ async fn resolve(source: &SourceConfig, place: &NamedPosition) -> Result<Positio
             let position = sources::mysql::position_at(config, start).await;
             Ok(Position::Mysql(Box::new(position.map_err(SourceError::from)?)))
         }
+    }
+}
+
+/// Keeps an unfinished backfill, and the old checkpoint's facts about the pipeline. The operator names only a place in the log.
+fn keep_past(mut position: Position, saved: &Saved) -> Position {
+    let Saved::Position(saved) = saved else { return position };
+    *position.read_by_mut() = saved.read_by().cloned();
+    if let Some(read_by) = position.read_by_mut().as_mut().map(Arc::make_mut) {
+        read_by.is_set_by_hand = true;
+        read_by.set_revision(None);
+    }
+    match saved.backfill() {
+        Some(backfill) => Position::Backfill(Box::new(BackfillPosition {
+            log: position,
+            ..backfill.clone()
+        })),
+        None => position,
     }
 }
 

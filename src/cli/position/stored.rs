@@ -36,7 +36,7 @@ pub(super) enum Change {
     Import,
     /// The position is set by hand, so events may be missing.
     Position,
-    /// The position stays, so the checkpoint also keeps its cleaned tables.
+    /// Only the selection changes.
     Selection,
 }
 

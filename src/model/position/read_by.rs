@@ -23,6 +23,9 @@ pub struct ReadBy {
     /// The earlier value of `selected`, if an operator has replaced it since the last run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced: Option<Scope>,
+    /// Whether an operator has set the position since the last run. It is then this pipeline's, whoever read before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_set_by_hand: bool,
     /// Whether an event of an unconfirmed pattern has been skipped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_left_out: bool,

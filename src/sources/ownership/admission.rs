@@ -100,7 +100,10 @@ impl PipelineIdentity {
             slot: slot.cloned(),
             ..self.facts.clone()
         };
-        if let Some((earlier, saved)) = earlier.zip(saved).filter(|_| word != OperatorWord::FromSlot) {
+        if let Some((earlier, saved)) = earlier
+            .zip(saved)
+            .filter(|(_, saved)| word != OperatorWord::FromSlot && !saved.is_set_by_hand)
+        {
             refuse_foreign(&own, earlier, saved, &to_confirm)?;
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
@@ -144,7 +147,9 @@ impl PipelineIdentity {
             to_confirm,
             is_redirected,
             gives_up_rows: self.facts.has_given_up_rows
-                && !saved.or(before_rename).is_some_and(|saved| saved.has_given_up_rows),
+                && !saved
+                    .or(before_rename)
+                    .is_some_and(|saved| saved.has_given_up_rows || saved.is_set_by_hand),
             bare_ids: self.bare_ids(),
         })
     }
