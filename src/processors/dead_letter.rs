@@ -155,7 +155,8 @@ impl DeadLetters {
         };
         Ok(DeadLetter {
             origin,
-            can_restore: context.as_ref().is_some_and(|context| context.damage.is_none()),
+            can_restore: !error.problem.lacks_field()
+                && context.as_ref().is_some_and(|context| context.damage.is_none()),
             context: context.map(|context| context.to_json().into()),
             stub,
             ..self.around(record, why, &error.position, now)

@@ -347,6 +347,14 @@ pub enum TopicRemedy {
 }
 
 impl Problem {
+    /// Whether the event lacks a field. Its table may have that column, because a publication can leave columns out.
+    pub(super) fn lacks_field(&self) -> bool {
+        matches!(
+            self,
+            Self::NoPayload { .. } | Self::NoAdditionalField { .. } | Self::NoSinkPayload { .. }
+        )
+    }
+
     /// The reason to record if the event becomes a dead letter, and a word with more detail for the dead letter's
     /// headers.
     pub(super) fn dead_letter_reason(&self) -> (DeadLetterReason, &'static str) {

@@ -3,7 +3,7 @@
 use super::{AT_ONCE, bed};
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, over_each, remedy, stored};
+use crate::support::{Bed, DEAD_LETTERS, Db, over_each, remedy, stored};
 
 /// Writes one row, and checks that the clean-up deletes it and keeps this many others.
 fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
@@ -144,4 +144,19 @@ fn delete_unpublished_stays_used_up_when_an_operator_sets_the_position() {
     );
     relay.start_ready();
     assert_keeps(&bed, &relay, 3);
+}
+
+#[test]
+fn a_row_stays_if_the_publication_has_kept_its_payload_from_the_dead_letter() {
+    let bed = bed(Db::Postgres);
+    bed.admin().run(
+        &bed.fill(
+            "CREATE PUBLICATION <publication> FOR TABLE events (seq, id, aggregate_id) WITH (publish = 'insert')",
+        ),
+    );
+    let mut relay = bed.relay(&(stored::pipeline(&bed, "", AT_ONCE) + DEAD_LETTERS));
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..2);
+    stored::wait_kept(&relay, 2);
+    assert_eq!(stored::count(&mut bed.app(), "events"), 2);
 }
