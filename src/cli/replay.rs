@@ -21,6 +21,7 @@ use crate::model::error_text::error_chain;
 use crate::model::position::{FirstRun, KeptSpan, Position};
 use crate::model::scope::Scope;
 use crate::observe::logs::{self, LogFormat};
+use crate::processors::RefusedEvents;
 use crate::relay::replay::{ReplayOrigin, ReplayRequest, replay};
 use crate::relay::supervise::PipelineError;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
@@ -156,9 +157,13 @@ impl ReplayArguments {
             sleep(rest.unwrap_or_default()).await;
         }
         let published = self.published(&whole).await?;
-        let refused = refused_events(&whole, pipeline.sink.id(), &self.state_dir)
-            .await
-            .map_err(Box::new)?;
+        let refused = match self.kept {
+            // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
+            true => RefusedEvents::default(),
+            false => refused_events(&whole, pipeline.sink.id(), &self.state_dir)
+                .await
+                .map_err(Box::new)?,
+        };
         let mut verdict = ReplayVerdict::new(times, self.dry_run, refused);
         let past = PipelinePast::of(&published, self.before_start || self.kept);
         let request = ReplayRequest {

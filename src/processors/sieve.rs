@@ -2,7 +2,7 @@
 //!
 //! Every event goes through all processors first, because the rules `sequence` and `unique` must see its neighbours.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,15 +22,34 @@ use crate::model::skip::SkipReason;
 pub(crate) struct RefusedEvents {
     positions: HashSet<String>,
     /// The id and the record's key of each event from the log. A row does not tell its position there.
-    from_log: HashSet<(Vec<u8>, Option<Bytes>)>,
+    from_log: HashMap<(Vec<u8>, Option<Bytes>), RowMatches>,
     /// The number of events that a replay has left out.
     pub(crate) left_out: AtomicU64,
 }
 
+/// The numbers of dead letters and of rows that have one id and key.
+#[derive(Debug, Default)]
+struct RowMatches {
+    letters: u64,
+    rows: AtomicU64,
+}
+
 impl RefusedEvents {
+    /// Whether a row with this id and key has a dead letter. Counts the row.
+    fn claims_row(&self, id: &[u8], key: Option<Bytes>) -> bool {
+        let found = self.from_log.get(&(id.to_vec(), key));
+        found.map(|found| found.rows.fetch_add(1, Ordering::Relaxed)).is_some()
+    }
+
+    /// The number of rows that were left out for the dead letter of another row with the same id and key.
+    pub(crate) fn mistaken_rows(&self) -> u64 {
+        let surplus = |found: &RowMatches| found.rows.load(Ordering::Relaxed).saturating_sub(found.letters);
+        self.from_log.values().map(surplus).sum()
+    }
+
     pub(crate) fn add(&mut self, position: String, event_id: String, key: Option<Bytes>) {
         if RowIdentity::parse(&position).is_none() {
-            self.from_log.insert((event_id.into_bytes(), key));
+            self.from_log.entry((event_id.into_bytes(), key)).or_default().letters += 1;
         }
         self.positions.insert(position);
     }
@@ -165,7 +184,7 @@ impl Chain {
             return Ok(Outcome::Skip(SkipReason::Filtered));
         }
         if refused.positions.contains(&sieve.position)
-            || sieve.is_from_row && refused.from_log.contains(&(id.to_vec(), record.key.clone()))
+            || sieve.is_from_row && refused.claims_row(&id, record.key.clone())
         {
             refused.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(Outcome::Skip(SkipReason::Filtered));

@@ -160,3 +160,25 @@ fn a_row_stays_if_the_publication_has_kept_its_payload_from_the_dead_letter() {
     stored::wait_kept(&relay, 2);
     assert_eq!(stored::count(&mut bed.app(), "events"), 2);
 }
+
+#[test]
+fn a_kept_row_is_replayed_although_a_dead_letter_has_its_id_and_key() {
+    let bed = bed(Db::Postgres);
+    let insert = "INSERT INTO events (id, aggregate_id, payload) VALUES ('1', 'a',";
+    bed.app().run(&format!("{insert} '7')"));
+    let pipeline = stored::pipeline(&bed, "", "cleanup: {after: 1h}") + DEAD_LETTERS;
+    let mut relay = bed.relay(&pipeline.replace(
+        "processors: [",
+        "processors: [{type: validate, require_fields: [payload]}, ",
+    ));
+    relay.run_once();
+    bed.app().run(&format!("{insert} NULL)"));
+    relay.run_once();
+    let of_both = relay.command(&["replay"], &["--since", "50m", "--before-start"]);
+    assert!(
+        of_both.code == 1 && of_both.stderr.contains("another event's dead letter"),
+        "{of_both:?}"
+    );
+    assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
+    assert_eq!(bed.values(1), ["7"]);
+}

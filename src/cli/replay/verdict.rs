@@ -103,6 +103,12 @@ impl ReplayVerdict {
                 "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them"
             );
         }
+        if let count @ 1.. = self.refused.mistaken_rows() {
+            self.fail(format!(
+                "{count} rows were left out, because they have the id and the key of another event's dead letter: replay \
+                 from the log, or run `tailpost dlq replay` first"
+            ));
+        }
         for name in found.lost_tables {
             self.fail(format!(
                 "`{name}` had events within the range, but it is gone, hidden from the DSN's user, or not in this file: \
