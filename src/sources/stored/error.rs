@@ -35,7 +35,8 @@ pub enum TableError {
     Unordered { table: String, column: String },
     #[error(
         "{rows} rows of `{table}` have NULL in one of the columns that give their order ({columns}): name other \
-         columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`"
+         columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a replay, give \
+         --order-by"
     )]
     NullInOrder { table: String, columns: String, rows: u64 },
     #[error(
