@@ -107,9 +107,9 @@ impl CaptureReport {
     /// Reports rows in an outbox whose new name the pipeline does not select.
     pub(super) fn written_after_rename(&self, view: &SourceView, RenamedOutbox { before, now }: RenamedOutbox) {
         let text = format!(
-            "rows inserted into `{now}` were skipped: the outbox table `{before}` had been renamed to `{now}`, and \
-             the pipeline does not select that name. Add `{now}` to `outbox.tables` or stop writing to it, insert \
-             the missing events again, and restart tailpost"
+            "rows inserted into `{now}` were skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
+             that name before, and the pipeline does not select it. Add `{now}` to `outbox.tables` or stop writing to it, \
+             insert the missing events again, and restart tailpost"
         );
         self.lost(view, text);
     }
