@@ -8,7 +8,7 @@ use crate::support::queues::aws::Aws;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::{QUICK, Queue, pipeline};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db, over_each};
+use crate::support::{Bed, DEAD_LETTERS, Db, over_each, stored};
 
 const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
@@ -208,4 +208,25 @@ fn an_id_that_is_used_again_after_a_clean_stop_or_an_accepted_gap_gets_the_warni
     write(&bed, "t_a", "1");
     relay.run_once();
     assert!(relay.wait_log("drops events whose ids it has seen").contains("WARN"));
+}
+
+#[test]
+fn a_row_whose_number_was_dropped_as_a_repeat_after_a_kill_is_not_cleaned_up() {
+    let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
+    let mut relay = relay(
+        &bed,
+        &selecting(
+            &nats,
+            &nats.create("orders"),
+            "tables: [public.t_a]",
+            "  cleanup: {after: 0s}\n",
+        ),
+    );
+    relay.start_ready();
+    write(&bed, "t_a", "1");
+    stored::wait_rows(&bed, "t_a", 0);
+    relay.sigkill();
+    bed.app().run("INSERT INTO t_a VALUES ('1', 'another event')");
+    relay.start_ready();
+    stored::wait_kept(&relay, 1);
 }

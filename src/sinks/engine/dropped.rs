@@ -18,6 +18,17 @@ impl DroppedRepeats {
     /// Notes that the target dropped all records of this job.
     pub(super) fn note(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
         status.count(|totals| totals.dropped_repeats += job.items.len() as u64);
+        // A counter can give two events one id, so such a row must stay even if it may have been sent before.
+        let is_counted = |record: &Record| {
+            record
+                .about
+                .as_ref()
+                .is_some_and(|about| about.event_id.parse::<i64>().is_ok())
+        };
+        job.items
+            .iter()
+            .filter(|item| is_counted(&item.record))
+            .for_each(|item| acks.dropped(item.seq));
         // An earlier attempt may have reached the target although it failed.
         if job.attempts > 1 {
             return;
