@@ -136,6 +136,11 @@ fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
     let replayed = relay.command(&["dlq", "replay"], &["--all"]);
     assert_eq!(replayed.code, 0, "{replayed:?}");
     assert_eq!(ids(&nats.read(&topic)), ["public.t_a:1 -", "public.t_b:1 -"]);
+    let dropped = relay.command(&["dlq", "replay"], &["1", "--again"]);
+    assert!(
+        dropped.code == 1 && dropped.stdout.contains("dropped it as a repeat"),
+        "{dropped:?}"
+    );
 }
 
 #[test]

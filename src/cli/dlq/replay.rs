@@ -243,12 +243,15 @@ impl<'a, 'p> Replayer<'a, 'p> {
         }
         add_headers(&mut record, letter, &self.arguments.set_header, now);
         let (_, sender) = &mut self.sinks[sink];
-        let patience = sender.patience();
+        let (patience, repeats) = (sender.patience(), sender.dropped_repeats());
         let why = match sender
             .deliver(&record)
             .await
             .map_err(|source| DlqError::Sink { id, source })?
         {
+            ReplayDelivery::Acked if sender.dropped_repeats() > repeats => Some(
+                "the target dropped it as a repeat, because it has seen its id: if that was another event, replay it after \
+                 the target's deduplication window".to_owned()),
             ReplayDelivery::Acked => None,
             ReplayDelivery::Refused(error) => Some(error.text),
             ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, patience }),
@@ -287,9 +290,6 @@ impl<'a, 'p> Replayer<'a, 'p> {
 
     async fn close(&mut self) {
         for (_, sender) in self.sinks.drain(..) {
-            if let dropped @ 1.. = sender.dropped_repeats() {
-                complain!("note: the target dropped {dropped} dead letters as repeats, because it had seen their ids");
-            }
             sender.close().await;
         }
         if let Some(dispatches) = self.dispatches.take() {
