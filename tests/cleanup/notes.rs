@@ -196,3 +196,14 @@ fn notes_leave_room_for_the_events_on_their_server() {
         relay.wait_published(1501);
     }
 }
+
+#[test]
+fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
+    let (nats, bed) = (limited_nats("max_file: 5KB"), bed(Db::Postgres));
+    let mut relay = bed.relay(&kept_in(&nats, &bed).replace("checkpoint: {type: nats}", "errors: {rejected: skip}"));
+    relay.start_ready();
+    bed.app()
+        .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('a', 'a', repeat('1', 9000))");
+    relay.wait_log("room in the account");
+    assert_eq!(stored::count(&mut bed.app(), "events"), 1);
+}

@@ -159,6 +159,10 @@ impl NatsClient {
                 Failed::Missing,
                 "the stream in the sink's `stream`: correct `stream` or the subject",
             ),
+            (_, 10002) => later(
+                Failed::Busy,
+                "room in the account: let its consumers catch up, or raise its limits",
+            ),
             (429, _) => later(
                 Failed::Overloaded,
                 "an acknowledgement: the server is overloaded; tailpost waits",
