@@ -207,3 +207,10 @@ fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
     relay.wait_log("room in the account");
     assert_eq!(stored::count(&mut bed.app(), "events"), 1);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn a_note_may_be_larger_than_the_messages_of_nats() {
+    let (nats, bed) = (Nats::start("max_payload: 3000"), bed(Db::Postgres));
+    a_stand_by_empties_the_table(&bed, &kept_in(&nats, &bed));
+}

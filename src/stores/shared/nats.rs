@@ -6,7 +6,7 @@ use std::future::Future;
 
 use async_nats::jetstream::context::GetStreamErrorKind;
 use async_nats::jetstream::kv::{self, Operation, UpdateErrorKind};
-use async_nats::jetstream::object_store::{self, DeleteErrorKind, InfoErrorKind, ObjectStore};
+use async_nats::jetstream::object_store::{self, InfoErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
 use base64::Engine;
@@ -21,6 +21,8 @@ use crate::model::delivery::DeliveryError;
 
 /// How often a change is tried. A replica of the bucket can answer with an older revision for a moment.
 const TRIES: u32 = 5;
+/// The size of an object's chunks, unless the server allows only smaller messages.
+const CHUNK_BYTES: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(super) struct NatsState {
@@ -232,11 +234,12 @@ impl StateServer for NatsState {
                 .await?
                 .ok_or_else(|| failure("the object store is missing"))?;
             for (id, document) in documents {
-                let name = format!("{}{id}", self.folder(shelf));
-                objects
-                    .put(name.as_str(), &mut document.as_bytes())
-                    .await
-                    .map_err(failure)?;
+                let object = object_store::ObjectMetadata {
+                    name: format!("{}{id}", self.folder(shelf)),
+                    chunk_size: Some(CHUNK_BYTES.min(self.connection.client.server_info().max_payload)),
+                    ..Default::default()
+                };
+                objects.put(object, &mut document.as_bytes()).await.map_err(failure)?;
             }
             Ok(())
         })
@@ -310,13 +313,18 @@ impl StateServer for NatsState {
             let (bucket, stream) = (&self.bucket.name, self.object_stream().await?);
             for id in ids {
                 let name = format!("{}{id}", self.folder(shelf));
-                match objects.delete(&name).await {
-                    Err(error) if error.kind() != DeleteErrorKind::NotFound => return Err(failure(error)),
-                    _ => {}
+                let object = match objects.info(&name).await {
+                    Err(error) if error.kind() == InfoErrorKind::NotFound => continue,
+                    object => object.map_err(failure)?,
+                };
+                // The library's delete writes a marker. A full server refuses that, and others keep it for ever.
+                for subject in [format!("M.{}", URL_SAFE.encode(name)), format!("C.{}", object.nuid)] {
+                    stream
+                        .purge()
+                        .filter(format!("$O.{bucket}.{subject}"))
+                        .await
+                        .map_err(failure)?;
                 }
-                // The store would keep the description of a deleted object for ever.
-                let description = format!("$O.{bucket}.M.{}", URL_SAFE.encode(name));
-                stream.purge().filter(description).await.map_err(failure)?;
             }
             Ok(())
         })
