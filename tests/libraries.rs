@@ -309,3 +309,26 @@ fn rows_that_their_library_has_marked_as_sent_fail_a_replay(db: Db) {
         assert!(ended.code == 1 && ended.stderr.contains("marked as sent"), "{ended:?}");
     }
 }
+
+#[test]
+fn an_event_of_nservicebus_for_two_subscribers_is_sent_once_and_an_audit_copy_never() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&libraries(Db::Postgres)[1].prepare(&bed).0);
+    relay.run_once();
+    let operation = |id: &str, queue: &str, processed_by: Option<&str>| {
+        let headers = json!({
+            "NServiceBus.MessageIntent": "Publish",
+            "NServiceBus.EnclosedMessageTypes": "Shop.Placed, Shop",
+            "NServiceBus.ProcessingEndpoint": processed_by,
+        });
+        json!({"MessageId": id, "Options": {"Destination": queue}, "Body": STANDARD.encode(id), "Headers": headers})
+    };
+    let operations = json!([
+        operation("1", "billing", None),
+        operation("1", "shipping", None),
+        operation("2", "audit", Some("Sales"))
+    ]);
+    bed.app().run(&format!(r#"INSERT INTO "Sales_OutboxData" ("MessageId", "PersistenceVersion", "Operations") VALUES ('m', '9', '{operations}')"#));
+    relay.run_once();
+    assert_eq!(bed.values(1), ["1"]);
+}

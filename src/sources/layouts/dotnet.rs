@@ -123,14 +123,21 @@ pub(super) fn nservicebus(row: LibraryRow<'_>) -> Result<Vec<LibraryMessage>, La
     const COLUMN: &str = "Operations";
     let malformed = LayoutError::Malformed(COLUMN);
     let operations: Vec<StoredOperation<'_>> = serde_json::from_str(row.text(COLUMN)?).map_err(|_| malformed)?;
-    let mut messages = Vec::new();
+    let mut messages: Vec<LibraryMessage> = Vec::new();
     for operation in operations {
-        let Some(qualified) = header(&headers(operation.options.get(), COLUMN)?, "EventType") else {
+        let headers = headers(operation.headers.get(), COLUMN)?;
+        // A transport without topics has one operation for each subscriber, with a destination instead of a type. The
+        // audit copy of an incoming event looks alike, but names the endpoint that processed it.
+        let is_event = header(&headers, "NServiceBus.MessageIntent").is_some_and(|intent| intent == "Publish");
+        let of_subscriber = header(&headers, "NServiceBus.EnclosedMessageTypes")
+            .filter(|_| is_event && header(&headers, "NServiceBus.ProcessingEndpoint").is_none())
+            .filter(|_| messages.iter().all(|earlier| earlier.id != operation.message_id));
+        let Some(qualified) = header(&self::headers(operation.options.get(), COLUMN)?, "EventType").or(of_subscriber)
+        else {
             continue;
         };
-        // The type's name is followed by that of its assembly.
-        let event_type = qualified.split(',').next().unwrap_or_default();
-        let headers = headers(operation.headers.get(), COLUMN)?;
+        // The type's name is followed by that of its assembly, and by further types.
+        let event_type = qualified.split([',', ';']).next().unwrap_or_default();
         let body = STANDARD.decode(operation.body.unwrap_or_default());
         messages.push(LibraryMessage {
             id: operation.message_id,
