@@ -202,10 +202,11 @@ fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
     let (nats, bed) = (limited_nats("max_file: 5KB"), bed(Db::Postgres));
     let mut relay = bed.relay(&kept_in(&nats, &bed).replace("checkpoint: {type: nats}", "errors: {rejected: skip}"));
     relay.start_ready();
-    bed.app()
-        .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('a', 'a', repeat('1', 9000))");
+    bed.app().run(
+        "INSERT INTO events (id, aggregate_id, payload) SELECT n, 'a', repeat('1', 2000) FROM generate_series(1, 20) n",
+    );
     relay.wait_log("room in the account");
-    assert_eq!(stored::count(&mut bed.app(), "events"), 1);
+    assert_eq!(stored::count(&mut bed.app(), "events WHERE id = '20'"), 1);
 }
 
 #[test]
