@@ -184,7 +184,7 @@ impl Chain {
             return Ok(Outcome::Skip(SkipReason::Filtered));
         }
         if refused.positions.contains(&sieve.position)
-            || sieve.is_from_row && refused.claims_row(&id, record.key.clone())
+            || sieve.is_from_row && refused.claims_row(id, record.key.clone())
         {
             refused.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(Outcome::Skip(SkipReason::Filtered));
