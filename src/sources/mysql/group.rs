@@ -32,7 +32,7 @@ pub(super) struct Group {
     /// Whether the transaction has updated an outbox row.
     pub(super) has_outbox_update: bool,
     /// The last updated row of an outbox that may have named period columns.
-    pub(super) last_update: Option<RowPair>,
+    pub(super) last_update: Option<Box<RowPair>>,
     /// Number of rows read for each selected table, including rows that produced no event.
     seen: RowCounts,
     /// Number of rows of each table that an earlier session already processed.

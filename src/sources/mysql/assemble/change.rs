@@ -186,7 +186,7 @@ impl BinlogAssembler {
         if operation == Operation::Update && plan.may_have_named_period() {
             // MariaDB logs each history row right after the update of its row.
             let updates = Rows::new(plan, rows.head.kind, rows.body.clone());
-            group.last_update = updates.ok().and_then(|updates| updates.last()?.ok());
+            group.last_update = updates.ok().and_then(|updates| updates.last()?.ok()).map(Box::new);
         }
         let count = count_rows(plan, rows.head.kind, &rows.body);
         let count = count.map_err(|source| self.unreadable(group, name, source))?;
