@@ -3,7 +3,7 @@
 use super::{AT_ONCE, bed};
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db, over_each, remedy, stored};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, over_each, remedy, stored};
 
 /// Writes one row, and checks that the clean-up deletes it and keeps this many others.
 fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
@@ -181,4 +181,36 @@ fn a_kept_row_is_replayed_although_a_dead_letter_has_its_id_and_key() {
     );
     assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
     assert_eq!(bed.values(1), ["7"]);
+}
+
+#[test]
+fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
+    for is_shared in [false, true] {
+        let bed = bed(Db::Postgres);
+        let store = if is_shared {
+            bed.state_table()
+        } else {
+            "{type: sqlite, config: {path: dead.sqlite}}".to_owned()
+        };
+        let pipeline = stored::pipeline(&bed, "{backfill: true}", &format!("dead_letter: {store}"));
+        let mut relay = bed.relay(&pipeline.replace(
+            "processors: [",
+            "processors: [{type: validate, require_fields: [aggregate_id]}, ",
+        ));
+        // A backfilled row's position depends only on its key.
+        for (payload, flag) in [(1, "--from-slot=1"), (2, "--from-slot=2"), (2, "--from-slot=3")] {
+            let row = format!("INSERT INTO events VALUES (1, 'e', NULL, '{payload}', '2026-01-01')");
+            match payload {
+                1 => bed.app().run(&row),
+                _ => bed.run_outside_the_log("events", &format!("DELETE FROM events; {row}")),
+            }
+            relay.start_with(&["--once", flag]);
+            assert_eq!(relay.wait_exit(DEADLINE), 0);
+            let letters = relay.command(&["dlq", "list"], &["--json"]).stdout;
+            assert_eq!(
+                serde_json::from_str::<Vec<serde_json::Value>>(&letters).unwrap().len(),
+                payload
+            );
+        }
+    }
 }

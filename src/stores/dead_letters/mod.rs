@@ -124,7 +124,7 @@ pub struct StoredDeadLetter {
     pub source: String,
     /// The id of the sink that the event was meant for; empty if unknown.
     pub sink: String,
-    /// The event's position in the source's log. A sink has at most one dead letter for each position.
+    /// The event's position in the source's log.
     pub position: String,
     pub event_id: String,
     pub event_type: Option<String>,
@@ -182,6 +182,13 @@ impl From<&DeadLetter> for StoredDeadLetter {
 }
 
 impl StoredDeadLetter {
+    /// Tells two events apart that have the same position and id, as after a restore of the database. The time alone differs
+    /// if a backfill reads a row again, and the content alone if the pipeline file has changed.
+    fn is_other_event(&self, earlier: &Self) -> bool {
+        self.record_timestamp_ms != earlier.record_timestamp_ms
+            && (&self.key, &self.value) != (&earlier.key, &earlier.value)
+    }
+
     /// Parses a dead letter from the record that a topic stores.
     pub fn of_record(record: &Record) -> Self {
         let own = record.headers.iter().rposition(|header| &*header.name == names::REASON);

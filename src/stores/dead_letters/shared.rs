@@ -69,14 +69,31 @@ impl SharedDeadLetters {
     pub(crate) async fn insert(&mut self, letters: Vec<StoredDeadLetter>) -> Result<(), DeliveryError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let orders = u64::try_from(now.as_micros()).unwrap_or(0)..;
-        let documents = letters.into_iter().zip(orders);
-        let documents =
-            documents.map(|(letter, order)| (id_of(&letter), json(&DeadLetterDocument::new(letter, order))));
-        let documents: Vec<(i64, String)> = documents.collect::<BTreeMap<_, _>>().into_iter().collect();
+        let mut documents = BTreeMap::new();
+        for (letter, order) in letters.into_iter().zip(orders) {
+            documents.insert(
+                self.id_for(&letter).await?,
+                json(&DeadLetterDocument::new(letter, order)),
+            );
+        }
+        let documents = Vec::from_iter(documents);
         for documents in documents.chunks(AT_ONCE) {
             self.0.put(Shelf::DeadLetters, documents).await?;
         }
         Ok(())
+    }
+
+    /// The dead letter's own id, or the next one that no other event has. A damaged document may be replaced.
+    async fn id_for(&mut self, letter: &StoredDeadLetter) -> Result<i64, DeliveryError> {
+        let is_of_other = |text: String| {
+            serde_json::from_str::<DeadLetterDocument>(&text)
+                .is_ok_and(|earlier| letter.is_other_event(&earlier.into()))
+        };
+        let mut id = id_of(letter);
+        while self.0.document(Shelf::DeadLetters, id).await?.is_some_and(is_of_other) {
+            id = id.wrapping_add(1) & i64::MAX;
+        }
+        Ok(id)
     }
 
     pub(crate) async fn count(&mut self) -> Result<DeadLetterCounts, DeliveryError> {

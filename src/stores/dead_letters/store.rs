@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use rusqlite::{Connection, ErrorCode, OpenFlags, Row, params};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row, params};
 use serde::{Deserialize, Serialize};
 
 use super::{PUBLISHED, StoredDeadLetter};
@@ -241,6 +241,7 @@ impl DeadLetterStore {
                 )
                 .map_err(failed)?;
             for letter in letters {
+                make_way(&transaction, letter).map_err(failed)?;
                 let parameters = params![
                     letter.pipeline,
                     letter.source,
@@ -347,6 +348,29 @@ impl DeadLetterStore {
     }
 }
 
+/// Keeps `letter` from replacing the dead letter of another event. The unique key of version 1 has no column that tells them
+/// apart, so the earlier one gets its row id as a second line of its source.
+fn make_way(connection: &Connection, letter: &StoredDeadLetter) -> rusqlite::Result<()> {
+    let sql = format!(
+        "SELECT {COLUMNS} FROM letters WHERE (pipeline, source, sink, position, event_id) = (?1, ?2, ?3, ?4, ?5)"
+    );
+    let key = [
+        &letter.pipeline,
+        &letter.source,
+        &letter.sink,
+        &letter.position,
+        &letter.event_id,
+    ];
+    let earlier = connection.prepare_cached(&sql)?.query_row(key, kept).optional()?;
+    if let Some(earlier) = earlier.filter(|earlier| letter.is_other_event(&earlier.letter)) {
+        connection.execute(
+            "UPDATE letters SET source = source || char(10) || id WHERE id = ?1",
+            [earlier.id],
+        )?;
+    }
+    Ok(())
+}
+
 /// Returns a function that wraps an SQLite error with the attempted action and the file's path.
 fn failure(what: &'static str, path: &Path) -> impl Fn(rusqlite::Error) -> DeadLetterStoreError + Copy {
     move |source| DeadLetterStoreError::Sqlite {
@@ -363,7 +387,7 @@ fn kept(row: &Row<'_>) -> rusqlite::Result<DeadLetterRow> {
         id: row.get(0)?,
         letter: StoredDeadLetter {
             pipeline: row.get(1)?,
-            source: row.get(2)?,
+            source: row.get::<_, String>(2)?.lines().next().unwrap_or_default().to_owned(),
             sink: row.get(3)?,
             position: row.get(4)?,
             event_id: row.get(5)?,
