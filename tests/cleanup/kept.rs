@@ -214,3 +214,11 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
         }
     }
 }
+
+#[test]
+fn check_warns_of_dead_letters_that_do_not_travel_with_the_checkpoint() {
+    let bed = bed(Db::Postgres);
+    let pipeline = stored::pipeline(&bed, "", AT_ONCE) + stored::IN_A_TOPIC + DEAD_LETTERS;
+    bed.relay(&pipeline)
+        .checked(0, &["the SQLite file then has the only copy"]);
+}

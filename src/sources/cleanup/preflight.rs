@@ -2,7 +2,7 @@
 
 use super::ago;
 use super::table::CleanedTable;
-use crate::config::{Cleanup, CommitPolicy, Pipeline};
+use crate::config::{Checkpoint, Cleanup, CommitPolicy, DeadLetterPlace, Pipeline};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
 use crate::sources::stored::{TableConnection, TableError};
@@ -18,6 +18,7 @@ pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
     let checked = async {
         let mut connection = TableConnection::connect(&pipeline.source).await?;
         let mut findings = Vec::from_iter(unawaited_sinks(pipeline).map(|text| Finding::warning(SUBJECT, text)));
+        findings.extend(local_dead_letters(pipeline));
         for cleaned in CleanedTable::all(&mut connection, &pipeline.source, cleanup).await? {
             let cleaned = cleaned?;
             let layout = pipeline.source.outbox_fields().of_table(&cleaned.table.table).layout;
@@ -36,6 +37,14 @@ pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
     };
     let checked = Box::pin(checked).await;
     checked.unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error_chain(&error))])
+}
+
+/// A checkpoint on a server suggests a machine whose files do not last.
+fn local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
+    let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterPlace::File(_));
+    let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy: keep that file on storage \
+                that lasts, or keep the dead letters on a server too";
+    (is_in_file && !matches!(pipeline.checkpoint, Checkpoint::File)).then(|| Finding::warning(SUBJECT, text))
 }
 
 /// Says which sinks may lack a deleted row; `None` if all have it.
