@@ -556,3 +556,20 @@ impl Place {
         vec![self.arguments[0].clone(), text]
     }
 }
+
+#[test]
+fn an_older_position_does_not_make_delete_unpublished_apply_again() {
+    let offline = Offline::new();
+    for has_given_up in [true, false] {
+        let mut position: Position = serde_json::from_value(json!(at(0x10))).unwrap();
+        *position.read_by_mut() = serde_json::from_value(json!({"has_given_up_rows": has_given_up})).unwrap();
+        let document = json!({"version": 1, "pipeline": "orders", "source": "pg1", "position": position});
+        assert_eq!(
+            offline
+                .run(&document.to_string(), "import", "state", &["--replace"])
+                .code,
+            0
+        );
+        assert!(offline.export("state").contains("has_given_up_rows"));
+    }
+}

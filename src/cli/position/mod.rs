@@ -195,7 +195,7 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
         // The checkpoint file may have advanced since the export.
         free(&Saved::load(file).await?, stored.file_place())?;
     }
-    let chosen = |saved: &Saved| free(saved, stored.place()).map(|()| position.clone());
+    let chosen = |saved: &Saved| free(saved, stored.place()).map(|()| saved.keep_given_up(position.clone()));
     let (saved, position) = stored.replace(chosen, Change::Import).await?;
     print_change(stored, &saved, &position)?;
     if let Some(path) = leftover

@@ -194,6 +194,14 @@ impl Saved {
         }
     }
 
+    /// Keeps `cleanup.delete_unpublished` from applying again after an older position has replaced this checkpoint.
+    pub(super) fn keep_given_up(&self, mut position: Position) -> Position {
+        if let (Self::Position(saved), Some(read_by)) = (self, position.read_by_mut()) {
+            Arc::make_mut(read_by).has_given_up_rows |= saved.read_by().is_some_and(|saved| saved.has_given_up_rows);
+        }
+        position
+    }
+
     /// Whether this checkpoint can be discarded for `position` without loss: it is empty, or holds the same position.
     pub(super) fn is_empty_or_equal(&self, position: &Position) -> bool {
         match self {
