@@ -213,7 +213,8 @@ pub(crate) fn plain_len(bytes: &[u8]) -> usize {
     let (words, rest) = bytes.as_chunks::<8>();
     for (index, word) in words.iter().enumerate() {
         let word = u64::from_le_bytes(*word);
-        let found = below(word, b' ') | equal(word, b'"') | equal(word, b'\\');
+        // Flipping this bit swaps the quote with the space, so one test finds quotes and control characters.
+        let found = below(word ^ (ONES * 0b10), b' ' + 1) | equal(word, b'\\');
         if found != 0 {
             return index * 8 + found.trailing_zeros() as usize / 8;
         }
