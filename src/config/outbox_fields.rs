@@ -173,6 +173,18 @@ impl OutboxFields {
         self.cleanup.is_some()
     }
 
+    /// Whether the table's rows come without the payload that their records need.
+    pub fn lacks_payload(&self, table: &Table) -> bool {
+        let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+        let mut fields = processor
+            .iter()
+            .filter(|processor| processor.layout.is_none())
+            .flat_map(|processor| &processor.fields);
+        fields.any(|field| {
+            field.setting == "columns.payload" && !table.columns.iter().any(|column| field.reads(&column.name))
+        })
+    }
+
     /// Whether the column holds a part of the event itself. An application may update the other columns, such as a status.
     pub fn is_of_event(&self, table: &Table, column: &str) -> bool {
         const PARTS: [&str; 6] = [

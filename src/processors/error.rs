@@ -347,11 +347,20 @@ pub enum TopicRemedy {
 }
 
 impl Problem {
-    /// Whether the event lacks a field. Its table may have that column, because a publication can leave columns out.
+    /// Whether the event lacks a field. Its row may have that value: the log can leave a column out, and an operator can
+    /// fill it later.
     pub(super) fn lacks_field(&self) -> bool {
         matches!(
             self,
-            Self::NoPayload { .. } | Self::NoAdditionalField { .. } | Self::NoSinkPayload { .. }
+            Self::NoPayload { .. }
+                | Self::NoAdditionalField { .. }
+                | Self::NoSinkPayload { .. }
+                | Self::StrictFields { .. }
+                | Self::StrictTopic { .. }
+                | Self::FieldsMissing { .. }
+                | Self::NoTopic { .. }
+                | Self::NoExchange { .. }
+                | Self::NoUrl { .. }
         )
     }
 

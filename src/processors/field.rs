@@ -271,10 +271,15 @@ impl Names {
         Some(Fields::Members { members, content })
     }
 
+    /// Whether this table was looked up last.
+    pub(super) fn is_of(&self, table: &Arc<Table>) -> bool {
+        self.table.as_ref().is_some_and(|known| Arc::ptr_eq(known, table))
+    }
+
     /// Looks up the field names among a table's columns, for [`Self::of_row`]. Returns true if the table differs from
     /// that of the previous call.
     pub(super) fn look_up(&mut self, table: &Arc<Table>) -> bool {
-        let is_known = self.table.as_ref().is_some_and(|known| Arc::ptr_eq(known, table));
+        let is_known = self.is_of(table);
         if !is_known {
             self.columns.clear();
             self.columns

@@ -43,6 +43,8 @@ pub(super) struct FilterProcessor {
     conditions: Vec<CompiledCondition>,
     demand: Demand,
     unknown: UnknownColumns,
+    /// Whether the last event was dropped, and its table lacks a column that a condition needs.
+    pub(super) has_dropped_unseen: bool,
 }
 
 #[derive(Debug)]
@@ -73,6 +75,7 @@ impl FilterProcessor {
             names,
             demand: config.demand,
             unknown: UnknownColumns::default(),
+            has_dropped_unseen: false,
         }
     }
 
@@ -114,6 +117,17 @@ impl FilterProcessor {
         is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets(subject)
     }
 
+    fn lacks_column(&self, event: &ChangeEvent) -> bool {
+        let Some((table, _)) = event.change.inserted().filter(|_| event.selection == Selection::Outbox) else {
+            return false;
+        };
+        let needed = self.conditions.iter().filter(|it| !passes_without_value(&it.test));
+        self.names.is_of(table)
+            && needed
+                .filter_map(|it| it.place.column())
+                .any(|slot| self.names.column(slot).is_none())
+    }
+
     fn meets(&mut self, subject: Subject<'_>) -> bool {
         if self.conditions.is_empty() {
             return true;
@@ -152,6 +166,7 @@ impl ProcessEvent for FilterProcessor {
             return Ok(Step::Pass(event));
         }
         self.taken += 1;
+        self.has_dropped_unseen = self.lacks_column(&event);
         Ok(Step::Done(Outcome::Skip(SkipReason::Filtered)))
     }
 }

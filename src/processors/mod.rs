@@ -478,6 +478,14 @@ impl Chain {
         })
     }
 
+    /// Whether a filter has dropped the last event without a column that it needs. The row itself may meet the filter.
+    pub(crate) fn take_unseen_drop(&mut self) -> bool {
+        self.links.iter_mut().any(|link| match link {
+            AnyProcessor::Filter(filter) => std::mem::take(&mut filter.has_dropped_unseen),
+            _ => false,
+        })
+    }
+
     fn show_sieve(&mut self, event: &ChangeEvent) {
         if let Some(sieve) = &mut self.sieve {
             sieve.look_at(event);

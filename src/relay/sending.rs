@@ -80,7 +80,9 @@ impl<S: Sink> Relay<S> {
                 }
                 Ok(Outcome::Skip(reason)) => {
                     self.intake.skip(reason);
-                    self.gates.filtered();
+                    if !self.processing.chain.take_unseen_drop() {
+                        self.gates.filtered();
+                    }
                 }
                 Err(error) => self.refuse_event(error, commit_time_us),
             }

@@ -147,18 +147,26 @@ fn delete_unpublished_stays_used_up_when_an_operator_sets_the_position() {
 }
 
 #[test]
-fn a_row_stays_if_the_publication_has_kept_its_payload_from_the_dead_letter() {
-    let bed = bed(Db::Postgres);
-    bed.admin().run(
-        &bed.fill(
-            "CREATE PUBLICATION <publication> FOR TABLE events (seq, id, aggregate_id) WITH (publish = 'insert')",
+fn a_row_stays_if_it_was_refused_or_filtered_without_a_column_that_the_log_lacks() {
+    for (more, processor) in [
+        ("", ""),
+        (", payload", "{type: validate, require_fields: [created_at]}, "),
+        (
+            ", payload",
+            "{type: filter, outboxes: true, where: {created_at: {exists: true}}}, ",
         ),
-    );
-    let mut relay = bed.relay(&(stored::pipeline(&bed, "", AT_ONCE) + DEAD_LETTERS));
-    relay.start_ready();
-    stored::insert(&mut bed.app(), 0..2);
-    stored::wait_kept(&relay, 2);
-    assert_eq!(stored::count(&mut bed.app(), "events"), 2);
+    ] {
+        let bed = bed(Db::Postgres);
+        bed.admin().run(&bed.fill(&format!(
+            "CREATE PUBLICATION <publication> FOR TABLE events (seq, id, aggregate_id{more}) WITH (publish = 'insert')"
+        )));
+        let pipeline = stored::pipeline(&bed, "", AT_ONCE) + DEAD_LETTERS;
+        let mut relay = bed.relay(&pipeline.replace("processors: [", &format!("processors: [{processor}")));
+        relay.start_ready();
+        stored::insert(&mut bed.app(), 0..2);
+        stored::wait_kept(&relay, 2);
+        assert_eq!(stored::count(&mut bed.app(), "events"), 2);
+    }
 }
 
 #[test]
@@ -179,8 +187,9 @@ fn a_kept_row_is_replayed_although_a_dead_letter_has_its_id_and_key() {
         of_both.code == 1 && of_both.stderr.contains("another event's dead letter"),
         "{of_both:?}"
     );
+    bed.app().run("UPDATE events SET payload = '8' WHERE payload IS NULL");
     assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
-    assert_eq!(bed.values(1), ["7"]);
+    assert_eq!(bed.values(2), ["7", "8"]);
 }
 
 #[test]
