@@ -27,6 +27,13 @@ fn partitions(bed: &Bed) -> String {
         .text("SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relname ~ '^p[0-9]$'")
 }
 
+/// Waits until the clean-up has read a partition, and waits for the checkpoint.
+fn wait_for_the_scan(bed: &Bed) {
+    let waits = "pg_stat_activity WHERE datname = current_database() AND query LIKE 'SELECT pg_current_wal_insert%'";
+    let mut admin = bed.admin();
+    crate::support::reaches(1, "waiting clean-ups", || stored::count(&mut admin, waits));
+}
+
 #[test]
 fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "'2021-01-01'", "MAXVALUE"]);
@@ -41,9 +48,7 @@ fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
     app.run("INSERT INTO events VALUES ('a', '1', '2020-06-01'), ('b', '2', '2022-06-01')");
     relay.start_ready();
     target.wait(1);
-    let waits = "pg_stat_activity WHERE datname = current_database() AND query LIKE 'SELECT pg_current_wal_insert%'";
-    let mut admin = bed.admin();
-    crate::support::reaches(1, "waiting clean-ups", || stored::count(&mut admin, waits));
+    wait_for_the_scan(&bed);
     assert_eq!(partitions(&bed), "p0 p1 p2");
     target.behave(|_, _| Answer::Status(200));
     target.let_go();
@@ -131,4 +136,24 @@ fn check_fails_for_a_partition_of_another_owner() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     bed.admin().run("ALTER TABLE p0 OWNER TO CURRENT_USER");
     stored::relay(&bed, "", DROPPING).checked(1, &["does not own it and all its partitions"]);
+}
+
+#[test]
+fn a_row_that_gets_into_a_detached_partition_after_its_scan_is_not_dropped() {
+    let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
+    let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));
+    let mut relay = stored::relay_to(&bed, &target, "", DROPPING);
+    relay.run_once();
+    app.run(
+        "ALTER TABLE events DETACH PARTITION p0; INSERT INTO events VALUES ('a', '1', now()); \
+         COMMENT ON TABLE p0 IS 'tailpost drops this old partition of public.events: public.p0'",
+    );
+    relay.start_ready();
+    target.wait(1);
+    wait_for_the_scan(&bed);
+    app.run("INSERT INTO p0 VALUES ('late', '2', '2019-06-01')");
+    target.behave(|_, _| Answer::Status(200));
+    target.let_go();
+    relay.wait_log("1 rows of the detached");
+    assert_eq!(stored::count(&mut app, "p0"), 1);
 }

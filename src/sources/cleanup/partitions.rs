@@ -86,6 +86,10 @@ impl Cleaner {
             detached?;
             tracing::info!(partition = name, "old partition detached");
         }
+        let Some(postgres) = connection.postgres() else {
+            return Ok(false);
+        };
+        let digest = postgres.digest(partition).await?;
         // A row with an old time may have come just before the detach.
         let rows = self.unnoted_rows(connection, cleaned, partition).await?;
         let (Some(rows), Some(postgres)) = (rows.map(|rows| rows.counts[0]), connection.postgres()) else {
@@ -101,7 +105,7 @@ impl Cleaner {
             }
             .into());
         }
-        postgres.drop_detached(partition).await?;
+        postgres.drop_detached(partition, &digest).await?;
         self.context.status.count(|totals| totals.dropped_partitions += 1);
         tracing::info!(partition = name, "old partition dropped");
         Ok(true)

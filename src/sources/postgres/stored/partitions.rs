@@ -61,6 +61,13 @@ impl OldPartition {
     pub(in crate::sources) fn quoted(&self) -> String {
         self.name.quoted()
     }
+
+    fn digest_query(&self) -> String {
+        format!(
+            "SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM {}",
+            self.quoted()
+        )
+    }
 }
 
 /// The start of the comment by which a detached partition is found again. The partition's own name follows, so that a
@@ -212,9 +219,37 @@ impl PostgresTables {
         detached.map(|()| partition.attachment = Attachment::Detached)
     }
 
-    /// Gives way to the application, because the server also locks the tables that the partition's foreign keys name.
-    pub(in crate::sources) async fn drop_detached(&self, partition: &OldPartition) -> Result<(), PostgresError> {
-        let statements = format!("SET LOCAL lock_timeout = '100ms'; DROP TABLE {}", partition.quoted());
-        self.control.execute("drop a detached partition", &statements).await
+    /// A text that changes if a row of the partition is inserted, updated or deleted.
+    pub(in crate::sources) async fn digest(&self, partition: &OldPartition) -> Result<String, PostgresError> {
+        let mut cell = None;
+        self.each_row(&partition.digest_query(), &mut |mut cells| cell = cells.pop().flatten())
+            .await?;
+        Ok(String::from_utf8_lossy(&cell.unwrap_or_default()).into_owned())
+    }
+
+    /// Drops the partition if it is still detached, and still has this digest. Gives way to the application, because the
+    /// server also locks the tables that the partition's foreign keys name.
+    pub(in crate::sources) async fn drop_detached(
+        &self,
+        partition: &OldPartition,
+        digest: &str,
+    ) -> Result<(), PostgresError> {
+        let (name, query, digest) = (partition.quoted(), partition.digest_query(), quote_literal(digest));
+        let block = format!(
+            "BEGIN LOCK TABLE {name}; \
+             IF (SELECT relispartition FROM pg_class WHERE oid = {}::regclass) THEN RAISE 'it was attached again'; END IF; \
+             IF ({query}) <> {digest} THEN RAISE 'its rows have changed since they were compared'; END IF; \
+             DROP TABLE {name}; END",
+            quote_literal(&name)
+        );
+        self.begin("ISOLATION LEVEL READ COMMITTED").await?;
+        let (action, statements) = (
+            "drop a detached partition",
+            format!("SET LOCAL lock_timeout = '100ms'; DO {}", quote_literal(&block)),
+        );
+        let dropped = self.control.each_row(action, &statements, &mut drop).await;
+        // After an error, COMMIT rolls back.
+        self.control.execute(action, "COMMIT").await?;
+        dropped.map(drop)
     }
 }
