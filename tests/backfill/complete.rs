@@ -3,7 +3,7 @@
 use super::{ALL, assert_completed, held};
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches, stored};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches, stored};
 
 over_each!(a_table_swap_loses_no_row: postgres + mysql, mariadb);
 fn a_table_swap_loses_no_row(db: Db) {
@@ -174,4 +174,16 @@ fn a_wider_condition_in_the_middle_halts_until_the_backfill_begins_anew() {
     relay.wait_halted(&["has changed in the middle", "--from-slot"]);
     relay.start_with(&["--from-slot"]);
     relay.wait_published(600);
+}
+
+over_each!(a_byte_that_is_no_character_is_not_sent_as_a_question_mark: mysql + mariadb);
+fn a_byte_that_is_no_character_is_not_sent_as_a_question_mark(db: Db) {
+    let bed = stored::bed(db);
+    bed.app().run("ALTER TABLE events MODIFY payload text CHARSET cp1250");
+    bed.app()
+        .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('a', 'k', X'41C58142'), ('b', 'k', X'A33F')");
+    let mut relay = stored::relay(&bed, ALL, DEAD_LETTERS.trim());
+    relay.run_once();
+    assert_eq!(bed.values(1), ["Ł?"]);
+    assert_eq!(relay.count_log("is not valid in its character set"), 1);
 }

@@ -7,7 +7,7 @@ use super::inserted::identity;
 use super::keys::RowKey;
 use super::plan::PlannedTable;
 use crate::model::event::{Change, Flaw, Operation, Origin, Oversized, RowChange};
-use crate::model::row::{Row, Value};
+use crate::model::row::{ColumnKind, Row, Value};
 use crate::sources::SourceError;
 use crate::sources::stored::{Cells, TableConnection};
 
@@ -112,18 +112,18 @@ impl<'a> Chunks<'a> {
         }
         let mut flaws = Vec::new();
         for (value, column) in row.values.iter_mut().zip(&table.table.columns) {
-            if let Value::Text(text) = value
-                && str::from_utf8(text).is_err()
-            {
-                *value = Value::Bytes(text.clone());
-                flaws.push(Flaw {
-                    reason: format!(
-                        "column `{}` is not UTF-8: fix the application that writes it",
-                        column.name
-                    ),
-                    columns: Some(vec![column.name.clone()]),
-                });
-            }
+            let fault = match value {
+                Value::Text(text) if str::from_utf8(text).is_err() => {
+                    *value = Value::Bytes(text.clone());
+                    "is not UTF-8"
+                }
+                Value::Bytes(_) if column.kind != ColumnKind::Binary => "is not valid in its character set",
+                _ => continue,
+            };
+            flaws.push(Flaw {
+                reason: format!("column `{}` {fault}: fix the application that writes it", column.name),
+                columns: Some(vec![column.name.clone()]),
+            });
         }
         let change = Change::Row(RowChange {
             operation: Operation::Insert,

@@ -216,6 +216,8 @@ impl StoredTable {
                 mysql::write_float(self.number(cell)?, &mut text);
                 Ok(Value::Text(text.into()))
             }
+            // No UTF-8 text has this byte. It marks a text that is not valid in its column's character set.
+            (Some(text), _, Dialect::Mysql) if text.starts_with(b"\xFF") => Ok(Value::Bytes(text.slice(1..))),
             (Some(text), ..) => Ok(Value::Text(text)),
         }
     }
