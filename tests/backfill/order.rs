@@ -44,7 +44,8 @@ fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() 
 fn an_update_and_a_statement_that_fills_several_pages_put_the_order_in_doubt() {
     let insert =
         |rows: u32| format!("INSERT INTO events SELECT gen_random_uuid(), 'k', n FROM generate_series(1, {rows}) n;");
-    for change in ["UPDATE events SET aggregate_id = 'j'".to_owned(), insert(500)] {
+    let undone = "BEGIN; DELETE FROM events WHERE payload = '5'; ROLLBACK".to_owned();
+    for change in ["UPDATE events SET aggregate_id = 'j'".to_owned(), undone, insert(500)] {
         let bed = bed_with_key(Db::Postgres, "uuid");
         bed.app().run(&insert(5));
         let relay = stored::relay(&bed, ALL, "");

@@ -95,9 +95,10 @@ impl RowOrder {
         };
         // PostgreSQL knows the order inside one transaction. After an UPDATE, it knows only the order of the updates.
         // The rows of one statement may fill gaps in earlier pages, so their order is known only within a page.
+        // A DELETE overwrites a row's statement number, even if it is rolled back. `xmax` shows that.
         let (writer, is_unknown) = match table.dialect {
             Dialect::Postgres => (
-                "concat(tableoid, ' ', xmin) AS x, cmin::text AS c, (ctid::text::point)[0] AS p",
+                "concat(tableoid, ' ', xmin, ' ', xmax) AS x, cmin::text AS c, (ctid::text::point)[0] AS p",
                 format!(
                     "min(x) <> max(x) OR count(DISTINCT c) < count(DISTINCT (c, p)) OR \
                      sum(count(*)) OVER (PARTITION BY t) > {PAGE_ROWS} OR \
