@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::model::row::Value;
 
@@ -21,20 +22,30 @@ pub struct PrintedTable {
 ///
 /// The bytes are stored: the checksum has four, and each cell of the key follows after two bytes with its length.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct RowPrint(pub Vec<u8>);
+pub struct RowPrint(pub SmallVec<[u8; 64]>);
 
 impl RowPrint {
     /// `key` and `content` are indexes into `values`. `None` if a cell of the key is not known.
     pub(crate) fn new(values: &[Value], key: &[usize], content: &[usize]) -> Option<Self> {
-        let mut checksum = crc32fast::Hasher::new();
+        // The checksum is several times slower for short parts, so those are joined first.
+        let (mut checksum, mut joined) = (crc32fast::Hasher::new(), SmallVec::<[u8; 1024]>::new());
         for at in content {
-            checksum.update(values.get(*at)?.bytes().map_or(b"\xFF", |bytes| &bytes[..]));
-            checksum.update(b"\0");
+            let cell = values.get(*at)?.bytes().map_or(&b"\xFF"[..], |bytes| bytes);
+            if joined.len() + cell.len() < joined.inline_size() {
+                joined.extend_from_slice(cell);
+            } else {
+                checksum.update(&joined);
+                checksum.update(cell);
+                joined.clear();
+            }
+            joined.push(0);
         }
-        let mut bytes = Vec::with_capacity(48);
-        bytes.extend(checksum.finalize().to_be_bytes());
+        checksum.update(&joined);
+        let mut bytes = SmallVec::from_slice(&checksum.finalize().to_be_bytes());
         for at in key {
-            push_counted(&mut bytes, values.get(*at)?.bytes()?)?;
+            let cell = values.get(*at)?.bytes()?;
+            bytes.extend_from_slice(&length_of(cell)?);
+            bytes.extend_from_slice(cell);
         }
         Some(Self(bytes))
     }
@@ -50,9 +61,13 @@ impl RowPrint {
     }
 }
 
+fn length_of(part: &[u8]) -> Option<[u8; 2]> {
+    u16::try_from(part.len()).ok().map(u16::to_be_bytes)
+}
+
 /// Appends the length of `part` in two bytes, and then `part`. `None` if it is too long.
 pub(crate) fn push_counted(bytes: &mut Vec<u8>, part: &[u8]) -> Option<()> {
-    bytes.extend(u16::try_from(part.len()).ok()?.to_be_bytes());
+    bytes.extend(length_of(part)?);
     bytes.extend_from_slice(part);
     Some(())
 }
@@ -89,5 +104,23 @@ impl Receipt {
     /// Returns the number of signatures, with this one.
     pub(crate) fn sign(&self) -> usize {
         self.signatures.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_stored_checksum_covers_each_cell_and_a_zero_after_it(cells in vec(vec(any::<u8>(), 0..1500), 1..5)) {
+            let values: Vec<_> = cells.iter().map(|cell| Value::Bytes(cell.clone().into())).collect();
+            let print = RowPrint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
+            let expected = crc32fast::hash(&[cells.join(&0), vec![0]].concat());
+            prop_assert_eq!(print.parts().0, expected.to_be_bytes());
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Gives a receipt to each row that the stream or a backfill inserts into an outbox.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::OutboxFields;
@@ -71,7 +71,7 @@ impl PrintColumns {
 pub(in crate::sources) struct ReceiptMaker {
     fields: OutboxFields,
     /// The tables that were seen, by the addresses of their descriptions.
-    tables: HashMap<usize, ReceiptTable>,
+    tables: BTreeMap<usize, ReceiptTable>,
     batches: u64,
 }
 
@@ -93,7 +93,7 @@ impl ReceiptMaker {
     pub(in crate::sources) fn new(fields: &OutboxFields) -> Self {
         Self {
             fields: fields.clone(),
-            tables: HashMap::new(),
+            tables: BTreeMap::new(),
             batches: 0,
         }
     }

@@ -109,7 +109,7 @@ impl UnnotedRows {
     /// Takes up to `most` rows of the table with this index.
     pub(super) fn take(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
         let found = |row: &rusqlite::Row<'_>| {
-            let print = RowPrint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat());
+            let print = RowPrint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat().into());
             Ok(FoundRow {
                 print,
                 version: row.get(2)?,

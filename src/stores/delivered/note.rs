@@ -50,7 +50,7 @@ pub(crate) struct NoteSection {
 
 impl NoteSection {
     pub(crate) fn prints(&self) -> impl Iterator<Item = RowPrint> {
-        counted_parts(&self.prints).map(|bytes| RowPrint(bytes.to_vec()))
+        counted_parts(&self.prints).map(|bytes| RowPrint(bytes.into()))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::pipeline::Pipeline;
 use crate::results::{Comparison, Verdict};
 
 pub(super) const LEAST_DRAIN_RATIO: f64 = 0.9;
-const DRAINED_ROWS: u64 = 300_000;
+const DRAINED_ROWS: u64 = 1_000_000;
 const ROWS_PER_SECOND: u64 = 5_000;
 const STATEMENTS_PER_SECOND: u32 = 10;
 const WRITING_SECONDS: u32 = 40;
