@@ -2,11 +2,15 @@
 
 pub(crate) mod aws;
 pub mod backoff;
+pub(crate) mod hosting;
 pub mod http;
 pub mod kafka;
+pub(crate) mod mysql;
 pub(crate) mod nats;
 pub mod otlp;
 pub mod password;
+pub(crate) mod postgres;
 pub(crate) mod redis;
 pub mod schema_registry;
 pub mod tls;
+pub(crate) mod transport;

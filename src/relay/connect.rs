@@ -147,6 +147,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::clients::mysql::MysqlClientError;
     use crate::model::acks::Acks;
     use crate::model::position::Lsn;
     use crate::model::status::SourceView;
@@ -267,7 +268,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_source_that_another_instance_took_between_two_connections_ends_the_session() {
-        let closed = Connection::FailsClaimed(MysqlError::Closed.into());
+        let closed = Connection::FailsClaimed(MysqlError::Client(MysqlClientError::Closed).into());
         let (end, left) = end(vec![closed, Connection::Fails(in_use()), Connection::Ends]).await;
         assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
         assert_eq!(left, 1);
@@ -280,7 +281,7 @@ mod tests {
             confirmed: Lsn(12),
             saved: Lsn(10),
         };
-        let closed = Connection::FailsClaimed(MysqlError::Closed.into());
+        let closed = Connection::FailsClaimed(MysqlError::Client(MysqlClientError::Closed).into());
         let (end, left) = end(vec![closed, Connection::FailsStopped(ahead.into()), Connection::Ends]).await;
         assert!(end.is_ok(), "{end:?}");
         assert_eq!(left, 1);

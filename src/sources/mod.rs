@@ -9,7 +9,6 @@ mod capture;
 mod chronicle;
 pub(crate) mod cleanup;
 mod echo;
-mod hosting;
 pub(crate) mod layouts;
 pub mod mysql;
 mod ownership;
@@ -19,7 +18,6 @@ mod read_ahead;
 pub(crate) mod replay;
 mod select;
 mod stored;
-mod transport;
 
 use std::future::Future;
 use std::mem;
@@ -29,14 +27,15 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::mysql::MysqlClientError;
 use crate::model::position::{Position, RecoveryFlag};
 use crate::model::status::SourceView;
 
+pub use crate::clients::hosting::Hosting;
 pub use crate::clients::tls::TlsSetupError;
 pub use backfill::Diversion;
 pub use batches::BatchSender;
 pub use capture::CaptureReport;
-pub use hosting::Hosting;
 pub use mysql::MysqlError;
 pub(crate) use ownership::Beginning;
 pub use ownership::{GivenFlag, OwnershipError, PipelineIdentity};
@@ -255,6 +254,12 @@ pub enum SourceError {
 
 /// Ends the remedy for a log that may have been restored.
 const REUSED_IDS: &str = "A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+
+impl From<MysqlClientError> for SourceError {
+    fn from(error: MysqlClientError) -> Self {
+        Self::Mysql(error.into())
+    }
+}
 
 impl SourceError {
     pub fn recovery(&self) -> Recovery {

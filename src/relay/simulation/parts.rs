@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::log::Cursor;
 use super::scenario::Mode;
 use super::world::{Millis, ProcessId, Shared, World};
+use crate::clients::postgres::PostgresClientError;
 use crate::model::acks::{Acks, Seq};
 use crate::model::outgoing::Outgoing;
 use crate::model::position::Position;
@@ -253,7 +254,7 @@ impl Connection {
         place.delay().await;
         place.step("connect").await;
         if place.world().fault(|odds| odds.connect) {
-            return Err(PostgresError::Closed.into());
+            return Err(PostgresError::Client(PostgresClientError::Closed).into());
         }
         let (number, gone) = place.world().connect(place.process);
         let connection = Self { place, number, gone };
@@ -266,7 +267,7 @@ impl Connection {
             connection.lock().await?;
             tokio::select! {
                 biased; // the answer is useless once the lock is lost
-                () = connection.gone.notified() => return Err(PostgresError::Closed.into()),
+                () = connection.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
                 from = log.begin() => from?,
             }
         };
@@ -275,7 +276,7 @@ impl Connection {
             let mut world = connection.place.world();
             match world.start_streaming(number, from.as_ref()) {
                 // The lock was lost after the source asked where to begin.
-                Err(error @ PostgresError::Closed) if !claimed => {
+                Err(error @ PostgresError::Client(PostgresClientError::Closed)) if !claimed => {
                     return Err(SourceError::TakenOver(Box::new(error.into())));
                 }
                 started => started?,
@@ -301,7 +302,7 @@ impl Connection {
             tokio::select! {
                 biased; // stop first, then requests to the connection, then the log
                 () = log.stop.cancelled() => break,
-                () = self.gone.notified() => return Err(PostgresError::Closed.into()),
+                () = self.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
                 Ok(()) = log.confirmed.changed() => {
                     self.confirm(log, &cursor)?;
                     continue;
@@ -311,7 +312,7 @@ impl Connection {
             let mut batch = {
                 let mut world = self.place.world();
                 if world.fault(|odds| odds.disconnect) {
-                    return Err(PostgresError::Closed.into());
+                    return Err(PostgresError::Client(PostgresClientError::Closed).into());
                 }
                 let most = world.scenario.batch;
                 let limit = world.rng.within(1..=most) as usize;
@@ -328,7 +329,7 @@ impl Connection {
                     biased; // stop first, then room in the channel, which ends the wait
                     () = log.stop.cancelled() => break,
                     () = log.batches.hand_over(&mut batch) => {}
-                    () = self.gone.notified() => return Err(PostgresError::Closed.into()),
+                    () = self.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
                     Ok(()) = log.confirmed.changed() => self.confirm(log, &cursor)?,
                     () = tokio::time::sleep_until(since + options.stall_timeout) => {
                         drop(self);
@@ -356,7 +357,7 @@ impl Connection {
                     Ok(()) => self.confirm(log, &cursor)?,
                     Err(_) => return Ok(()),
                 },
-                () = self.gone.notified() => return Err(PostgresError::Closed.into()),
+                () = self.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
             }
         }
     }

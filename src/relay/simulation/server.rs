@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::world::{Event, ProcessId, World};
+use crate::clients::postgres::PostgresClientError;
 use crate::model::position::{Lsn, Position};
 use crate::sources::PostgresError;
 
@@ -70,7 +71,7 @@ impl World {
     /// Takes the source's lock.
     pub(super) fn lock_source(&mut self, connection: u64) -> Result<(), PostgresError> {
         if !self.server.is_open(connection) {
-            return Err(PostgresError::Closed);
+            return Err(PostgresError::Client(PostgresClientError::Closed));
         }
         match self.server.holder {
             Some(holder) if holder != connection => Err(PostgresError::SlotActive {
@@ -91,7 +92,7 @@ impl World {
     /// Starts streaming from a position. The log before the confirmed position is gone.
     pub(super) fn start_streaming(&mut self, connection: u64, from: Option<&Position>) -> Result<(), PostgresError> {
         if self.server.holder != Some(connection) {
-            return Err(PostgresError::Closed);
+            return Err(PostgresError::Client(PostgresClientError::Closed));
         }
         let base = from.map_or(0, |from| self.log.base(from));
         let confirmed = self.server.confirmed;
@@ -108,7 +109,7 @@ impl World {
     /// Confirms a position, so that the server may delete the log before it.
     pub(super) fn confirm(&mut self, connection: u64, position: &Position, read: usize) -> Result<(), PostgresError> {
         if self.server.holder != Some(connection) || !self.server.is_open(connection) {
-            return Err(PostgresError::Closed);
+            return Err(PostgresError::Client(PostgresClientError::Closed));
         }
         let process = self.server.connections[&connection].process;
         let units = self.log.base(position).min(read);
@@ -116,7 +117,7 @@ impl World {
             return Ok(());
         }
         if !self.step(process, format_args!("confirm {units} units")) {
-            return Err(PostgresError::Closed);
+            return Err(PostgresError::Client(PostgresClientError::Closed));
         }
         let saved = self.saved.position.as_ref().map_or(0, |saved| self.log.base(saved));
         if units > saved {

@@ -1,11 +1,11 @@
 //! Finds the AUTO_INCREMENT columns that give different rows the same number. The binlog does not show them.
 
-use super::client::MysqlClient;
 use super::ddl::split_name;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::schema;
 use super::server::quote;
+use crate::clients::mysql::client::MysqlClient;
 use crate::model::row::Table;
 
 const ACTION: &str = "read a table's AUTO_INCREMENT column from information_schema";

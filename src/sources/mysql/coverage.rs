@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::filters::Filters;
-use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::schema::{self, Presence};
 use super::server::{Variables, matches_any, quote};
 use super::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
+use crate::clients::mysql::client::MysqlClient;
 use crate::config::{self, NamePattern, OutboxTable};
 use crate::model::error_text::error_chain;
 use crate::model::event::Selection;

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
+use crate::clients::mysql::MysqlClientError;
 use crate::clients::tls;
 use crate::config::{MysqlDsn, MysqlHost};
 use crate::model::error_text::error_chain;
 
-use super::client::MysqlClient;
 use super::error::MysqlError;
 use super::server::Variables;
+use crate::clients::mysql::client::MysqlClient;
 
 /// One server of a DSN.
 #[derive(Debug, Clone)]
@@ -48,7 +49,7 @@ impl MysqlEndpoint {
     /// # Errors
     /// Fails if the files named in the DSN's TLS options cannot be loaded.
     pub(super) fn all(dsn: &MysqlDsn) -> Result<Vec<Self>, MysqlError> {
-        let tls = tls::client_config(&dsn.ssl, tls::MYSQL)?;
+        let tls = tls::client_config(&dsn.ssl, tls::MYSQL).map_err(MysqlClientError::from)?;
         let endpoint = |host: &MysqlHost| Self {
             dsn: dsn.clone(),
             host: host.clone(),
@@ -141,15 +142,15 @@ mod tests {
     }
 
     fn refused() -> MysqlError {
-        MysqlError::Connect {
+        MysqlError::Client(MysqlClientError::Connect {
             address: "db1:3306".to_owned(),
             source: io::ErrorKind::ConnectionRefused.into(),
-        }
+        })
     }
 
     fn wrong_password() -> MysqlError {
         let reason = "no".to_owned();
-        MysqlError::Authentication { reason }
+        MysqlError::Client(MysqlClientError::Authentication { reason })
     }
 
     #[test]

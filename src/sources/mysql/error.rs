@@ -1,68 +1,28 @@
 //! The errors of the binlog source, and how to recover from each.
 
-use std::io;
 use std::time::Duration;
 
-use crate::clients::tls::{TlsSetupError, is_tls_verdict};
+use crate::clients::mysql::MysqlClientError;
 use crate::model::position::{BinlogPlace, MysqlPosition, ServerIdentity};
 use crate::sources::{Hosting, REUSED_IDS, Recovery};
 
 use super::binlog::BinlogError;
 use super::endpoint::TriedServer;
 use super::managed;
-use super::packet::{MysqlServerError, OR_BY_ROLE};
 use super::rows::{PlanError, RowError, TableMapError};
 use super::xid::XidError;
+use crate::clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
 /// person must act.
 #[derive(Debug, thiserror::Error)]
 pub enum MysqlError {
-    #[error("cannot connect to {address}: no answer within {} s", timeout.as_secs())]
-    ConnectTimeout { address: String, timeout: Duration },
-    #[error("cannot connect to {address}")]
-    Connect { address: String, source: io::Error },
+    #[error(transparent)]
+    Client(#[from] MysqlClientError),
     #[error("the server is read-only (read_only or innodb_read_only is on), like a replica that has not been promoted")]
     ReadOnly,
     #[error("none of the DSN's servers is a writable primary: {}", list(tried))]
     NoServer { tried: Vec<TriedServer> },
-    #[error("cannot set up TLS for the database connection")]
-    TlsSetup(#[from] TlsSetupError),
-    #[error(
-        "the server at {address} offers no TLS, but ssl-mode={mode} requires TLS: set up TLS on the server, or set \
-         ssl-mode=preferred in the DSN"
-    )]
-    TlsRefused { address: String, mode: &'static str },
-    #[error(
-        "the TLS connection to the server at {address} failed; check ssl-mode, ssl-ca, ssl-cert and the server's \
-         certificate"
-    )]
-    Tls { address: String, source: io::Error },
-    #[error(
-        "the server asks for the authentication method `{method}`, which tailpost does not support: ALTER USER ... \
-         IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
-    )]
-    AuthenticationMethod { method: String },
-    #[error(
-        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified: \
-         set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca"
-    )]
-    ClearTextUnverified,
-    #[error("cannot authenticate to the server: {reason}; check the password")]
-    Authentication { reason: String },
-    #[error(transparent)]
-    Password(#[from] crate::clients::password::PasswordError),
-    #[error("cannot {action}")]
-    Server {
-        action: &'static str,
-        source: Box<MysqlServerError>,
-    },
-    #[error("cannot {action}")]
-    Io { action: &'static str, source: io::Error },
-    #[error("the server closed the connection")]
-    Closed,
-    #[error("the server was silent for {} s", silence.as_secs())]
-    Silent { silence: Duration },
     #[error(
         "the server's binlog grows, but only heartbeats arrived for {} s, and no event after {place}: tailpost \
          reconnects", waited.as_secs()
@@ -71,8 +31,6 @@ pub enum MysqlError {
     #[error("nothing could be handed over to the sink for {} s, so tailpost closed the database connection until the \
          in-flight window has room", stalled.as_secs())]
     Stalled { stalled: Duration },
-    #[error("the server sent data that does not follow the MySQL protocol: expected {expected}")]
-    Malformed { expected: &'static str },
     #[error("the binlog has unexpected content at {place}: found {found}, expected {expected}")]
     Unexpected {
         found: String,
@@ -355,10 +313,7 @@ pub enum MysqlError {
 
 impl MysqlError {
     pub(super) fn server(action: &'static str, source: MysqlServerError) -> Self {
-        Self::Server {
-            action,
-            source: Box::new(source),
-        }
+        MysqlClientError::server(action, source).into()
     }
 
     /// Returns how to recover from the error. An error that is not known to be temporary halts the pipeline until a
@@ -368,22 +323,15 @@ impl MysqlError {
             Self::NoServer { tried } if tried.iter().all(|tried| tried.error.recovery() == Recovery::Halt) => {
                 Recovery::Halt
             }
-            Self::ConnectTimeout { .. }
-            | Self::Password(_)
-            | Self::ReadOnly
+            Self::Client(error) if error.can_heal() => Recovery::Retry,
+            Self::ReadOnly
             | Self::OtherNode { .. }
             | Self::NoServer { .. }
-            | Self::Connect { .. }
-            | Self::Io { .. }
-            | Self::Closed
-            | Self::Silent { .. }
             | Self::NoProgress { .. }
             | Self::LockLost { .. } => Recovery::Retry,
             Self::Stalled { .. } => Recovery::RetryWhenThereIsRoom,
             Self::InUse { .. } => Recovery::StandBy,
             Self::LockBusy { .. } => Recovery::WaitForReader,
-            Self::Tls { source, .. } if !is_tls_verdict(source) => Recovery::Retry,
-            Self::Server { source, .. } if source.heals() => Recovery::Retry,
             _ => Recovery::Halt,
         }
     }

@@ -10,6 +10,7 @@ use super::error::MysqlError;
 use super::log_reader::{LogReader, TransactionStart};
 use super::refusal::CANNOT_STREAM;
 use super::server::{LogGtids, MysqlFacts};
+use crate::clients::mysql::MysqlClientError;
 use crate::model::gtid::MariadbGtid;
 use crate::model::position::{BinlogPlace, FileMark, LastTransaction, MysqlBase, MysqlPosition, TransactionId};
 
@@ -34,7 +35,7 @@ impl BinlogMismatch {
 /// Replaces a stream error with a clearer error if the binlog was reset. The server itself reports only that it cannot
 /// read its file.
 pub(super) async fn explain(error: MysqlError, endpoint: &MysqlEndpoint, saved: &MysqlPosition) -> MysqlError {
-    if !matches!(&error, MysqlError::Server { source, .. } if source.code == CANNOT_STREAM) {
+    if !matches!(&error, MysqlError::Client(MysqlClientError::Server { source, .. }) if source.code == CANNOT_STREAM) {
         return error;
     }
     let compared = async {
@@ -128,7 +129,7 @@ pub(super) async fn compare(
                     ..next.clone()
                 }),
         })),
-        Err(MysqlError::Server { source, .. }) if source.code == CANNOT_STREAM => {
+        Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if source.code == CANNOT_STREAM => {
             Ok(match source.message.contains("GTID_MODE") {
                 // This is no mismatch: the server refuses to send transactions from before a change of `gtid_mode`.
                 true => None,
@@ -240,7 +241,7 @@ async fn by_gtid(
             last.id
         ))),
         // The binlog no longer contains that transaction, so there is nothing to compare.
-        Err(MysqlError::Server { source, .. }) if source.code == CANNOT_STREAM => Ok(None),
+        Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if source.code == CANNOT_STREAM => Ok(None),
         other => other.map(|_| None),
     }
 }

@@ -11,12 +11,13 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
+use crate::clients::mysql::MysqlClientError;
 use crate::model::error_text::error_chain;
 use crate::sources::ownership::{Badge, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK};
 
-use super::client::MysqlClient;
 use super::error::MysqlError;
 use super::server::quote;
+use crate::clients::mysql::client::MysqlClient;
 
 /// The server closes the lock's connection after this much time without a request.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -243,17 +244,19 @@ fn badge_lock(number: i64, connection: &str) -> String {
 
 /// Adds a remedy to the error if a cluster denies GET_LOCK. The message text is matched, because Percona uses only the
 /// generic code 1105.
-fn denial(error: MysqlError) -> MysqlError {
-    match error {
-        MysqlError::Server { source, .. } if source.message.contains("GET_LOCK") => MysqlError::LockDenied {
-            remedy: match source.message.contains("pxc_strict_mode") {
-                true => {
-                    "set pxc_strict_mode = MASTER on this node of the Percona XtraDB Cluster, or read an asynchronous replica of the cluster"
-                }
-                false => "upgrade the server, or read an asynchronous replica of the cluster",
-            },
-            message: source.message,
-        },
+fn denial(error: impl Into<MysqlError>) -> MysqlError {
+    match error.into() {
+        MysqlError::Client(MysqlClientError::Server { source, .. }) if source.message.contains("GET_LOCK") => {
+            MysqlError::LockDenied {
+                remedy: match source.message.contains("pxc_strict_mode") {
+                    true => {
+                        "set pxc_strict_mode = MASTER on this node of the Percona XtraDB Cluster, or read an asynchronous replica of the cluster"
+                    }
+                    false => "upgrade the server, or read an asynchronous replica of the cluster",
+                },
+                message: source.message,
+            }
+        }
         error => error,
     }
 }
@@ -268,8 +271,8 @@ pub(super) fn silent() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::packet::MysqlServerError;
     use super::*;
+    use crate::clients::mysql::packet::MysqlServerError;
     use crate::sources::Recovery;
 
     /// These servers cannot be started in the tests; the errors are those that their users report.

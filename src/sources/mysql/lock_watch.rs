@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
 use crate::sources::stored::{StoredTable, TableError};
 
 pub(super) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
@@ -42,7 +43,9 @@ impl LockWatch {
     pub(in crate::sources) async fn until_in_the_way(&mut self) -> TableError {
         let Err(error) = self.probe_until_failure().await;
         match error {
-            MysqlError::Server { source, .. } if source.code == ER_LOCK_WAIT_TIMEOUT => TableError::GaveWay,
+            MysqlError::Client(MysqlClientError::Server { source, .. }) if source.code == ER_LOCK_WAIT_TIMEOUT => {
+                TableError::GaveWay
+            }
             error => TableError::Interrupted(Box::new(error.into())),
         }
     }

@@ -10,12 +10,13 @@ use super::assemble::whole_position;
 use super::binlog::{
     BinlogError, BinlogEvent, EventDecoder, EventHeader, EventKind, PayloadEvent, PayloadReader, RowsKind,
 };
-use super::client::StartedDump;
 use super::dump;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
-use super::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
 use super::server::flavor;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::StartedDump;
+use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
 use crate::model::position::{BinlogPlace, ByFile, MysqlBase, TransactionId};
 
 const SILENCE: Duration = Duration::from_secs(60);
@@ -109,9 +110,9 @@ impl LogReader {
                     (Some(0xFE), _) => return Ok(None),
                     (_, Some(error)) => return Err(MysqlError::server("read the binlog", error)),
                     _ => {
-                        return Err(MysqlError::Malformed {
+                        return Err(MysqlError::Client(MysqlClientError::Malformed {
                             expected: "a binlog event, an error or the end of the stream",
-                        });
+                        }));
                     }
                 }
             };
@@ -174,16 +175,16 @@ impl LogReader {
             }
             buffer.reserve(CHUNK);
             match timeout(SILENCE, transport.read_buf(buffer)).await {
-                Ok(Ok(0)) => return Err(MysqlError::Closed),
+                Ok(Ok(0)) => return Err(MysqlError::Client(MysqlClientError::Closed)),
                 // Yield, so that a fast server cannot starve the task that keeps the pipeline's lock alive.
                 Ok(Ok(_)) => tokio::task::yield_now().await,
                 Ok(Err(source)) => {
-                    return Err(MysqlError::Io {
+                    return Err(MysqlError::Client(MysqlClientError::Io {
                         action: "read the binlog",
                         source,
-                    });
+                    }));
                 }
-                Err(_) => return Err(MysqlError::Silent { silence: SILENCE }),
+                Err(_) => return Err(MysqlError::Client(MysqlClientError::Silent { silence: SILENCE })),
             }
         }
     }

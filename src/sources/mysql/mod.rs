@@ -22,7 +22,6 @@ mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod binlog;
-mod client;
 mod counter;
 mod coverage;
 mod ddl;
@@ -41,7 +40,6 @@ mod monitor;
 mod outbox_size;
 mod ownership;
 mod pace;
-mod packet;
 mod place;
 mod preflight;
 mod progress;
@@ -82,10 +80,10 @@ use server::Flavor;
 use session::MysqlConnection;
 use stream::{BinlogStream, BinlogStreamOptions};
 
+pub use crate::clients::mysql::packet::MysqlServerError;
 pub use binlog::{BinlogError, EventKind, RowsHead, RowsKind};
 pub use endpoint::TriedServer;
 pub use error::MysqlError;
-pub use packet::MysqlServerError;
 pub use preflight::FirstStart;
 pub(crate) use preflight::preflight;
 pub use rows::{
@@ -94,11 +92,12 @@ pub use rows::{
 };
 pub use xid::XidError;
 
+pub(super) use crate::clients::mysql::quote_escaped;
 pub(super) use lock_watch::LockWatch;
 pub(crate) use outbox_size::outbox_sizes;
 pub(crate) use place::{file_at, position_at};
 pub(super) use rows::write_float;
-pub(super) use stored::{MysqlTables, quote_escaped};
+pub(super) use stored::MysqlTables;
 
 /// Reads one server's binlog.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::mysql::MysqlClientError;
 use crate::model::batch::LogBatch;
 use crate::model::error_text::error_chain;
 use crate::model::position::{BinlogPlace, LogPlace};
@@ -12,12 +13,12 @@ use crate::model::status::{RetainedLog, SourceView};
 use crate::sources::BatchSender;
 
 use super::assemble::GtidSwitch;
-use super::client::MysqlClient;
 use super::error::MysqlError;
 use super::lock::{self, HeldLock, SeenAt};
 use super::progress::LogEnd;
 use super::semi_sync::{self, WaitPoint};
 use super::server::{Variables, binlog_files, cell};
+use crate::clients::mysql::client::MysqlClient;
 
 /// The monitor queries the end of the binlog once per this number of lock checks.
 const LOOKS_PER_LISTING: u32 = 2;
@@ -114,7 +115,9 @@ impl MysqlMonitor {
         self.observed
             .send_modify(|observed| observed.lock = LockState::Held(seen));
         let asking = timeout(lock::ANSWER, self.ask(looks)).await;
-        asking.unwrap_or(Err(MysqlError::Silent { silence: lock::ANSWER }))
+        asking.unwrap_or(Err(MysqlError::Client(MysqlClientError::Silent {
+            silence: lock::ANSWER,
+        })))
     }
 
     async fn ask(&mut self, looks: u32) -> Result<(), MysqlError> {

@@ -1,10 +1,10 @@
 //! Queries the sizes of the outbox tables for the metrics.
 
-use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::server::{Variables, matches_any};
 use super::tables::TABLE_TYPES;
+use crate::clients::mysql::client::MysqlClient;
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::status::OutboxSize;

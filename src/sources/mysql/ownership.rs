@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 
-use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::identity::{compare, next_transaction};
@@ -10,6 +9,7 @@ use super::lock::Lock;
 use super::log_reader::LogReader;
 use super::server::MysqlFacts;
 use super::setup::plan;
+use crate::clients::mysql::client::MysqlClient;
 use crate::config::MysqlStart;
 use crate::model::position::{LogPosition, MysqlPosition, Position};
 use crate::sources::OperatorWord;

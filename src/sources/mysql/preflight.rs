@@ -4,12 +4,12 @@ mod retention;
 mod start;
 mod tables;
 
+use crate::clients::mysql::MysqlClientError;
 use crate::config::{self, MysqlHost};
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
 use crate::sources::{Beginning, PipelineIdentity};
 
-use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::lock::Lock;
@@ -18,6 +18,7 @@ use super::ownership::BinlogClaimant;
 use super::semi_sync::WaitPoint;
 use super::server::{Flavor, LogGtids, MysqlFacts, Variables};
 use super::session::{is_whole, register};
+use crate::clients::mysql::client::MysqlClient;
 
 pub use self::tables::FirstStart;
 
@@ -32,7 +33,7 @@ pub(crate) async fn preflight(
     let mut findings = Vec::new();
     if let Err(error) = Box::pin(look(config, identity, first_start, beginning, &mut findings)).await {
         let subject = match (&error, config.dsn.hosts.as_slice()) {
-            (MysqlError::TlsSetup(_), _) => "TLS".to_owned(),
+            (MysqlError::Client(MysqlClientError::TlsSetup(_)), _) => "TLS".to_owned(),
             (_, [host]) => host.to_string(),
             _ => "servers".to_owned(),
         };

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::error::MysqlError;
-use super::packet::MysqlServerError;
 use super::stream::BinlogStreamOptions;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::packet::MysqlServerError;
 
 /// ER_MASTER_FATAL_ERROR_READING_BINLOG. The server uses this one code for every reason why it cannot stream; only the
 /// message differs.
@@ -15,10 +16,10 @@ pub(super) fn refusal(packet: &Bytes, options: &BinlogStreamOptions) -> MysqlErr
     let Some(error) = MysqlServerError::parse(packet) else {
         return match packet.first() {
             // An end-of-stream packet. The server may send it when it shuts down or kills the connection.
-            Some(0xFE) => MysqlError::Closed,
-            _ => MysqlError::Malformed {
+            Some(0xFE) => MysqlError::Client(MysqlClientError::Closed),
+            _ => MysqlError::Client(MysqlClientError::Malformed {
                 expected: "a binlog event, an error or the end of the stream",
-            },
+            }),
         };
     };
     let says = |part: &str| error.message.contains(part);

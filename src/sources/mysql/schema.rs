@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::client::MysqlClient;
 use super::ddl::split_name;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::rows::{DescribedColumn, DescribedTable};
 use super::server::{binlog_files, quote};
 use super::tables::TableAnswer;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
 use crate::model::position::{BinlogPlace, KeptTable, LogPlace};
 
 /// The error codes `ER_BAD_DB_ERROR` and `ER_NO_SUCH_TABLE`.
@@ -71,8 +72,8 @@ impl SchemaConnection {
             )
             .await
         {
-            Ok(_) | Err(MysqlError::Server { .. }) => Ok(Self(client)),
-            Err(error) => Err(error),
+            Ok(_) | Err(MysqlClientError::Server { .. }) => Ok(Self(client)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -169,9 +170,9 @@ pub(super) async fn open(client: &mut MysqlClient, table: &str) -> Result<Option
     let statement = format!("SELECT 1 FROM {} LIMIT 0", quoted_table(table));
     match client.query("check whether a table exists", &statement).await {
         Ok(_) => Ok(None),
-        Err(MysqlError::Server { source, .. }) if NOT_THERE.contains(&source.code) => Ok(Some(Presence::Gone)),
-        Err(MysqlError::Server { source, .. }) if !source.heals() => Ok(Some(Presence::Hidden)),
-        Err(error) => Err(error),
+        Err(MysqlClientError::Server { source, .. }) if NOT_THERE.contains(&source.code) => Ok(Some(Presence::Gone)),
+        Err(MysqlClientError::Server { source, .. }) if !source.heals() => Ok(Some(Presence::Hidden)),
+        Err(error) => Err(error.into()),
     }
 }
 

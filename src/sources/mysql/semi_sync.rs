@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::client::MysqlClient;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::server::{Flavor, Variables, cell};
+use crate::clients::mysql::client::MysqlClient;
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
 use crate::model::gtid::GtidSet;

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::{plain_version, takes_writes};
 use crate::config::NamePattern;
 use crate::model::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use crate::model::position::{BinlogPlace, ServerIdentity};
@@ -11,9 +13,9 @@ use crate::model::position::{BinlogPlace, ServerIdentity};
 use crate::model::row::NameCase;
 use crate::sources::Hosting;
 
-use super::client::MysqlClient;
 use super::error::MysqlError;
 use super::managed;
+use crate::clients::mysql::client::MysqlClient;
 
 /// Whether the server is MySQL or MariaDB. They differ in GTIDs and in some binlog events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,12 +205,12 @@ pub(super) async fn check_event_at(client: &mut MysqlClient, place: BinlogPlace)
         .query("check whether an event starts at a binlog position", &statement)
         .await
     {
-        Err(MysqlError::Server { source, .. }) if source.code == WRONG_OFFSET => Err(MysqlError::StartInside {
+        Err(MysqlClientError::Server { source, .. }) if source.code == WRONG_OFFSET => Err(MysqlError::StartInside {
             place,
             code: source.code,
             message: source.message,
         }),
-        other => other.map(drop),
+        other => Ok(other.map(drop)?),
     }
 }
 
@@ -307,7 +309,7 @@ impl Variables {
     /// Whether the server accepts writes. MariaDB 12 has several read-only values for `read_only`, and an Aurora reader
     /// sets only `innodb_read_only`.
     pub(super) fn takes_writes(&self) -> bool {
-        matches!(self.get("read_only"), Some("0" | "OFF")) && !self.is_on("innodb_read_only")
+        takes_writes(|name| self.get(name))
     }
 
     /// The node's name, if the server is part of a Galera cluster. Percona XtraDB Cluster has no global `wsrep_on`.
@@ -352,13 +354,6 @@ pub(super) fn flavor(version: &str) -> Result<Flavor, MysqlError> {
         });
     }
     Ok(flavor)
-}
-
-/// Strips the prefix `5.5.5-` from a version string. MariaDB before 11 adds it for replicas that know no higher
-/// version.
-pub(super) fn plain_version(version: &str) -> &str {
-    let plain = version.strip_prefix("5.5.5-");
-    plain.filter(|plain| plain.contains("MariaDB")).unwrap_or(version)
 }
 
 /// A list of MariaDB GTIDs with one entry for each pair of domain and server.

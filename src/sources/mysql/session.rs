@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::clients::mysql::MysqlClientError;
 use crate::clients::password::MYSQL_ACCESS_DENIED;
 use crate::config::{self, MysqlStart};
 use crate::model::error_text::error_chain;
@@ -14,7 +15,6 @@ use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceOptions};
 use crate::stores::marks::NoteKind;
 
 use super::assemble::GtidSwitch;
-use super::client::{MysqlClient, StartedDump};
 use super::coverage::{self, ListedTable};
 use super::ddl::folded;
 use super::dump;
@@ -27,6 +27,7 @@ use super::schema::SchemaConnection;
 use super::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
 use super::setup::{plan, plan_in_other_log};
 use super::{identity, monitor};
+use crate::clients::mysql::client::{MysqlClient, StartedDump};
 
 /// The server sends a heartbeat after this much time without an event.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -212,11 +213,11 @@ pub(super) async fn register(client: &mut MysqlClient, server_id: u32) -> Result
         .await;
     registered.map_err(|error| match error {
         // Here "access denied" does not mean a failed login. It means that the replication privilege is missing.
-        MysqlError::Server { source, .. } if source.code == MYSQL_ACCESS_DENIED => MysqlError::MayNotReplicate {
+        MysqlClientError::Server { source, .. } if source.code == MYSQL_ACCESS_DENIED => MysqlError::MayNotReplicate {
             code: source.code,
             message: source.message,
         },
-        error => error,
+        error => error.into(),
     })
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::client::MysqlClient;
 use super::coverage::{self, ListedTable};
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
@@ -15,6 +14,8 @@ use super::lock_watch::LockWatch;
 use super::schema::{Presence, SchemaConnection, quoted_table};
 use super::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote, runs_xa};
 use super::swap_watch::SwapWatch;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::gtid::MariadbGtids;
@@ -189,8 +190,8 @@ impl MysqlTables {
         const DENIED: [u16; 2] = [1142, 1143];
         let statement = format!("SELECT * FROM {} LIMIT 0", quoted_table(&listed.full_name()));
         match self.client.query(READ, &statement).await {
-            Err(MysqlError::Server { source, .. }) if DENIED.contains(&source.code) => Ok(true),
-            answer => answer.map(|_| false),
+            Err(MysqlClientError::Server { source, .. }) if DENIED.contains(&source.code) => Ok(true),
+            answer => Ok(answer.map(|_| false)?),
         }
     }
 
@@ -215,7 +216,7 @@ impl MysqlTables {
     /// The binlog has the rows of an XA transaction at its XA PREPARE, and a snapshot only after its commit.
     pub(in crate::sources) async fn wait_for_prepared_transactions(&mut self) -> Result<(), MysqlError> {
         let mut awaited = match self.prepared_transactions().await {
-            Err(MysqlError::Server { source, .. }) if !source.heals() => {
+            Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.heals() => {
                 if runs_xa(&mut self.client).await? {
                     tracing::warn!(
                         "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
@@ -326,7 +327,7 @@ impl MysqlTables {
         statement: &str,
         take: &mut (dyn FnMut(Cells) + Send),
     ) -> Result<(), MysqlError> {
-        self.client.each_row(READ, statement, take).await
+        Ok(self.client.each_row(READ, statement, take).await?)
     }
 }
 
@@ -388,9 +389,4 @@ fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
         follows_updates: false,
     };
     (column, stored)
-}
-
-/// Quotes a text for a connection with [`SETTINGS`]. Unlike a converted text, a literal takes the column's collation.
-pub(in crate::sources) fn quote_escaped(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

@@ -15,27 +15,28 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::transport::Transport;
 use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::{BinlogPlace, MysqlPosition};
 use crate::sources::read_ahead::SMALL_READ;
 use crate::sources::select::Selector;
-use crate::sources::transport::Transport;
 use crate::sources::{CaptureReport, Hosting, LogChannel};
 
 use super::assemble::{BinlogAssembler, UnknownTable};
-use super::client::StartedDump;
 use super::counter;
 use super::endpoint::MysqlEndpoint;
 use super::error::MysqlError;
 use super::history::Resolver;
 use super::monitor::Watched;
 use super::pace::Pace;
-use super::packet::{HEADER_BYTES, payload_len};
 use super::progress::{BinlogProgress, ReadReach};
 use super::schema;
 use super::semi_sync::CommitGate;
 use super::server::Flavor;
+use crate::clients::mysql::client::StartedDump;
+use crate::clients::mysql::packet::{HEADER_BYTES, payload_len};
 
 /// Interval for checking whether the server is silent or a batch has waited too long.
 const TICK: Duration = Duration::from_secs(1);
@@ -261,7 +262,7 @@ impl BinlogStream {
     fn check_silence(&self) -> Result<(), MysqlError> {
         let silence = self.heard.elapsed();
         match silence >= if self.begun { SILENCE } else { SEARCH } {
-            true => Err(MysqlError::Silent { silence }),
+            true => Err(MysqlError::Client(MysqlClientError::Silent { silence })),
             false => Ok(()),
         }
     }
@@ -446,9 +447,11 @@ async fn read(
     pace: &Pace,
     busy_chunk: usize,
 ) -> Result<usize, MysqlError> {
-    let reading = |source| MysqlError::Io {
-        action: "read from the server",
-        source,
+    let reading = |source| {
+        MysqlError::Client(MysqlClientError::Io {
+            action: "read from the server",
+            source,
+        })
     };
     if pace.gathers() {
         transport.gather().await.map_err(reading)?;
@@ -461,7 +464,7 @@ async fn read(
         buffer.reserve(chunk.max(missing));
     }
     match transport.read_buf(buffer).await {
-        Ok(0) => Err(MysqlError::Closed),
+        Ok(0) => Err(MysqlError::Client(MysqlClientError::Closed)),
         Ok(read) => Ok(read),
         Err(source) => Err(reading(source)),
     }

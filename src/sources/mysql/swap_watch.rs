@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use super::client::MysqlClient;
 use super::error::MysqlError;
-use super::stored::quote_escaped;
+use crate::clients::mysql::client::MysqlClient;
+use crate::clients::mysql::quote_escaped;
 use crate::sources::stored::StoredTable;
 
 const ACTION: &str = "look whether a table was replaced";
@@ -48,6 +48,6 @@ impl SwapWatch {
             true => "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_rename_table')",
             false => "SHOW SESSION STATUS LIKE 'Com_stmt_reprepare'",
         };
-        client.query(ACTION, statement).await
+        Ok(client.query(ACTION, statement).await?)
     }
 }

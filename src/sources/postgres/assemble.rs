@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::clients::postgres::PostgresClientError;
 use crate::model::event::{
     Change, ChangeEvent, Flaw, LogMessage, Operation, Origin, Oversized, ReplicationOrigin, Selection,
 };
@@ -674,10 +675,10 @@ impl PgoutputAssembler {
 }
 
 fn unexpected(found: &str, expected: &'static str) -> PostgresError {
-    PostgresError::Unexpected {
+    PostgresError::Client(PostgresClientError::Unexpected {
         found: found.to_owned(),
         expected,
-    }
+    })
 }
 
 #[cfg(test)]

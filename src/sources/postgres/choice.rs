@@ -13,12 +13,13 @@ use tokio_postgres::config::TargetSessionAttrs;
 use super::client::ReplicationClient;
 use super::control::{Control, SlotFacts, session_attributes};
 use super::encoding::Encoding;
-use super::endpoint::{PostgresEndpoint, rounds};
 use super::error::PostgresError;
 use super::setup::ClusterFacts;
 use super::starter::Starter;
 use super::timeline::TimelineHistory;
 use super::{OLDEST_VERSION, managed, wal_level};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::endpoint::{PostgresEndpoint, rounds};
 use crate::clients::tls;
 use crate::config;
 use crate::model::error_text::error_chain;
@@ -79,7 +80,10 @@ impl<'a> ServerChoice<'a> {
                 Err(error) => self.skip_server(error)?,
             }
         }
-        Err(self.failure.take().unwrap_or(PostgresError::Closed))
+        Err(self
+            .failure
+            .take()
+            .unwrap_or(PostgresError::Client(PostgresClientError::Closed)))
     }
 
     /// Records the error of one server. Returns the error if no other server may be tried.
@@ -168,10 +172,10 @@ pub(super) async fn identify(client: &mut ReplicationClient) -> Result<ClusterFa
             log_end,
             history: history(client, timeline).await?,
         }),
-        None => Err(PostgresError::Unexpected {
+        None => Err(PostgresError::Client(PostgresClientError::Unexpected {
             found: "an invalid reply to IDENTIFY_SYSTEM".to_owned(),
             expected: "the system identifier, the timeline and the log position",
-        }),
+        })),
     }
 }
 
@@ -192,7 +196,7 @@ async fn history(
                 None => Err("the server returned no timeline history".to_owned()),
             },
         ),
-        Err(PostgresError::Server { source, .. }) => Ok(Err(source.to_string())),
+        Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => Ok(Err(source.to_string())),
         Err(error) => Err(error),
     }
 }

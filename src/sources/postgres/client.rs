@@ -12,12 +12,15 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 
+use crate::clients::postgres::PostgresClientError;
 use crate::config::PostgresDsn;
 
-use super::backend::{Backend, PostgresTextRow, server_error, server_fields, show_notice, unexpected};
-use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
-use super::login::{self, ConnectionKind, SettingScope, no_timeouts};
+use crate::clients::postgres::backend::{
+    Backend, PostgresTextRow, server_error, server_fields, show_notice, unexpected,
+};
+use crate::clients::postgres::endpoint::PostgresEndpoint;
+use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, no_timeouts};
 
 /// The time limit for the set-up statements after the log-in.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,12 +61,14 @@ impl ReplicationClient {
     async fn set_up(&mut self, dsn: &PostgresDsn, endpoint: &PostgresEndpoint) -> Result<(), PostgresError> {
         // Some poolers drop the `replication` parameter. The server then reports this command as an SQL syntax error.
         match self.query("IDENTIFY_SYSTEM").await {
-            Err(PostgresError::Server { source, .. }) if source.code == SqlState::SYNTAX_ERROR.code() => {
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
+                if source.code == SqlState::SYNTAX_ERROR.code() =>
+            {
                 let address = endpoint.address();
-                return Err(PostgresError::PoolerWithoutReplication {
+                return Err(PostgresError::Client(PostgresClientError::PoolerWithoutReplication {
                     address,
                     answer: source,
-                });
+                }));
             }
             result => result?,
         };
@@ -92,7 +97,7 @@ impl ReplicationClient {
 
     /// Runs statements by the simple protocol and returns their rows.
     pub(super) async fn query(&mut self, statement: &str) -> Result<Vec<PostgresTextRow>, PostgresError> {
-        self.backend.query(statement).await
+        Ok(self.backend.query(statement).await?)
     }
 
     /// Starts streaming. Returns the socket, with any bytes already received after the server's answer.
@@ -122,7 +127,7 @@ impl ReplicationClient {
                     return Err(PostgresError::server("start replication", server_error(&body)?));
                 }
                 Message::ParameterStatus(_) => {}
-                other => return Err(unexpected(&other, "the start of a replication stream")),
+                other => return Err(unexpected(&other, "the start of a replication stream").into()),
             }
         }
     }

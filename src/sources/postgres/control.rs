@@ -13,13 +13,14 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
+use crate::clients::postgres::PostgresClientError;
 use crate::config::PostgresDsn;
 use crate::model::position::Lsn;
 
-use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
-use super::handover::hand_over;
-use super::login::{self, ConnectionKind, SettingScope, no_timeouts};
+use crate::clients::postgres::endpoint::PostgresEndpoint;
+use crate::clients::postgres::handover::hand_over;
+use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, no_timeouts};
 
 /// The first version that can synchronise slots to standbys, as `server_version_num`.
 pub(super) const SLOTS_FOLLOW: u32 = 170_000;
@@ -431,8 +432,8 @@ pub(super) fn lsn(text: String, action: &'static str) -> Result<Lsn, PostgresErr
 }
 
 fn no_row(action: &'static str) -> PostgresError {
-    PostgresError::Unexpected {
+    PostgresError::Client(PostgresClientError::Unexpected {
         found: format!("no row for the query to {action}"),
         expected: "one row",
-    }
+    })
 }

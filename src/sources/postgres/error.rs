@@ -1,87 +1,36 @@
 //! Errors of the PostgreSQL source, and how the pipeline recovers from each.
 
 use std::error::Error;
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
+use crate::clients::postgres::{PostgresClientError, PostgresServerError};
 use crate::model::position::{Lsn, PostgresPosition};
 use crate::sources::{Hosting, OwnershipError, REUSED_IDS, Recovery};
 
+use super::managed;
 use super::pgoutput::DecodeError;
 use super::relation::UnknownRelation;
-use super::scram::ScramError;
 use super::tuple::TupleError;
 use super::wire::WireError;
-use super::{managed, pooler};
 use crate::clients::tls::{TlsSetupError, is_tls_verdict};
 
 /// An error of the PostgreSQL source. [`PostgresError::recovery`] says whether to retry or stop.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
+    #[error(transparent)]
+    Client(#[from] PostgresClientError),
     #[error("slot `{slot}` does not exist, so there is nothing to replay: the pipeline creates the slot when it runs")]
     NothingKept { slot: String },
-    #[error("cannot connect to PostgreSQL at {address}: no answer within {} s", timeout.as_secs())]
-    ConnectTimeout { address: String, timeout: Duration },
-    #[error("cannot connect to PostgreSQL at {address}")]
-    Connect { address: String, source: io::Error },
-    #[error(
-        "PostgreSQL could not start a process for the connection: check the server's error log, and its limits on \
-         processes and memory"
-    )]
-    NoProcess,
-    #[error("cannot set up TLS for the connection to PostgreSQL")]
-    TlsSetup(#[from] TlsSetupError),
-    #[error(
-        "the server at {address} does not support TLS, but sslmode={mode} requires it: set ssl = on for the server, \
-         or sslmode=prefer in the DSN"
-    )]
-    TlsRefused { address: String, mode: &'static str },
-    #[error(
-        "the TLS connection to the server at {address} failed; check sslmode, sslrootcert, sslcert and the server's \
-         certificate"
-    )]
-    Tls { address: String, source: io::Error },
-    #[error(
-        "the server asks for authentication by {method}, which tailpost does not support: use scram-sha-256 in \
-         pg_hba.conf"
-    )]
-    AuthenticationMethod { method: &'static str },
-    #[error("the server asks for a password and the DSN has none: add one to the DSN, or set `auth`")]
-    PasswordMissing,
-    #[error(transparent)]
-    Password(#[from] crate::clients::password::PasswordError),
-    #[error("the DSN sets channel_binding=require, but channel binding is not possible on this connection: {reason}")]
-    ChannelBinding { reason: &'static str },
-    #[error("SCRAM authentication with PostgreSQL failed")]
-    Scram(#[from] ScramError),
-    #[error(
-        "the pooler at {address} does not forward replication connections ({}): point the DSN at the server itself, \
-         or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
-        answer.message
-    )]
-    PoolerWithoutReplication {
-        address: String,
-        answer: Box<PostgresServerError>,
-    },
     #[error(
         "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the publication: set pool_mode = session for this user, or point the DSN at the server itself"
     )]
     SharedSession { address: String },
     #[error("cannot {action}")]
-    Server {
-        action: String,
-        source: Box<PostgresServerError>,
-    },
-    #[error("cannot {action}")]
-    Io { action: &'static str, source: io::Error },
-    #[error("cannot {action}")]
     Control {
         action: String,
         source: Box<dyn Error + Send + Sync>,
     },
-    #[error("the server closed the connection")]
-    Closed,
     #[error("the server is shutting down")]
     ShuttingDown,
     #[error("the server was silent for {} s", silence.as_secs())]
@@ -317,12 +266,6 @@ pub enum PostgresError {
          `start` from the pipeline file, or set a position of this server"
     )]
     StartTooLate { start: Lsn, end: Lsn },
-    #[error("PostgreSQL sent a protocol message with tag `{}` of {length} bytes, which is over the limit of {limit} bytes", char::from(*tag))]
-    Frame { tag: u8, length: u64, limit: u64 },
-    #[error("PostgreSQL protocol error: the server sent {found}, expected {expected}")]
-    Unexpected { found: String, expected: &'static str },
-    #[error("the server sent data that is not valid in the PostgreSQL protocol")]
-    Malformed { source: io::Error },
     #[error(
         "replication slot `{slot}` does not exist on the standby at {address}: waiting for a primary among the DSN's servers"
     )]
@@ -352,11 +295,22 @@ pub enum PostgresError {
     Row { lsn: Lsn, source: TupleError },
 }
 
+impl From<TlsSetupError> for PostgresError {
+    fn from(error: TlsSetupError) -> Self {
+        Self::Client(error.into())
+    }
+}
+
 impl PostgresError {
     pub(super) fn server(action: impl Into<String>, source: PostgresServerError) -> Self {
-        Self::Server {
-            action: action.into(),
-            source: Box::new(source),
+        PostgresClientError::server(action, source).into()
+    }
+
+    /// The server's own error, if this is one.
+    pub(super) fn answer(&self) -> Option<&PostgresServerError> {
+        match self {
+            Self::Client(PostgresClientError::Server { source, .. }) => Some(source),
+            _ => None,
         }
     }
 
@@ -374,13 +328,9 @@ impl PostgresError {
     /// Whether to retry, stand by or stop. An error that is not known to be temporary needs an operator.
     pub fn recovery(&self) -> Recovery {
         match self {
-            Self::ConnectTimeout { .. }
-            | Self::Connect { .. }
-            | Self::NoProcess
-            | Self::Password(_)
-            | Self::Io { .. }
-            | Self::Closed
-            | Self::ShuttingDown
+            Self::Client(_) if self.is_slot_in_use() => Recovery::StandBy,
+            Self::Client(error) if error.can_heal() => Recovery::Retry,
+            Self::ShuttingDown
             | Self::Silent { .. }
             | Self::NoProgress { .. }
             | Self::SlotNotOnStandby { .. }
@@ -394,8 +344,6 @@ impl PostgresError {
             Self::Stalled { .. } | Self::SlotEndangered { .. } => Recovery::RetryWhenThereIsRoom,
             Self::SlotActive { .. } => Recovery::StandBy,
             Self::SlotBusy { .. } => Recovery::WaitForReader,
-            Self::Tls { source, .. } if !is_tls_verdict(source) => Recovery::Retry,
-            Self::Server { source, .. } => source.recovery(),
             Self::Control { source, .. } => match source.downcast_ref::<tokio_postgres::Error>() {
                 Some(error) if error.is_closed() || caused_by_io(error) => Recovery::Retry,
                 _ => Recovery::Halt,
@@ -406,12 +354,7 @@ impl PostgresError {
 
     /// Whether the server has refused a stream because another process reads the slot.
     pub(super) fn is_slot_in_use(&self) -> bool {
-        matches!(self, Self::Server { source, .. } if source.recovery() == Recovery::StandBy)
-    }
-
-    /// Whether pg_hba.conf refuses the connection.
-    pub(super) fn is_refused_by_hba(&self) -> bool {
-        matches!(self, Self::Server { source, .. } if source.code == "28000")
+        self.answer().is_some_and(|answer| answer.code == "55006")
     }
 
     /// Makes a standby's error retryable if the primary may not have that error. A virtual address or a DNS name can
@@ -427,8 +370,9 @@ impl PostgresError {
             | Self::PublicationLost { .. }
             | Self::WalLevel { .. } => true,
             // A standby is read-only, and cannot decode before PostgreSQL 16.
-            Self::Server { source, .. } => matches!(&*source.code, "25006" | "0A000"),
-            _ => false,
+            _ => self
+                .answer()
+                .is_some_and(|answer| matches!(&*answer.code, "25006" | "0A000")),
         };
         match primary_may_do {
             true => Self::OnStandby {
@@ -452,8 +396,7 @@ impl PostgresError {
             | Self::SlotBusy { .. }
             | Self::SlotAhead { .. }
             | Self::SlotCreatedMeanwhile { .. } => true,
-            Self::Server { source, .. } => source.recovery() == Recovery::StandBy,
-            _ => false,
+            _ => self.is_slot_in_use(),
         }
     }
 }
@@ -477,93 +420,4 @@ fn caused_by_io(error: &tokio_postgres::Error) -> bool {
         cause = error.source();
     }
     false
-}
-
-/// An error or notice from the PostgreSQL server, with the fields that an operator needs.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PostgresServerError {
-    pub severity: String,
-    /// The SQLSTATE error code.
-    pub code: String,
-    pub message: String,
-    pub detail: Option<String>,
-    pub hint: Option<String>,
-    /// The server's function that raised the error. Unlike the texts, it does not depend on `lc_messages`.
-    pub routine: String,
-    /// The managed service, which decides the wording of the remedy. It is set only if another connection could detect
-    /// the service.
-    pub hosting: Hosting,
-}
-
-impl fmt::Display for PostgresServerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the server says {} {}: {}", self.severity, self.code, self.message)?;
-        for more in [&self.detail, &self.hint].into_iter().flatten() {
-            write!(f, " ({})", more.trim_end_matches('.'))?;
-        }
-        if let Some(remedy) = self.remedy() {
-            write!(f, "; {remedy}")?;
-        }
-        Ok(())
-    }
-}
-
-impl Error for PostgresServerError {}
-
-impl PostgresServerError {
-    pub(super) fn from_db(error: &tokio_postgres::error::DbError) -> Self {
-        Self {
-            severity: error.severity().to_owned(),
-            code: error.code().code().to_owned(),
-            message: error.message().to_owned(),
-            detail: error.detail().map(str::to_owned),
-            hint: error.hint().map(str::to_owned),
-            routine: error.routine().unwrap_or_default().to_owned(),
-            hosting: Hosting::default(),
-        }
-    }
-
-    /// Whether pgoutput did not find the publication. PostgreSQL 18 warns and skips the rows; older servers fail.
-    pub(super) fn is_missing_publication(&self) -> bool {
-        matches!(
-            (&*self.code, &*self.routine),
-            ("55000", "LoadPublications") | ("42704", "get_publication_oid" | "GetPublicationByName")
-        )
-    }
-
-    fn remedy(&self) -> Option<&'static str> {
-        match self.code.as_str() {
-            "28P01" => {
-                Some("expected the password that the server has for that user: check the user and password in the DSN")
-            }
-            "28000" => Some("check the user in the DSN and the server's pg_hba.conf"),
-            "3D000" => Some("check the database's name in the DSN"),
-            "42501"
-                if matches!(
-                    &*self.routine,
-                    "InitPostgres" | "CheckSlotPermissions" | "check_permissions"
-                ) =>
-            {
-                Some(managed::allow_replication(self.hosting))
-            }
-            "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
-            "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
-            _ => pooler::remedy(self),
-        }
-    }
-
-    /// Classifies the error by SQLSTATE (PostgreSQL documentation, appendix A). Connection errors, shutdowns, exhausted
-    /// resources and a slot in use are temporary. Most other errors need an operator.
-    fn recovery(&self) -> Recovery {
-        match self.code.as_str() {
-            "55006" => Recovery::StandBy,
-            "57014" | "55P03" | "57P01" | "57P02" | "57P03" | "53300" | "53200" | "53100" | "58030" | "40001"
-            | "40P01" | "53000" | "25P04" => Recovery::Retry,
-            // The standby's slot is still being synchronised: it can be used after a promotion.
-            // The other refusals of this function are found by the next attempt, before it starts a stream.
-            "55000" if self.routine == "CreateDecodingContext" => Recovery::Retry,
-            code if code.starts_with("08") && pooler::remedy(self).is_none() => Recovery::Retry,
-            _ => Recovery::Halt,
-        }
-    }
 }

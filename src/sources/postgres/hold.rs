@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 
+use crate::clients::postgres::PostgresClientError;
 use crate::model::position::Lsn;
 use crate::sources::{Beginning, LogChannel, PipelineIdentity, SourceError};
 
@@ -45,7 +46,7 @@ pub(super) async fn begin(
                 let code = ended.as_ref().and_then(tokio_postgres::Error::code);
                 return Err(match code {
                     Some(code) if *code == SqlState::ADMIN_SHUTDOWN || *code == SqlState::CRASH_SHUTDOWN => PostgresError::ShuttingDown,
-                    _ => PostgresError::Closed,
+                    _ => PostgresError::Client(PostgresClientError::Closed),
                 }
                 .into());
             }

@@ -10,13 +10,14 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::transport::Transport;
 use crate::model::position::Lsn;
 use crate::sources::read_ahead::SMALL_READ;
-use crate::sources::transport::Transport;
 
-use super::backend::{Backend, reading};
 use super::error::PostgresError;
 use super::wire::StandbyStatus;
+use crate::clients::postgres::backend::{Backend, reading};
 
 /// The interval between status updates to the server. It is well below our `wal_sender_timeout` of 10 s, and below any
 /// likely custom value.
@@ -94,9 +95,9 @@ impl StreamLink {
             buffer.reserve(chunk.max(missing));
         }
         self.last_read = match self.transport.read_buf(buffer).await {
-            Ok(0) => return Err(PostgresError::Closed),
+            Ok(0) => return Err(PostgresError::Client(PostgresClientError::Closed)),
             Ok(read) => read,
-            Err(source) => return Err(reading(source)),
+            Err(source) => return Err(reading(source).into()),
         };
         self.filled = buffer.len() == buffer.capacity();
         self.heard = Instant::now();
@@ -110,9 +111,11 @@ impl StreamLink {
         confirmed: Lsn,
         reply_requested: bool,
     ) -> Result<(), PostgresError> {
-        let writing = |source| PostgresError::Io {
-            action: "write to PostgreSQL",
-            source,
+        let writing = |source| {
+            PostgresError::Client(PostgresClientError::Io {
+                action: "write to PostgreSQL",
+                source,
+            })
         };
         self.out.clear();
         write_status(&mut self.out, received, confirmed, reply_requested);
@@ -172,11 +175,11 @@ pub(super) fn frame_header(buffer: &[u8]) -> Result<Option<(u8, u64)>, PostgresE
     };
     let length = u64::from(u32::from_be_bytes([a, b, c, d]));
     if !(4..=i32::MAX as u64).contains(&length) {
-        return Err(PostgresError::Frame {
+        return Err(PostgresError::Client(PostgresClientError::Frame {
             tag,
             length,
             limit: i32::MAX as u64,
-        });
+        }));
     }
     Ok(Some((tag, length + 1)))
 }

@@ -7,6 +7,7 @@ use super::encoding::Character;
 use super::error::PostgresError;
 use super::publication::journal;
 use super::relation::RelationName;
+use crate::clients::postgres::PostgresClientError;
 use crate::sources::Recovery;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,9 +64,11 @@ impl CatalogLookups {
     pub(super) async fn ask(&self, lookup: Lookup) -> Result<LookupAnswer, PostgresError> {
         let (answer, answered) = oneshot::channel();
         if self.0.send(LookupRequest { lookup, answer }).await.is_err() {
-            return Err(PostgresError::Closed);
+            return Err(PostgresError::Client(PostgresClientError::Closed));
         }
-        answered.await.unwrap_or(Err(PostgresError::Closed))
+        answered
+            .await
+            .unwrap_or(Err(PostgresError::Client(PostgresClientError::Closed)))
     }
 }
 
@@ -148,10 +151,14 @@ async fn characters(
                 }
             }
             // These codes are untranslatable_character and character_not_in_repertoire.
-            Err(PostgresError::Server { source, .. }) if matches!(&*source.code, "22P05" | "22021") => match list {
-                [character] => found.push((character.clone(), None)),
-                _ => lists.extend(list.chunks(list.len().div_ceil(2))),
-            },
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
+                if matches!(&*source.code, "22P05" | "22021") =>
+            {
+                match list {
+                    [character] => found.push((character.clone(), None)),
+                    _ => lists.extend(list.chunks(list.len().div_ceil(2))),
+                }
+            }
             Err(error) => return Err(error),
         }
     }

@@ -2,6 +2,7 @@
 
 use super::control::{Control, first};
 use super::error::PostgresError;
+use crate::clients::postgres::PostgresClientError;
 use crate::sources::Hosting;
 
 /// A setting and a role that identify each managed service. AlloyDB comes first, because it also has those of Cloud
@@ -31,7 +32,7 @@ pub(super) async fn recognise(control: &Control) -> Hosting {
                 return if is_aurora { Hosting::Aurora } else { hosting };
             }
             Ok(true) => return hosting,
-            Ok(false) | Err(PostgresError::Server { .. }) => {}
+            Ok(false) | Err(PostgresError::Client(PostgresClientError::Server { .. })) => {}
             Err(_) => break,
         }
     }
@@ -45,7 +46,7 @@ async fn has_mark(control: &Control, sql: &str, name: &str) -> Result<bool, Post
 
 /// Adapts the advice in the error for a refused replication connection to the managed service.
 pub(super) async fn explain(control: &Control, mut error: PostgresError) -> PostgresError {
-    if let PostgresError::Server { source, .. } = &mut error {
+    if let PostgresError::Client(PostgresClientError::Server { source, .. }) = &mut error {
         source.hosting = recognise(control).await;
     }
     error
@@ -60,18 +61,4 @@ pub(super) fn switch_logical_decoding_on(hosting: Hosting) -> String {
         Hosting::SelfManaged | Hosting::Azure | Hosting::Supabase => "set wal_level = logical",
     };
     hosting.remedy(change, "ALTER SYSTEM SET wal_level = 'logical'") + ", then restart the server"
-}
-
-pub(super) fn allow_replication(hosting: Hosting) -> &'static str {
-    match hosting {
-        Hosting::Rds | Hosting::Aurora => "on Amazon RDS and Aurora, GRANT rds_replication TO the DSN's user",
-        Hosting::Neon => {
-            "on Neon, use a role that was created in the console, the CLI or the API: only these roles may replicate"
-        }
-        Hosting::SelfManaged => "ALTER ROLE ... REPLICATION, or your provider's replication role",
-        Hosting::Supabase => {
-            "ALTER ROLE ... REPLICATION; on Supabase before PostgreSQL 17, log in as `postgres` instead"
-        }
-        Hosting::CloudSql | Hosting::AlloyDb | Hosting::Azure => "ALTER ROLE ... REPLICATION",
-    }
 }

@@ -21,7 +21,6 @@
 //! | `progress` | whether the stream makes progress while the log advances, pure |
 
 mod assemble;
-mod backend;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod bytea;
@@ -29,15 +28,12 @@ mod choice;
 mod client;
 mod control;
 mod encoding;
-mod endpoint;
 mod error;
 #[cfg(test)]
 mod golden;
-mod handover;
 mod hold;
 mod link;
 mod log_end;
-mod login;
 mod lookup;
 mod managed;
 mod monitor;
@@ -53,7 +49,6 @@ mod reader;
 mod recognition;
 mod relation;
 mod replay_slot;
-mod scram;
 mod session;
 mod setup;
 mod slot_creation;
@@ -85,12 +80,12 @@ use monitor::{PostgresMonitor, PostgresObservation, StreamState};
 use session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 
+pub use crate::clients::postgres::PostgresServerError;
 pub use bytea::ByteaError;
-pub use error::{PostgresError, PostgresServerError};
+pub use error::PostgresError;
 pub use pgoutput::DecodeError;
 pub(crate) use preflight::preflight;
 pub use relation::UnknownRelation;
-pub use scram::ScramError;
 pub use tuple::TupleError;
 pub use wire::{MessageTag, WireError};
 

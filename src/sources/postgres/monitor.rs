@@ -12,6 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::postgres::PostgresClientError;
 use crate::model::error_text::error_chain;
 use crate::model::position::{LogPlace, Lsn, PublicationRevision};
 use crate::model::status::{RetainedLog, SourceView};
@@ -158,7 +159,7 @@ impl PostgresMonitor {
                         observed.send_modify(|observed| observed.shutting_down = true);
                         return PostgresError::ShuttingDown;
                     }
-                    return PostgresError::Closed;
+                    return PostgresError::Client(PostgresClientError::Closed);
                 }
                 Ok(()) = stream.changed() => self.examine_offer(&control, observed, &mut warned).await,
                 request = asked.next() => {
@@ -262,7 +263,7 @@ impl OpenLookups {
 /// The SQLSTATE, if the error came from the server.
 fn server_code(error: &PostgresError) -> Option<&str> {
     match error {
-        PostgresError::Server { source, .. } => Some(&source.code),
+        PostgresError::Client(PostgresClientError::Server { source, .. }) => Some(&source.code),
         _ => None,
     }
 }

@@ -1,8 +1,9 @@
 //! The sizes of the outbox tables, for the metrics.
 
 use super::control::{Control, column};
-use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::tls;
 use crate::config::{self, NamePattern};
 use crate::model::event::Selection;
@@ -28,7 +29,7 @@ FROM family f JOIN pg_class c ON c.oid = f.member AND c.relkind = 'r' GROUP BY 1
 /// Reads the outbox sizes over a new connection to the first reachable server of the DSN.
 pub(crate) async fn outbox_sizes(config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
     let tls = tls::client_config(&config.dsn.ssl, tls::LIBPQ)?;
-    let mut last = PostgresError::Closed;
+    let mut last = PostgresError::Client(PostgresClientError::Closed);
     for endpoint in PostgresEndpoint::all(&config.dsn) {
         match Control::connect(&config.dsn, &endpoint, &tls).await {
             Ok(control) => return read(&control, config).await,

@@ -7,10 +7,11 @@ use tokio::time::sleep;
 use super::client::ReplicationClient;
 use super::control::{Control, SlotFacts, column, first};
 use super::error::PostgresError;
-use super::login::application_name;
 use super::publication::age::too_young;
 use super::publication::readers;
 use super::setup::{ClusterFacts, check_same_server};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::login::application_name;
 use crate::config::{self, Start};
 use crate::model::error_text::error_chain;
 use crate::model::position::{
@@ -333,7 +334,7 @@ pub(super) async fn show_badge(client: &mut ReplicationClient, badge: &Badge) ->
         .query(&format!("SELECT {}", locks.collect::<Vec<_>>().join(", ")))
         .await
     {
-        Err(error @ PostgresError::Server { .. }) => {
+        Err(error @ PostgresError::Client(PostgresClientError::Server { .. })) => {
             tracing::debug!(error = %error_chain(&error), "cannot take the locks by which a stand-by knows this pipeline");
             Ok(())
         }

@@ -8,51 +8,9 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::control::{Control, first};
-use super::endpoint::PostgresEndpoint;
-use super::error::{PostgresError, PostgresServerError};
+use super::error::PostgresError;
+use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::config::PostgresDsn;
-
-/// The message, if the error comes from PgBouncer itself. Such errors share one SQLSTATE, name no routine and are never
-/// translated.
-fn own_message(error: &PostgresServerError) -> Option<&str> {
-    (error.code == "08P01" && error.routine.is_empty()).then_some(&error.message)
-}
-
-pub(super) fn refuses_replication(error: &PostgresServerError) -> bool {
-    own_message(error) == Some("unsupported startup parameter: replication")
-}
-
-/// Advice for a permanent refusal by a pooler; `None` for any other error.
-pub(super) fn remedy(error: &PostgresServerError) -> Option<&'static str> {
-    const REMEDIES: [(&[&str], &str); 3] = [
-        (
-            &["unsupported startup parameter", "unsupported options startup parameter"],
-            "a pooler such as PgBouncer refuses this startup parameter: remove `options` from the DSN, or connect to \
-             the server directly",
-        ),
-        (
-            &["authentication failed", "no such user", "login rejected"],
-            "a pooler such as PgBouncer refuses the login: check the user and password in the DSN, and the pooler's \
-             list of users",
-        ),
-        (
-            &["no such database"],
-            "a pooler such as PgBouncer does not know the database: check its name in the DSN, and the pooler's list of databases",
-        ),
-    ];
-    // Our prepared statement is missing, or another client's has its name.
-    if matches!(&*error.code, "26000" | "42P05") {
-        return Some(
-            "a pooler such as PgBouncer shares the session with other clients: set its max_prepared_statements above 0, or pool_mode = session for this user",
-        );
-    }
-    // If the server refused the pooler's own log-in, the error may be temporary, as when the server is starting.
-    let message = own_message(error).filter(|message| !message.starts_with("server login"))?;
-    let found = REMEDIES
-        .iter()
-        .find(|(signs, _)| signs.iter().any(|sign| message.contains(sign)));
-    found.map(|(_, remedy)| *remedy)
-}
 
 /// Checks that `control` keeps its server process between transactions.
 ///
@@ -87,6 +45,7 @@ pub(super) async fn check_own_session(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clients::postgres::PostgresServerError;
     use crate::sources::Recovery;
 
     fn error(code: &str, message: &str, routine: &str) -> PostgresServerError {
@@ -115,8 +74,5 @@ mod tests {
             );
             assert_eq!(PostgresError::server("log in", error).recovery(), expected, "{message}");
         }
-        let message = "unsupported startup parameter: replication";
-        assert!(refuses_replication(&error("08P01", message, "")));
-        assert!(!refuses_replication(&error("08P01", message, "ProcessStartupPacket")));
     }
 }

@@ -16,10 +16,10 @@ use crate::sources::{Beginning, PipelineIdentity, Recovery};
 use super::choice::identify;
 use super::client::ReplicationClient;
 use super::control::{Control, session_attributes};
-use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
 use super::ownership::SlotClaimant;
 use super::{OLDEST_VERSION, managed, pooler, publication, replay_slot, synchronous, wal_level};
+use crate::clients::postgres::endpoint::PostgresEndpoint;
 
 /// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
 /// not be read.

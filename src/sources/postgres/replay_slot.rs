@@ -12,8 +12,9 @@ use tokio_postgres::error::SqlState;
 use super::choice::ServerChoice;
 use super::control::{Control, SlotFacts, quote_identifier, quote_literal};
 use super::error::PostgresError;
-use super::login::{SettingScope, no_timeouts};
 use super::wire::EPOCH_US;
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::login::{SettingScope, no_timeouts};
 use crate::config;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
@@ -138,7 +139,9 @@ async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result
         let until = published.min(Lsn(at.0 + STEP_BYTES));
         let young = match first_commit_since(control, config, oldest, until).await {
             // No replay could read this log either.
-            Err(PostgresError::Server { source, .. }) if source.code == SqlState::UNDEFINED_OBJECT.code() => {
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
+                if source.code == SqlState::UNDEFINED_OBJECT.code() =>
+            {
                 tracing::warn!(
                     slot = name,
                     "the log that was kept for replays is older than the publication, so it is given up"

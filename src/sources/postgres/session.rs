@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::clients::postgres::PostgresClientError;
 use crate::config::{self, Start};
 use crate::model::error_text::error_chain;
 use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
@@ -197,7 +198,9 @@ impl Opening<'_> {
         reached.slot = reached.control.slot(slot).await?;
         if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
             // We lost the slot, for example while this process was paused. Another instance may have changed it since.
-            return Err(SourceError::TakenOver(Box::new(PostgresError::Closed.into())));
+            return Err(SourceError::TakenOver(Box::new(
+                PostgresError::Client(PostgresClientError::Closed).into(),
+            )));
         }
         Ok(beginning)
     }

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use super::client::ReplicationClient;
 use super::control::{Control, SlotFacts, quote_identifier};
 use super::error::PostgresError;
+use crate::clients::postgres::PostgresClientError;
 use crate::config;
 use crate::model::position::Lsn;
 
@@ -69,9 +70,11 @@ async fn create_temporary_slot(
     let rows = client.query(&command).await?;
     // The row holds the slot's name and then the LSN from which the slot has all changes.
     let consistent_point = rows.first().and_then(|row| row.get(1)?.as_deref()?.parse().ok());
-    consistent_point.ok_or_else(|| PostgresError::Unexpected {
-        found: "an invalid reply to CREATE_REPLICATION_SLOT".to_owned(),
-        expected: "the slot's name and consistent point",
+    consistent_point.ok_or_else(|| {
+        PostgresError::Client(PostgresClientError::Unexpected {
+            found: "an invalid reply to CREATE_REPLICATION_SLOT".to_owned(),
+            expected: "the slot's name and consistent point",
+        })
     })
 }
 

@@ -11,11 +11,12 @@ use super::choice::identify;
 use super::client::ReplicationClient;
 use super::control::{quote_identifier, quote_literal};
 use super::encoding::Encoding;
-use super::endpoint::PostgresEndpoint;
 use super::error::PostgresError;
 use super::link::{StreamLink, write_status};
 use super::ownership::show_badge;
 use super::{bytea, setup::ClusterFacts};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::config;
 use crate::model::position::Lsn;
 use crate::sources::ownership::Badge;
@@ -90,8 +91,10 @@ async fn switch_conversion_off(client: &mut ReplicationClient, command: &str) ->
     client.query("SET client_encoding = 'SQL_ASCII'").await?;
     let cell = rows.into_iter().flatten().flatten().next();
     let bytes = cell.and_then(|text| bytea::parse(text.into()).ok());
-    bytes.map(Vec::from).ok_or_else(|| PostgresError::Unexpected {
-        found: "an invalid reply to convert_to()".to_owned(),
-        expected: "a bytea",
+    bytes.map(Vec::from).ok_or_else(|| {
+        PostgresError::Client(PostgresClientError::Unexpected {
+            found: "an invalid reply to convert_to()".to_owned(),
+            expected: "a bytea",
+        })
     })
 }

@@ -15,9 +15,10 @@ use super::choice::{ReachedServer, ServerChoice};
 use super::client::TEXT_SETTINGS;
 use super::control::{Control, first, lsn};
 use super::error::PostgresError;
-use super::login::{SettingScope, no_timeouts};
 use super::publication::Survey;
 use super::starter::Starter;
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::login::{SettingScope, no_timeouts};
 use crate::config;
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
@@ -206,7 +207,7 @@ impl PostgresTables {
         // After an error, COMMIT rolls back.
         self.control.execute(ACTION, "COMMIT").await?;
         let code = match &deleted {
-            Err(PostgresError::Server { source, .. }) => SqlState::from_code(&source.code),
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => SqlState::from_code(&source.code),
             _ => SqlState::SUCCESSFUL_COMPLETION,
         };
         match (deleted, code) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::control::Control;
 use super::error::PostgresError;
-use super::login::application_name;
+use crate::clients::postgres::login::application_name;
 use crate::config::PostgresDsn;
 
 /// If the running stream may not confirm, it is replaced after this much unconfirmed log or after `RESTART_WAIT`, but

@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::backend::PostgresTextRow;
 use super::bytea;
 use super::client::ReplicationClient;
 use super::control::{quote_identifier, quote_literal};
 use super::error::PostgresError;
 use super::pgoutput::{LogicalMessage, decode};
 use super::recognition::{Recognised, Recognition, message_landmark};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::backend::PostgresTextRow;
 use crate::config;
 use crate::model::position::{Landmark, Lsn};
 
@@ -71,10 +72,10 @@ pub(super) async fn recognise(
     for row in decode_a_copy(client, config, start, &format!("'{end}', NULL"), landmarks).await? {
         let cell = row.into_iter().flatten().next().unwrap_or_default();
         let Some(found) = bytea::parse(cell.into()).ok().as_ref().and_then(landmark) else {
-            return Err(PostgresError::Unexpected {
+            return Err(PostgresError::Client(PostgresClientError::Unexpected {
                 found: "an invalid change from pg_logical_slot_peek_binary_changes()".to_owned(),
                 expected: "the start of a transaction, or a message",
-            });
+            }));
         };
         if recognition.found(found)? == Recognised::Yes {
             return Ok(());

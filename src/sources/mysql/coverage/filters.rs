@@ -1,11 +1,12 @@
 //! Detects server settings that keep changes out of the binlog: binlog filters, replication filters, and a replica that
 //! does not log replicated changes.
 
-use super::super::client::MysqlClient;
 use super::super::ddl::folded;
 use super::super::error::MysqlError;
 use super::super::managed;
 use super::super::server::{Flavor, Variables, flavor};
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
 use crate::config::NamePattern;
 use crate::model::row::NameCase;
 use crate::sources::Hosting;
@@ -176,7 +177,7 @@ pub(in crate::sources::mysql) async fn first_known(
             .query_named("read the server's binlog and replication filters", statement)
             .await
         {
-            Err(MysqlError::Server { source, .. }) if !source.heals() => {}
+            Err(MysqlClientError::Server { source, .. }) if !source.heals() => {}
             rows => return Ok(rows?.into_iter().map(Variables::from).collect()),
         }
     }

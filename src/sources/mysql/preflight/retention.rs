@@ -1,9 +1,10 @@
 //! Checks how long the server keeps its binlog, which limits how long tailpost may be stopped.
 
-use super::super::client::MysqlClient;
 use super::super::error::MysqlError;
 use super::super::managed::{SET_RDS_RETENTION, keep_binlog_longer};
 use super::super::server::Variables;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
 use crate::model::finding::Finding;
 use crate::sources::Hosting;
 
@@ -30,7 +31,7 @@ async fn of_rds(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
     let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}; {SET_RDS_RETENTION}"));
     let rows = match client.query("read the binlog retention setting", &statement).await {
-        Err(MysqlError::Server { source, .. }) if !source.heals() => {
+        Err(MysqlClientError::Server { source, .. }) if !source.heals() => {
             return Ok(warning(
                 "unknown, because the DSN's user lacks SELECT on mysql.rds_configuration; by default the service \
                  removes binlog files as soon as it can",

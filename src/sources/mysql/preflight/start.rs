@@ -1,6 +1,5 @@
 //! Predicts what a start would decide about the lock, the checkpoint and the binlog.
 
-use super::super::client::MysqlClient;
 use super::super::error::MysqlError;
 use super::super::identity::compare;
 use super::super::lock::Lock;
@@ -8,6 +7,7 @@ use super::super::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
 use super::super::place::position_at;
 use super::super::server::MysqlFacts;
 use super::super::setup::{plan, plan_in_other_log};
+use crate::clients::mysql::client::MysqlClient;
 use crate::config::{self, MysqlStart};
 use crate::model::finding::Finding;
 use crate::model::position::LogPosition;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::super::client::MysqlClient;
 use super::super::counter;
 use super::super::coverage::{self, ListedTable};
 use super::super::ddl::split_name;
@@ -16,6 +15,8 @@ use super::super::log_reader::LogReader;
 use super::super::place::position_at;
 use super::super::schema::quoted_table;
 use super::super::server::MysqlFacts;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
 use crate::config::pipeline::EventIdField;
 use crate::config::{self, MysqlStart};
 use crate::model::error_text::error_chain;
@@ -73,7 +74,7 @@ pub(super) async fn selected(
 async fn has_cascade(client: &mut MysqlClient, table: &str) -> Result<bool, MysqlError> {
     let statement = format!("SHOW CREATE TABLE {}", quoted_table(table));
     let rows = match client.query("read a table's definition", &statement).await {
-        Err(MysqlError::Server { source, .. }) if !source.heals() => return Ok(false),
+        Err(MysqlClientError::Server { source, .. }) if !source.heals() => return Ok(false),
         rows => rows?,
     };
     let mut lines = rows.iter().flatten().flatten().flat_map(|text| text.lines());

@@ -2,6 +2,7 @@ use std::collections::HashMap;
 
 use super::super::server::{Flavor, Variables};
 use super::*;
+use crate::clients::mysql::MysqlClientError;
 use crate::model::position::ServerIdentity;
 
 const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
@@ -289,7 +290,7 @@ fn another_server_of_a_domain_may_have_a_lower_sequence() {
 fn what_the_server_refused_is_gone_on_from_its_oldest() {
     let server = mariadb("0-1-3", "0-1-9");
     let position = saved(&server, MysqlBase::Mariadb("0-1-5".parse().unwrap()), server.end());
-    let refusal = MysqlError::Closed;
+    let refusal = MysqlError::Client(MysqlClientError::Closed);
     let start = MysqlStart::Latest;
     let plan = plan(
         Some(&position),

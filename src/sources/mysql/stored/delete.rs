@@ -4,6 +4,7 @@ use super::super::error::MysqlError;
 use super::super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
 use super::super::server::{Flavor, cell, quote};
 use super::MysqlTables;
+use crate::clients::mysql::MysqlClientError;
 use crate::sources::stored::{Deletion, StoredTable};
 
 const ER_LOCK_DEADLOCK: u16 = 1213;
@@ -103,8 +104,10 @@ impl MysqlTables {
         };
         self.client.query(ACTION, "ROLLBACK").await?;
         match &error {
-            MysqlError::Server { source, .. } if GAVE_WAY.contains(&source.code) => Ok(Deletion::GaveWay),
-            MysqlError::Server { source, .. } if ROW_MUST_STAY.contains(&source.code) => {
+            MysqlError::Client(MysqlClientError::Server { source, .. }) if GAVE_WAY.contains(&source.code) => {
+                Ok(Deletion::GaveWay)
+            }
+            MysqlError::Client(MysqlClientError::Server { source, .. }) if ROW_MUST_STAY.contains(&source.code) => {
                 Ok(Deletion::Refused(Box::new(error.into())))
             }
             _ => Err(error),

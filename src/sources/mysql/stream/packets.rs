@@ -4,9 +4,10 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::super::binlog::EventHeader;
 use super::super::error::MysqlError;
-use super::super::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
 use super::super::refusal::refusal;
 use super::{BinlogStream, BinlogStreamOptions, HEAD_BYTES, LargeEventReader, MAX_COMMENT, TURN_BYTES, WHOLE_PACKET};
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
 
 impl BinlogStream {
     /// Processes the complete events in the buffer until a batch is full or the reader must pause. Returns `true` if
@@ -92,9 +93,9 @@ impl BinlogStream {
         if let Some(kept) = &mut large.kept {
             kept.extend_from_slice(&piece);
             if kept.len() > large.size {
-                return Err(MysqlError::Malformed {
+                return Err(MysqlError::Client(MysqlClientError::Malformed {
                     expected: "a binlog event that is not longer than the size in its header",
-                });
+                }));
             }
         } else {
             self.assembler.feed(&piece);
@@ -116,9 +117,9 @@ impl BinlogStream {
         if let Some(event) = kept {
             self.assembler.apply(event.freeze())?;
         } else if self.assembler.is_inside_event() {
-            return Err(MysqlError::Malformed {
+            return Err(MysqlError::Client(MysqlClientError::Malformed {
                 expected: "a binlog event that is not shorter than the size in its header",
-            });
+            }));
         }
         Ok(true)
     }

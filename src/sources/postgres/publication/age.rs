@@ -9,6 +9,7 @@ use super::super::control::Control;
 use super::super::error::PostgresError;
 use super::super::trial::decode_a_copy;
 use super::catalog::PublicationFacts;
+use crate::clients::postgres::PostgresClientError;
 use crate::config;
 use crate::model::error_text::error_chain;
 use crate::model::position::Lsn;
@@ -47,7 +48,7 @@ pub(crate) async fn too_young(
     })
     .await;
     Ok(match tried {
-        Err(PostgresError::Server { source, .. }) if source.is_missing_publication() => {
+        Err(PostgresError::Client(PostgresClientError::Server { source, .. })) if source.is_missing_publication() => {
             Some(PostgresError::PublicationTooYoung {
                 publication: config.publication.clone(),
                 slot: config.slot.clone(),

@@ -12,6 +12,7 @@ use super::super::error::PostgresError;
 use super::super::monitor::{PostgresObservation, StreamState};
 use super::super::synchronous::Unconfirmed;
 use super::{WalStream, WalStreamOptions, leave_if_shutting_down};
+use crate::clients::postgres::PostgresClientError;
 use crate::model::error_text::error_chain;
 use crate::model::failpoint;
 use crate::model::position::{LogPosition, Lsn, Position, ShownPlace};
@@ -121,7 +122,7 @@ impl WalStream {
             Ok(Some(client)) => client,
             // The address now leads to another server or timeline. Fail, so that a new connection checks it against the
             // checkpoint.
-            Ok(None) => return Err(PostgresError::Closed),
+            Ok(None) => return Err(PostgresError::Client(PostgresClientError::Closed)),
             Err(error) => {
                 tracing::warn!(error = %error_chain(&error), "cannot confirm the position to the slot: tailpost briefly needs a second replication connection \
                      for this, and could not open it");

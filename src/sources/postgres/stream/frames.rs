@@ -2,13 +2,15 @@
 
 use bytes::Buf;
 
-use super::super::backend::{parse_report, show_notice};
-use super::super::error::{PostgresError, PostgresServerError};
+use super::super::error::PostgresError;
 use super::super::link::frame_header;
 use super::super::oversized::{self, HEAD_BYTES, OversizedHead};
 use super::super::publication::adoption::MARKER_PREFIX;
 use super::super::wire::ReplicationMessage;
 use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::PostgresServerError;
+use crate::clients::postgres::backend::{parse_report, show_notice};
 
 impl WalStream {
     /// Parses complete frames until the batch is full. Returns true if more complete frames may be in the buffer.
@@ -39,11 +41,11 @@ impl WalStream {
                 }
             }
             if tag != b'd' && total > MAX_REPORT {
-                return Err(PostgresError::Frame {
+                return Err(PostgresError::Client(PostgresClientError::Frame {
                     tag,
                     length: total,
                     limit: MAX_REPORT,
-                });
+                }));
             }
             let Some(length) = usize::try_from(total)
                 .ok()
@@ -72,10 +74,10 @@ impl WalStream {
                 // is confirmed.
                 b'c' | b'C' => return Err(PostgresError::ShuttingDown),
                 tag => {
-                    return Err(PostgresError::Unexpected {
+                    return Err(PostgresError::Client(PostgresClientError::Unexpected {
                         found: format!("a message with tag `{}`", char::from(tag).escape_default()),
                         expected: "a CopyData message",
-                    });
+                    }));
                 }
             }
         }
@@ -117,11 +119,11 @@ impl WalStream {
             if total <= MAX_REPORT {
                 return Ok(Oversize::Kept);
             }
-            return Err(PostgresError::Frame {
+            return Err(PostgresError::Client(PostgresClientError::Frame {
                 tag: b'd',
                 length: total,
                 limit: MAX_REPORT,
-            });
+            }));
         };
         if total <= MAX_REPORT
             && matches!(&head, OversizedHead::Message { prefix, .. } if prefix == MARKER_PREFIX.as_bytes())

@@ -9,17 +9,18 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::backend::Backend;
+use crate::clients::transport::Transport;
 use crate::config::PrefixPattern;
 use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::{Position, PostgresPosition};
 use crate::model::status::{PipelineStatus, SourceView, State};
 use crate::sources::BatchSender;
-use crate::sources::postgres::backend::Backend;
 use crate::sources::postgres::lookup;
 use crate::sources::postgres::oversized::HEAD_BYTES;
 use crate::sources::select::Selector;
-use crate::sources::transport::Transport;
 
 const LIMIT: u64 = 100_000;
 
@@ -321,14 +322,20 @@ async fn a_claimed_length_is_no_reason_to_allocate_or_to_wait() {
         let mut bytes = vec![tag];
         bytes.put_u32(claimed);
         let error = start(4).error_after(&bytes).await;
-        assert!(matches!(error, PostgresError::Frame { .. }), "{error}");
+        assert!(
+            matches!(error, PostgresError::Client(PostgresClientError::Frame { .. })),
+            "{error}"
+        );
     }
     // A frame of 2 GiB that is neither a message nor a row.
     let mut bytes = vec![b'd'];
     bytes.put_u32(0x7FFF_FFFF);
     bytes.put_slice(&vec![b'w'; HEAD_BYTES + 10]);
     let error = start(4).error_after(&bytes).await;
-    assert!(matches!(error, PostgresError::Frame { .. }), "{error}");
+    assert!(
+        matches!(error, PostgresError::Client(PostgresClientError::Frame { .. })),
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

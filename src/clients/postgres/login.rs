@@ -15,26 +15,26 @@ use tokio_postgres::config::ChannelBinding;
 
 use super::backend::{Backend, malformed, server_error, unexpected, writing};
 use super::endpoint::{PostgresEndpoint, open, with_fallback};
-use super::error::PostgresError;
+use super::error::PostgresClientError;
 use super::pooler;
 use super::scram::{Binding, PLAIN_MECHANISM, PLUS_MECHANISM, ScramError, ScramExchange};
 use crate::clients::password::{self, PasswordError};
 use crate::clients::tls::{is_tls_verdict, server_end_point};
+use crate::clients::transport::Transport;
 use crate::config::PostgresDsn;
-use crate::sources::transport::Transport;
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a changed setting lasts for the database session or for one transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SettingScope {
+pub(crate) enum SettingScope {
     Session,
     Transaction,
 }
 
 /// SQL that switches off the timeouts of the role or database. They are meant for applications, and creating a slot can
 /// wait a long time for other transactions.
-pub(super) fn no_timeouts(scope: SettingScope) -> String {
+pub(crate) fn no_timeouts(scope: SettingScope) -> String {
     format!(
         "SELECT set_config(name, '0', {}) FROM unnest(ARRAY['statement_timeout', 'lock_timeout', \
          'idle_in_transaction_session_timeout', 'transaction_timeout', 'idle_session_timeout']) AS name \
@@ -44,12 +44,12 @@ pub(super) fn no_timeouts(scope: SettingScope) -> String {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ConnectionKind {
+pub(crate) enum ConnectionKind {
     Ordinary,
     Replication,
 }
 
-pub(super) fn application_name(dsn: &PostgresDsn) -> &str {
+pub(crate) fn application_name(dsn: &PostgresDsn) -> &str {
     dsn.config.get_application_name().unwrap_or("tailpost")
 }
 
@@ -57,12 +57,12 @@ pub(super) fn application_name(dsn: &PostgresDsn) -> &str {
 ///
 /// # Errors
 /// The server is unreachable, which is retried, or refuses the log-in, which needs an operator.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     dsn: &PostgresDsn,
     endpoint: &PostgresEndpoint,
     tls: &Arc<ClientConfig>,
     kind: ConnectionKind,
-) -> Result<Backend, PostgresError> {
+) -> Result<Backend, PostgresClientError> {
     let with_password = password::for_postgres(dsn, &endpoint.host, endpoint.port).await?;
     let dsn = &*with_password;
     let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
@@ -72,7 +72,7 @@ pub(super) async fn connect(
         match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
             (Ok(()), _) => Ok(backend),
             // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
-            (Err(PostgresError::Server { source, .. }), Some(auth))
+            (Err(PostgresClientError::Server { source, .. }), Some(auth))
                 if source.code == "28P01" || source.message.contains("PAM") =>
             {
                 Err(PasswordError::refused(auth, &source.message).into())
@@ -81,30 +81,32 @@ pub(super) async fn connect(
         }
     });
     timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| {
-        Err(PostgresError::ConnectTimeout {
+        Err(PostgresClientError::ConnectTimeout {
             address: endpoint.address(),
             timeout: limit,
         })
     })
 }
 
-fn with_address(error: PostgresError, address: String, kind: ConnectionKind) -> PostgresError {
+fn with_address(error: PostgresClientError, address: String, kind: ConnectionKind) -> PostgresClientError {
     match error {
         // In TLS 1.3, the server rejects a client certificate only after the handshake, so the error appears on the
         // first read.
-        PostgresError::Malformed { source } if is_tls_verdict(&source) => PostgresError::Tls { address, source },
-        PostgresError::Io { source, .. } => PostgresError::Connect { address, source },
-        PostgresError::Closed => PostgresError::Connect {
+        PostgresClientError::Malformed { source } if is_tls_verdict(&source) => {
+            PostgresClientError::Tls { address, source }
+        }
+        PostgresClientError::Io { source, .. } => PostgresClientError::Connect { address, source },
+        PostgresClientError::Closed => PostgresClientError::Connect {
             address,
             source: io::Error::new(io::ErrorKind::UnexpectedEof, error.to_string()),
         },
-        PostgresError::Server { source, .. } if pooler::refuses_replication(&source) => {
-            PostgresError::PoolerWithoutReplication {
+        PostgresClientError::Server { source, .. } if pooler::refuses_replication(&source) => {
+            PostgresClientError::PoolerWithoutReplication {
                 address,
                 answer: source,
             }
         }
-        PostgresError::Server { source, .. } if kind == ConnectionKind::Ordinary => PostgresError::Server {
+        PostgresClientError::Server { source, .. } if kind == ConnectionKind::Ordinary => PostgresClientError::Server {
             action: format!("connect to PostgreSQL at {address}"),
             source,
         },
@@ -112,7 +114,7 @@ fn with_address(error: PostgresError, address: String, kind: ConnectionKind) -> 
     }
 }
 
-async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) -> Result<(), PostgresError> {
+async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) -> Result<(), PostgresClientError> {
     let config = &dsn.config;
     let user = config.get_user().unwrap_or("postgres");
     // Other settings are sent later with SET, because a pooler refuses most of them as start-up parameters.
@@ -134,7 +136,7 @@ async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) 
             Message::ParameterStatus(_) => {}
             Message::ReadyForQuery(_) => return ask_for_pid(backend).await,
             Message::ErrorResponse(body) => {
-                return Err(PostgresError::server(
+                return Err(PostgresClientError::server(
                     "open a replication connection",
                     server_error(&body)?,
                 ));
@@ -145,10 +147,10 @@ async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) 
 }
 
 /// A pooler makes up the process id that it sends with the log-in, so the server is asked for the real one.
-async fn ask_for_pid(backend: &mut Backend) -> Result<(), PostgresError> {
+async fn ask_for_pid(backend: &mut Backend) -> Result<(), PostgresClientError> {
     let rows = backend.query("SELECT pg_backend_pid()").await?;
     let pid = rows.first().and_then(|row| row.first()?.as_deref()?.parse().ok());
-    let pid = pid.ok_or_else(|| PostgresError::Unexpected {
+    let pid = pid.ok_or_else(|| PostgresClientError::Unexpected {
         found: "an invalid reply to pg_backend_pid()".to_owned(),
         expected: "a process id",
     })?;
@@ -157,15 +159,15 @@ async fn ask_for_pid(backend: &mut Backend) -> Result<(), PostgresError> {
     Ok(())
 }
 
-async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> Result<(), PostgresError> {
+async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> Result<(), PostgresClientError> {
     let config = &dsn.config;
-    let password = || config.get_password().ok_or(PostgresError::PasswordMissing);
+    let password = || config.get_password().ok_or(PostgresClientError::PasswordMissing);
     let bound_only = config.get_channel_binding() == ChannelBinding::Require;
     let mut out = BytesMut::new();
     loop {
         match backend.message().await? {
             Message::AuthenticationOk if bound_only => {
-                return Err(PostgresError::ChannelBinding {
+                return Err(PostgresClientError::ChannelBinding {
                     reason: "the server did not ask for SCRAM authentication",
                 });
             }
@@ -183,17 +185,20 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
                 return authenticate_scram(backend, &body, password()?, config.get_channel_binding()).await;
             }
             Message::AuthenticationGss | Message::AuthenticationSspi | Message::AuthenticationKerberosV5 => {
-                return Err(PostgresError::AuthenticationMethod {
+                return Err(PostgresClientError::AuthenticationMethod {
                     method: "GSSAPI or SSPI",
                 });
             }
             Message::AuthenticationCleartextPassword | Message::AuthenticationMd5Password(_) => {
-                return Err(PostgresError::ChannelBinding {
+                return Err(PostgresClientError::ChannelBinding {
                     reason: "the server asked for a cleartext or md5 password instead of SCRAM",
                 });
             }
             Message::ErrorResponse(body) => {
-                return Err(PostgresError::server("log in to PostgreSQL", server_error(&body)?));
+                return Err(PostgresClientError::server(
+                    "log in to PostgreSQL",
+                    server_error(&body)?,
+                ));
             }
             other => return Err(unexpected(&other, "an authentication request")),
         }
@@ -205,7 +210,7 @@ async fn authenticate_scram(
     offer: &AuthenticationSaslBody,
     password: &[u8],
     wanted: ChannelBinding,
-) -> Result<(), PostgresError> {
+) -> Result<(), PostgresClientError> {
     let binding = choose_binding(offer, end_point_hash(&backend.transport), wanted)?;
     let mechanism = binding.mechanism();
     let exchange = ScramExchange::new(password, binding);
@@ -230,15 +235,18 @@ async fn authenticate_scram(
     }
 }
 
-async fn scram_message(backend: &mut Backend) -> Result<Message, PostgresError> {
+async fn scram_message(backend: &mut Backend) -> Result<Message, PostgresClientError> {
     match backend.message().await? {
-        Message::ErrorResponse(body) => Err(PostgresError::server("log in to PostgreSQL", server_error(&body)?)),
+        Message::ErrorResponse(body) => Err(PostgresClientError::server(
+            "log in to PostgreSQL",
+            server_error(&body)?,
+        )),
         message => Ok(message),
     }
 }
 
 /// The error for a server that skips a SCRAM step, as an impostor that does not know the password would.
-fn no_proof() -> PostgresError {
+fn no_proof() -> PostgresClientError {
     ScramError::NoProof.into()
 }
 
@@ -246,7 +254,7 @@ fn choose_binding(
     offer: &AuthenticationSaslBody,
     end_point: Option<Vec<u8>>,
     wanted: ChannelBinding,
-) -> Result<Binding, PostgresError> {
+) -> Result<Binding, PostgresClientError> {
     let mechanisms: Vec<&str> = offer.mechanisms().collect().map_err(malformed)?;
     let (plain, plus) = (
         mechanisms.contains(&PLAIN_MECHANISM),
@@ -254,7 +262,7 @@ fn choose_binding(
     );
     match (plus, end_point) {
         (true, Some(hash)) if wanted != ChannelBinding::Disable => Ok(Binding::EndPoint(hash)),
-        _ if wanted == ChannelBinding::Require => Err(PostgresError::ChannelBinding {
+        _ if wanted == ChannelBinding::Require => Err(PostgresClientError::ChannelBinding {
             reason: match plus {
                 true => {
                     "the signature algorithm of the server's certificate has no hash function that channel binding \
@@ -265,7 +273,7 @@ fn choose_binding(
         }),
         (false, Some(_)) if plain && wanted != ChannelBinding::Disable => Ok(Binding::NotOffered),
         _ if plain => Ok(Binding::Unused),
-        _ => Err(PostgresError::AuthenticationMethod {
+        _ => Err(PostgresClientError::AuthenticationMethod {
             method: "SASL without SCRAM-SHA-256",
         }),
     }

@@ -34,7 +34,7 @@ impl Hosting {
 
     /// Tells the operator how to make a `change`, such as `set binlog_format = ROW`. `self_managed` is the text for a
     /// server outside a managed service.
-    pub(super) fn remedy(self, change: &str, self_managed: &str) -> String {
+    pub(crate) fn remedy(self, change: &str, self_managed: &str) -> String {
         match self.service() {
             Some((name, location)) => format!("on {name}, {change} {location}"),
             None => self_managed.to_owned(),
@@ -42,7 +42,7 @@ impl Hosting {
     }
 
     /// The line of `tailpost check` that says where the managed service keeps the server's settings.
-    pub(super) fn finding(self) -> Option<Finding> {
+    pub(crate) fn finding(self) -> Option<Finding> {
         let (name, location) = self.service()?;
         Some(Finding::good(
             "managed service",

@@ -9,29 +9,29 @@ use postgres_protocol::message::backend::{self, DataRowBody, Message};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::error::{PostgresError, PostgresServerError};
-use crate::sources::transport::Transport;
+use super::error::{PostgresClientError, PostgresServerError};
+use crate::clients::transport::Transport;
 
 /// The size limit for messages before streaming starts. PostgreSQL sends only short messages then.
 const MAX_SETUP_FRAME: u64 = 1 << 20;
 
 /// A row of a simple query, as text.
-pub(super) type PostgresTextRow = Vec<Option<String>>;
+pub(crate) type PostgresTextRow = Vec<Option<String>>;
 
 /// The socket to one process of the server.
 #[derive(Debug)]
-pub(super) struct Backend {
-    pub(super) transport: Transport,
+pub(crate) struct Backend {
+    pub(crate) transport: Transport,
     /// Bytes that were received but not parsed yet.
-    pub(super) buffer: BytesMut,
+    pub(crate) buffer: BytesMut,
     /// The server process's id, which `pg_replication_slots.active_pid` names.
-    pub(super) pid: i32,
+    pub(crate) pid: i32,
     /// Whether the connection goes through a pooler, such as PgBouncer.
-    pub(super) is_pooled: bool,
+    pub(crate) is_pooled: bool,
 }
 
 impl Backend {
-    pub(super) fn new(transport: Transport) -> Self {
+    pub(crate) fn new(transport: Transport) -> Self {
         Self {
             transport,
             buffer: BytesMut::with_capacity(8 << 10),
@@ -41,7 +41,7 @@ impl Backend {
     }
 
     /// Runs one statement with the simple query protocol and returns its rows.
-    pub(super) async fn query(&mut self, statement: &str) -> Result<Vec<PostgresTextRow>, PostgresError> {
+    pub(crate) async fn query(&mut self, statement: &str) -> Result<Vec<PostgresTextRow>, PostgresClientError> {
         let mut out = BytesMut::new();
         frontend::query(statement, &mut out).map_err(writing)?;
         self.send(&mut out).await?;
@@ -71,7 +71,7 @@ impl Backend {
         }
         match failed {
             // The error names only the statement's first word, which is the command.
-            Some(error) => Err(PostgresError::server(
+            Some(error) => Err(PostgresClientError::server(
                 format!("run {}", statement.split(' ').next().unwrap_or_default()),
                 error,
             )),
@@ -79,7 +79,7 @@ impl Backend {
         }
     }
 
-    pub(super) async fn send(&mut self, out: &mut BytesMut) -> Result<(), PostgresError> {
+    pub(crate) async fn send(&mut self, out: &mut BytesMut) -> Result<(), PostgresClientError> {
         self.transport.write_all(out).await.map_err(writing)?;
         self.transport.flush().await.map_err(writing)?;
         out.clear();
@@ -87,7 +87,7 @@ impl Backend {
     }
 
     /// Returns the next message that is not a notice. Notices are logged.
-    pub(super) async fn message(&mut self) -> Result<Message, PostgresError> {
+    pub(crate) async fn message(&mut self) -> Result<Message, PostgresClientError> {
         loop {
             // Skip NegotiateProtocolVersion: tailpost does not depend on any protocol option.
             if self.next_tag().await? == b'v' {
@@ -101,38 +101,38 @@ impl Backend {
         }
     }
 
-    pub(super) async fn frame(&mut self) -> Result<Message, PostgresError> {
+    pub(crate) async fn frame(&mut self) -> Result<Message, PostgresClientError> {
         let header = self.header().await?;
         self.fill(frame_len(&header)?).await?;
         Message::parse(&mut self.buffer)
             .map_err(malformed)?
-            .ok_or(PostgresError::Closed)
+            .ok_or(PostgresClientError::Closed)
     }
 
-    pub(super) async fn next_tag(&mut self) -> Result<u8, PostgresError> {
+    pub(crate) async fn next_tag(&mut self) -> Result<u8, PostgresClientError> {
         Ok(self.header().await?.tag())
     }
 
-    pub(super) async fn skip_frame(&mut self) -> Result<(), PostgresError> {
+    pub(crate) async fn skip_frame(&mut self) -> Result<(), PostgresClientError> {
         let length = frame_len(&self.header().await?)?;
         self.fill(length).await?;
         self.buffer.advance(length);
         Ok(())
     }
 
-    async fn header(&mut self) -> Result<backend::Header, PostgresError> {
+    async fn header(&mut self) -> Result<backend::Header, PostgresClientError> {
         self.fill(5).await?;
         let header = backend::Header::parse(&self.buffer)
             .map_err(malformed)?
-            .ok_or(PostgresError::Closed)?;
+            .ok_or(PostgresClientError::Closed)?;
         let length = frame_len(&header)? as u64;
         if length > MAX_SETUP_FRAME {
             // A server that cannot fork sends its error as bare text, without a length.
             if header.tag() == b'E' {
-                return Err(PostgresError::NoProcess);
+                return Err(PostgresClientError::NoProcess);
             }
 
-            return Err(PostgresError::Frame {
+            return Err(PostgresClientError::Frame {
                 tag: header.tag(),
                 length,
                 limit: MAX_SETUP_FRAME,
@@ -141,10 +141,10 @@ impl Backend {
         Ok(header)
     }
 
-    async fn fill(&mut self, length: usize) -> Result<(), PostgresError> {
+    async fn fill(&mut self, length: usize) -> Result<(), PostgresClientError> {
         while self.buffer.len() < length {
             if self.transport.read_buf(&mut self.buffer).await.map_err(reading)? == 0 {
-                return Err(PostgresError::Closed);
+                return Err(PostgresClientError::Closed);
             }
         }
         Ok(())
@@ -152,33 +152,33 @@ impl Backend {
 }
 
 /// The length of the whole frame. The header's length field counts itself but not the tag byte.
-fn frame_len(header: &backend::Header) -> Result<usize, PostgresError> {
+fn frame_len(header: &backend::Header) -> Result<usize, PostgresClientError> {
     usize::try_from(header.len())
         .map(|length| length + 1)
-        .map_err(|_| PostgresError::Frame {
+        .map_err(|_| PostgresClientError::Frame {
             tag: header.tag(),
             length: u64::MAX,
             limit: MAX_SETUP_FRAME,
         })
 }
 
-pub(super) fn server_error(body: &backend::ErrorResponseBody) -> Result<PostgresServerError, PostgresError> {
+pub(crate) fn server_error(body: &backend::ErrorResponseBody) -> Result<PostgresServerError, PostgresClientError> {
     server_fields(body.fields())
 }
 
 /// Parses an error or notice from the server. `frame` holds the whole message, with tag and length.
-pub(super) fn parse_report(frame: Bytes) -> Result<PostgresServerError, PostgresError> {
+pub(crate) fn parse_report(frame: Bytes) -> Result<PostgresServerError, PostgresClientError> {
     match Message::parse(&mut BytesMut::from(frame)).map_err(malformed)? {
         Some(Message::ErrorResponse(body)) => server_fields(body.fields()),
         Some(Message::NoticeResponse(body)) => server_fields(body.fields()),
-        _ => Err(PostgresError::Unexpected {
+        _ => Err(PostgresClientError::Unexpected {
             found: "a message of an unexpected type".to_owned(),
             expected: "an error message or a notice",
         }),
     }
 }
 
-pub(super) fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<PostgresServerError, PostgresError> {
+pub(crate) fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<PostgresServerError, PostgresClientError> {
     let mut error = PostgresServerError::default();
     while let Some(field) = fallible_iterator::FallibleIterator::next(&mut fields).map_err(malformed)? {
         let text = String::from_utf8_lossy(field.value_bytes()).into_owned();
@@ -197,8 +197,10 @@ pub(super) fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<Post
     Ok(error)
 }
 
-pub(super) fn show_notice(notice: &PostgresServerError) {
+pub(crate) fn show_notice(notice: &PostgresServerError) {
+    // A log filter for the sources includes this line.
     tracing::info!(
+        target: "tailpost::sources::postgres",
         severity = notice.severity,
         code = notice.code,
         message = notice.message,
@@ -206,7 +208,7 @@ pub(super) fn show_notice(notice: &PostgresServerError) {
     );
 }
 
-fn text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresError> {
+fn text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresClientError> {
     let mut ranges = body.ranges();
     let mut row = PostgresTextRow::new();
     while let Some(range) = fallible_iterator::FallibleIterator::next(&mut ranges).map_err(malformed)? {
@@ -217,10 +219,10 @@ fn text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresError> {
 }
 
 /// Classifies a read error. Invalid data means that the peer violated TLS; any other error is a broken connection.
-pub(super) fn reading(source: io::Error) -> PostgresError {
+pub(crate) fn reading(source: io::Error) -> PostgresClientError {
     match source.kind() {
         io::ErrorKind::InvalidData => malformed(source),
-        _ => PostgresError::Io {
+        _ => PostgresClientError::Io {
             action: "read from PostgreSQL",
             source,
         },
@@ -228,25 +230,25 @@ pub(super) fn reading(source: io::Error) -> PostgresError {
 }
 
 /// The error for bytes that violate the protocol. It is not retried, because a new connection would get the same bytes.
-pub(super) fn malformed(source: io::Error) -> PostgresError {
-    PostgresError::Malformed { source }
+pub(crate) fn malformed(source: io::Error) -> PostgresClientError {
+    PostgresClientError::Malformed { source }
 }
 
-pub(super) fn writing(source: io::Error) -> PostgresError {
-    PostgresError::Io {
+pub(crate) fn writing(source: io::Error) -> PostgresClientError {
+    PostgresClientError::Io {
         action: "write to PostgreSQL",
         source,
     }
 }
 
-pub(super) fn unexpected(message: &Message, expected: &'static str) -> PostgresError {
+pub(crate) fn unexpected(message: &Message, expected: &'static str) -> PostgresClientError {
     let found = match message {
         Message::CopyData(_) | Message::CopyDone => "a CopyData or CopyDone message",
         Message::DataRow(_) | Message::RowDescription(_) => "a row",
         Message::ReadyForQuery(_) => "a ReadyForQuery message",
         _ => "a message of an unexpected type",
     };
-    PostgresError::Unexpected {
+    PostgresClientError::Unexpected {
         found: found.to_owned(),
         expected,
     }

@@ -8,18 +8,18 @@ use std::fmt;
 use bytes::{Buf, Bytes};
 
 /// Size of a packet header: a three-byte little-endian length and a one-byte sequence number.
-pub(super) const HEADER_BYTES: usize = 4;
+pub(crate) const HEADER_BYTES: usize = 4;
 /// Maximum payload of one packet. A payload of exactly this length continues in the next packet.
-pub(super) const MAX_PAYLOAD: usize = 0xFF_FFFF;
+pub(crate) const MAX_PAYLOAD: usize = 0xFF_FFFF;
 
 /// Returns the payload length of the first packet in the buffer, or `None` if its header is incomplete.
-pub(super) fn payload_len(buffer: &[u8]) -> Option<usize> {
+pub(crate) fn payload_len(buffer: &[u8]) -> Option<usize> {
     let [a, b, c, _] = *buffer.first_chunk::<HEADER_BYTES>()?;
     Some(u32::from_le_bytes([a, b, c, 0]) as usize)
 }
 
 /// Splits a payload into packets that are numbered from `sequence`. Returns the next unused sequence number.
-pub(super) fn frame(payload: &[u8], mut sequence: u8, out: &mut Vec<u8>) -> u8 {
+pub(crate) fn frame(payload: &[u8], mut sequence: u8, out: &mut Vec<u8>) -> u8 {
     let mut rest = payload;
     loop {
         let (now, later) = rest.split_at(rest.len().min(MAX_PAYLOAD));
@@ -47,7 +47,7 @@ pub struct MysqlServerError {
 
 impl MysqlServerError {
     /// Reads an ERR packet, whose first byte is 0xFF.
-    pub(super) fn parse(payload: &Bytes) -> Option<Self> {
+    pub(crate) fn parse(payload: &Bytes) -> Option<Self> {
         let mut rest = payload.clone();
         if rest.try_get_u8().ok()? != 0xFF {
             return None;
@@ -68,7 +68,7 @@ impl MysqlServerError {
 
 /// Text that is appended to any advice to GRANT a privilege, because a granted role is not automatically active after
 /// login.
-pub(super) const OR_BY_ROLE: &str =
+pub(crate) const OR_BY_ROLE: &str =
     "; if a role of the user has that privilege, activate the role with SET DEFAULT ROLE";
 
 impl fmt::Display for MysqlServerError {
@@ -118,7 +118,7 @@ impl MysqlServerError {
 
     /// Whether a retry can help: the server is starting, stopping or overloaded, or it lost the connection. The codes
     /// are from MySQL's error reference.
-    pub(super) fn heals(&self) -> bool {
+    pub(crate) fn heals(&self) -> bool {
         matches!(
             self.code,
             1040 | 1041 | 1053 | 1080 | 1135 | 1152 | 1158
@@ -128,10 +128,10 @@ impl MysqlServerError {
 }
 
 /// A row of a query result in the text protocol.
-pub(super) type MysqlTextRow = Vec<Option<String>>;
+pub(crate) type MysqlTextRow = Vec<Option<String>>;
 
 /// Parses one row of a query result. Returns `None` if the bytes are malformed.
-pub(super) fn raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>>> {
+pub(crate) fn raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>>> {
     let mut rest = payload.as_ref();
     let mut row = Vec::new();
     for _ in 0..columns {
@@ -148,13 +148,13 @@ pub(super) fn raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>
 }
 
 /// Like [`raw_row`], for cells that are text.
-pub(super) fn text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
+pub(crate) fn text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
     let text = |cell: Option<Bytes>| Some(String::from_utf8_lossy(&cell?).into_owned());
     Some(raw_row(payload, columns)?.into_iter().map(text).collect())
 }
 
 /// Extracts the column name from a column description. The name follows the catalog, the schema and two table names.
-pub(super) fn column_name(mut description: &[u8]) -> Option<String> {
+pub(crate) fn column_name(mut description: &[u8]) -> Option<String> {
     let mut texts = std::iter::from_fn(|| {
         let length = usize::try_from(length_encoded(&mut description)?).ok()?;
         description.split_off(..length)
@@ -163,7 +163,7 @@ pub(super) fn column_name(mut description: &[u8]) -> Option<String> {
 }
 
 /// Reads a length-encoded integer.
-pub(super) fn length_encoded(rest: &mut &[u8]) -> Option<u64> {
+pub(crate) fn length_encoded(rest: &mut &[u8]) -> Option<u64> {
     match rest.try_get_u8().ok()? {
         0xFC => rest.try_get_u16_le().ok().map(u64::from),
         0xFD => rest.try_get_uint_le(3).ok(),

@@ -208,8 +208,8 @@ fn derivation(error: impl std::error::Error + Send + Sync + 'static) -> ScramErr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clients::postgres::PostgresClientError;
     use crate::model::error_text::error_chain;
-    use crate::sources::PostgresError;
 
     /// The example of RFC 7677, section 3.
     const NONCE: &str = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
@@ -253,7 +253,7 @@ mod tests {
             (format!("r={NONCE},s={SALT},i=10000001"), "lower scram_iterations"),
         ] {
             let error = answer(&challenge).await.err().unwrap();
-            let line = error_chain(&PostgresError::from(error));
+            let line = error_chain(&PostgresClientError::from(error));
             assert!(line.contains(named) && !line.contains("check the password"), "{line}");
         }
     }

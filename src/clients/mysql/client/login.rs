@@ -22,12 +22,12 @@ use x509_cert::der::asn1::{AnyRef, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
 use super::{MAX_PACKET, MysqlClient, malformed, server_error};
+use crate::clients::mysql::error::MysqlClientError;
+use crate::clients::mysql::packet::MysqlServerError;
+use crate::clients::mysql::plain_version;
 use crate::clients::tls::is_tls_verdict;
+use crate::clients::transport::Transport;
 use crate::config::{MysqlDsn, MysqlHost, SslMode};
-use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::packet::MysqlServerError;
-use crate::sources::mysql::server::plain_version;
-use crate::sources::transport::Transport;
 
 /// The prefix of a key in PEM format.
 const PEM: &[u8] = b"-----BEGIN";
@@ -38,10 +38,10 @@ impl MysqlClient {
         dsn: &MysqlDsn,
         host: &MysqlHost,
         tls: &Arc<ClientConfig>,
-    ) -> Result<Self, MysqlError> {
+    ) -> Result<Self, MysqlClientError> {
         let greeting = self.packet("log in to the server").await?;
         if let Some(error) = MysqlServerError::parse(&greeting) {
-            return Err(MysqlError::server("connect to the server", error));
+            return Err(MysqlClientError::server("connect to the server", error));
         }
         // The greeting's first byte must be protocol version 10. Older versions are not supported, and the parser does
         // not check the length.
@@ -75,14 +75,14 @@ impl MysqlClient {
         match (wanted, greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL)) {
             (Some(name), true) => {
                 capabilities |= CapabilityFlags::CLIENT_SSL;
-                let failed = |source| MysqlError::Tls {
+                let failed = |source| MysqlClientError::Tls {
                     address: host.to_string(),
                     source,
                 };
                 self = self.encrypt(name, tls, capabilities, failed).await?;
             }
             (Some(_), false) if dsn.ssl.mode != SslMode::Prefer => {
-                return Err(MysqlError::TlsRefused {
+                return Err(MysqlClientError::TlsRefused {
                     address: host.to_string(),
                     mode: dsn.ssl.mode.as_mysql_str(),
                 });
@@ -93,7 +93,7 @@ impl MysqlClient {
             Ok(()) => Ok(self),
             // In TLS 1.3, the server rejects a client certificate only after the handshake, so the error shows on the
             // first read.
-            Err(MysqlError::Io { source, .. }) if is_tls_verdict(&source) => Err(MysqlError::Tls {
+            Err(MysqlClientError::Io { source, .. }) if is_tls_verdict(&source) => Err(MysqlClientError::Tls {
                 address: host.to_string(),
                 source,
             }),
@@ -107,15 +107,15 @@ impl MysqlClient {
         name: &str,
         tls: &Arc<ClientConfig>,
         capabilities: CapabilityFlags,
-        failed: impl Fn(io::Error) -> MysqlError,
-    ) -> Result<Self, MysqlError> {
+        failed: impl Fn(io::Error) -> MysqlClientError,
+    ) -> Result<Self, MysqlClientError> {
         let mut request = Vec::new();
         // The TLS request has only one byte for the collation id.
         SslRequest::new(capabilities, MAX_PACKET, CollationId::UTF8MB4_GENERAL_CI as u8).serialize(&mut request);
         self.send(&request).await?;
         // A server that has waited longer than its `connect_timeout` sends an error packet in plain text, and closes.
         if let [_, _, _, _, 0xFF, ..] = self.buffer[..] {
-            return Err(MysqlError::Closed);
+            return Err(MysqlClientError::Closed);
         }
         // Reject plaintext that follows the greeting. An attacker could have injected it, and it would be read as if it
         // came over TLS.
@@ -130,7 +130,7 @@ impl MysqlClient {
         let transport = match shaking.await {
             Ok(stream) => Transport::Tls(Box::new(stream)),
             // The same error packet has come a moment later.
-            Err(error) if is_plain_text(&error) => return Err(MysqlError::Closed),
+            Err(error) if is_plain_text(&error) => return Err(MysqlClientError::Closed),
             Err(error) => return Err(failed(error)),
         };
         Ok(Self { transport, ..self })
@@ -142,7 +142,7 @@ impl MysqlClient {
         host: &MysqlHost,
         greeting: &HandshakePacket<'_>,
         capabilities: CapabilityFlags,
-    ) -> Result<(), MysqlError> {
+    ) -> Result<(), MysqlClientError> {
         let password = dsn.password.as_ref().map(|password| password.expose_secret());
         let mut login = Login {
             password: password.unwrap_or_default().as_bytes(),
@@ -188,7 +188,7 @@ impl MysqlClient {
             let mut packet = self.packet("log in to the server").await?;
             match packet.first() {
                 Some(0x00) => return Ok(()),
-                Some(0xFF) => return Err(MysqlError::server("log in to the server", server_error(&packet))),
+                Some(0xFF) => return Err(MysqlClientError::server("log in to the server", server_error(&packet))),
                 Some(0xFE) => {
                     let request = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
                         .map_err(|_| malformed("a request for an authentication method"))?;
@@ -204,7 +204,7 @@ impl MysqlClient {
                     }
                     let response = method
                         .run(&login, &packet)
-                        .map_err(|error| MysqlError::Authentication {
+                        .map_err(|error| MysqlClientError::Authentication {
                             reason: error.to_string(),
                         })?;
                     if let Some(data) = response.data() {
@@ -231,19 +231,19 @@ struct Login<'a> {
 
 impl Login<'_> {
     /// Initializes an authentication method and returns its first response.
-    fn begin(&self, plugin: &AuthPlugin<'_>) -> Result<(AuthProc, Response), MysqlError> {
+    fn begin(&self, plugin: &AuthPlugin<'_>) -> Result<(AuthProc, Response), MysqlClientError> {
         let name = || String::from_utf8_lossy(plugin.as_bytes()).into_owned();
         match plugin {
             // Any server could ask for the password in clear text. Send it only to a verified or local server.
             AuthPlugin::MysqlClearPassword if !self.verified && !self.local => {
-                return Err(MysqlError::ClearTextUnverified);
+                return Err(MysqlClientError::ClearTextUnverified);
             }
-            AuthPlugin::MysqlOldPassword => return Err(MysqlError::AuthenticationMethod { method: name() }),
+            AuthPlugin::MysqlOldPassword => return Err(MysqlClientError::AuthenticationMethod { method: name() }),
             _ => {}
         }
-        let refused = |_| MysqlError::AuthenticationMethod { method: name() };
+        let refused = |_| MysqlClientError::AuthenticationMethod { method: name() };
         let mut method = plugin.init().map_err(refused)?;
-        let failed = |error: mysql_common::auth::plugins::Error| MysqlError::Authentication {
+        let failed = |error: mysql_common::auth::plugins::Error| MysqlClientError::Authentication {
             reason: error.to_string(),
         };
         let first = method.run(self, &self.nonce).map_err(failed)?;

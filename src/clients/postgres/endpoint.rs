@@ -18,10 +18,10 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use tokio_rustls::TlsConnector;
 
+use crate::clients::transport::Transport;
 use crate::config::{PostgresDsn, SslMode};
-use crate::sources::transport::Transport;
 
-use super::error::PostgresError;
+use super::error::PostgresClientError;
 
 /// The idle time before TCP keep-alives start. The system's default of two hours would reveal a dead connection too
 /// late.
@@ -29,16 +29,16 @@ const DEFAULT_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// The address of a PostgreSQL server that the DSN lists.
 #[derive(Debug, Clone)]
-pub(super) struct PostgresEndpoint {
-    pub(super) host: Host,
+pub(crate) struct PostgresEndpoint {
+    pub(crate) host: Host,
     /// `hostaddr`. With it, `host` is only the name that the certificate must have.
     ip: Option<IpAddr>,
-    pub(super) port: u16,
+    pub(crate) port: u16,
 }
 
 impl PostgresEndpoint {
     /// The DSN's servers, in the order in which they are tried.
-    pub(super) fn all(dsn: &PostgresDsn) -> Vec<Self> {
+    pub(crate) fn all(dsn: &PostgresDsn) -> Vec<Self> {
         let config = &dsn.config;
         let hosts: Vec<Host> = match (config.get_hosts(), config.get_hostaddrs()) {
             ([], []) => vec![Host::Unix(PathBuf::from("/var/run/postgresql"))],
@@ -58,7 +58,7 @@ impl PostgresEndpoint {
         all
     }
 
-    pub(super) fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         match (&self.host, self.ip) {
             (Host::Unix(folder), _) => format!("{}/.s.PGSQL.{}", folder.display(), self.port),
             (Host::Tcp(_), Some(ip)) => std::net::SocketAddr::new(ip, self.port).to_string(),
@@ -69,7 +69,7 @@ impl PostgresEndpoint {
 }
 
 /// The kind of server that each pass over the DSN's servers looks for.
-pub(super) fn rounds(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
+pub(crate) fn rounds(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
     use TargetSessionAttrs::{Any, ReadOnly, ReadWrite};
     match dsn.config.get_target_session_attrs() {
         Any if PostgresEndpoint::all(dsn).len() > 1 => {
@@ -80,14 +80,14 @@ pub(super) fn rounds(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
 }
 
 /// Connects by the DSN's `sslmode`. `prefer` tries again without TLS if TLS fails, or if pg_hba.conf refuses the connection.
-pub(super) async fn with_fallback<T, F: Future<Output = Result<T, PostgresError>>>(
+pub(crate) async fn with_fallback<T, F: Future<Output = Result<T, PostgresClientError>>>(
     dsn: &PostgresDsn,
     connect: impl Fn(SslMode) -> F,
-) -> Result<T, PostgresError> {
+) -> Result<T, PostgresClientError> {
     match connect(dsn.ssl.mode).await {
         Err(first)
             if dsn.ssl.mode == SslMode::Prefer
-                && (matches!(first, PostgresError::Tls { .. }) || first.is_refused_by_hba()) =>
+                && (matches!(first, PostgresClientError::Tls { .. }) || first.is_refused_by_hba()) =>
         {
             let second = connect(SslMode::Disable).await;
             // If the server also refuses the connection without TLS, report the error of the TLS attempt.
@@ -98,14 +98,14 @@ pub(super) async fn with_fallback<T, F: Future<Output = Result<T, PostgresError>
 }
 
 /// Opens the socket, with TLS as `mode` says.
-pub(super) async fn open(
+pub(crate) async fn open(
     dsn: &PostgresDsn,
     endpoint: &PostgresEndpoint,
     tls: &Arc<ClientConfig>,
     mode: SslMode,
-) -> Result<Transport, PostgresError> {
+) -> Result<Transport, PostgresClientError> {
     let address = endpoint.address();
-    let connect = |source| PostgresError::Connect {
+    let connect = |source| PostgresClientError::Connect {
         address: address.clone(),
         source,
     };
@@ -122,10 +122,10 @@ pub(super) async fn open(
     stream.write_all(&request).await.map_err(connect)?;
     match stream.read_u8().await.map_err(connect)? {
         b'S' => {}
-        b'E' => return Err(PostgresError::NoProcess),
+        b'E' => return Err(PostgresClientError::NoProcess),
         _ if mode == SslMode::Prefer => return Ok(Transport::Tcp(stream)),
         _ => {
-            return Err(PostgresError::TlsRefused {
+            return Err(PostgresClientError::TlsRefused {
                 address,
                 mode: mode.as_str(),
             });
@@ -135,7 +135,7 @@ pub(super) async fn open(
         .map_err(|error| connect(io::Error::new(io::ErrorKind::InvalidInput, error)))?;
     match TlsConnector::from(Arc::clone(tls)).connect(name, stream).await {
         Ok(stream) => Ok(Transport::Tls(Box::new(stream))),
-        Err(source) => Err(PostgresError::Tls { address, source }),
+        Err(source) => Err(PostgresClientError::Tls { address, source }),
     }
 }
 

@@ -14,12 +14,12 @@ use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{Client, Config, Connection, NoTls};
 
 use super::backend::Backend;
-use crate::sources::transport::Transport;
+use crate::clients::transport::Transport;
 
 /// AuthenticationOk and ReadyForQuery.
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
-pub(super) async fn hand_over(
+pub(crate) async fn hand_over(
     backend: Backend,
 ) -> Result<(Client, Connection<LoggedIn, NoTlsStream>), tokio_postgres::Error> {
     let socket = LoggedIn {
@@ -33,7 +33,7 @@ pub(super) async fn hand_over(
     config.connect_raw(socket, NoTls).await
 }
 
-pub(super) struct LoggedIn {
+pub(crate) struct LoggedIn {
     transport: Transport,
     /// The faked log-in answer, followed by any bytes that the server sent after the real log-in.
     unread: Bytes,

@@ -18,10 +18,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::clients::password::{self, MYSQL_ACCESS_DENIED, PasswordError};
+use crate::clients::transport::Transport;
 use crate::config::{MysqlDsn, MysqlHost};
-use crate::sources::transport::Transport;
 
-use super::error::MysqlError;
+use super::error::MysqlClientError;
 use super::packet::{
     HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, column_name, frame, length_encoded, payload_len,
     raw_row, text_row,
@@ -51,11 +51,11 @@ pub(crate) struct MysqlClient {
 
 /// The socket of a connection that has requested the binlog. The caller now reads its packets directly.
 #[derive(Debug)]
-pub(super) struct StartedDump {
-    pub(super) transport: Transport,
-    pub(super) buffer: BytesMut,
+pub(crate) struct StartedDump {
+    pub(crate) transport: Transport,
+    pub(crate) buffer: BytesMut,
     /// The connection's id in the server's process list.
-    pub(super) connection_id: u32,
+    pub(crate) connection_id: u32,
 }
 
 impl MysqlClient {
@@ -63,7 +63,11 @@ impl MysqlClient {
     ///
     /// # Errors
     /// A failed connection can be retried. A refused login needs the operator.
-    pub(super) async fn connect(dsn: &MysqlDsn, host: &MysqlHost, tls: &Arc<ClientConfig>) -> Result<Self, MysqlError> {
+    pub(crate) async fn connect(
+        dsn: &MysqlDsn,
+        host: &MysqlHost,
+        tls: &Arc<ClientConfig>,
+    ) -> Result<Self, MysqlClientError> {
         let given = dsn.connect_timeout.filter(|limit| !limit.is_zero());
         let limit = given.unwrap_or(DEFAULT_CONNECT_TIMEOUT);
         let dsn = password::for_mysql(dsn, host).await?;
@@ -71,19 +75,23 @@ impl MysqlClient {
             timeout(limit, Self::connect_unbounded(&dsn, host, tls)).await,
             &dsn.auth,
         ) {
-            (Ok(Err(MysqlError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
+            (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
                 Err(PasswordError::refused(auth, &source.message).into())
             }
             (Ok(result), _) => result,
-            (Err(_), _) => Err(MysqlError::ConnectTimeout {
+            (Err(_), _) => Err(MysqlClientError::ConnectTimeout {
                 address: host.to_string(),
                 timeout: limit,
             }),
         }
     }
 
-    async fn connect_unbounded(dsn: &MysqlDsn, host: &MysqlHost, tls: &Arc<ClientConfig>) -> Result<Self, MysqlError> {
-        let connecting = |source| MysqlError::Connect {
+    async fn connect_unbounded(
+        dsn: &MysqlDsn,
+        host: &MysqlHost,
+        tls: &Arc<ClientConfig>,
+    ) -> Result<Self, MysqlClientError> {
+        let connecting = |source| MysqlClientError::Connect {
             address: host.to_string(),
             source,
         };
@@ -104,11 +112,11 @@ impl MysqlClient {
     }
 
     /// The version that the server reports, such as `8.4.3` or `10.11.6-MariaDB-log`.
-    pub(super) fn version(&self) -> &str {
+    pub(crate) fn version(&self) -> &str {
         &self.version
     }
 
-    pub(super) fn is_tls(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         self.transport.is_tls()
     }
 
@@ -120,17 +128,17 @@ impl MysqlClient {
         &mut self,
         action: &'static str,
         statement: &str,
-    ) -> Result<Vec<MysqlTextRow>, MysqlError> {
+    ) -> Result<Vec<MysqlTextRow>, MysqlClientError> {
         Ok(self.result(action, statement).await?.1)
     }
 
     /// Like [`Self::query`], but returns each row as a map from lower-case column name to value. NULL values are left
     /// out.
-    pub(super) async fn query_named(
+    pub(crate) async fn query_named(
         &mut self,
         action: &'static str,
         statement: &str,
-    ) -> Result<Vec<HashMap<String, String>>, MysqlError> {
+    ) -> Result<Vec<HashMap<String, String>>, MysqlClientError> {
         let (names, rows) = self.result(action, statement).await?;
         let named = |row: MysqlTextRow| {
             names
@@ -143,7 +151,7 @@ impl MysqlClient {
     }
 
     /// Sends COM_QUIT, so that the server does not log an aborted connection.
-    pub(super) async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         // Ignore a failure to send: the connection closes either way.
         let _ = self.command(&[COM_QUIT]).await;
     }
@@ -153,17 +161,17 @@ impl MysqlClient {
         &mut self,
         action: &'static str,
         statement: &str,
-    ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlError> {
+    ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
         timeout(QUERY_TIMEOUT, self.query_unbounded(action, statement))
             .await
-            .unwrap_or(Err(MysqlError::Silent { silence: QUERY_TIMEOUT }))
+            .unwrap_or(Err(MysqlClientError::Silent { silence: QUERY_TIMEOUT }))
     }
 
     async fn query_unbounded(
         &mut self,
         action: &'static str,
         statement: &str,
-    ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlError> {
+    ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
         let (names, mut rows) = (self.begin_query(action, statement).await?, Vec::new());
         while let Some(packet) = self.row_packet(action, &names).await? {
             rows.push(text_row(&packet, names.len() as u64).ok_or_else(|| malformed("a result row"))?);
@@ -172,12 +180,12 @@ impl MysqlClient {
     }
 
     /// Runs a query without a time limit, and passes on each row as it arrives.
-    pub(super) async fn each_row(
+    pub(crate) async fn each_row(
         &mut self,
         action: &'static str,
         statement: &str,
         take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
-    ) -> Result<(), MysqlError> {
+    ) -> Result<(), MysqlClientError> {
         let names = self.begin_query(action, statement).await?;
         while let Some(packet) = self.row_packet(action, &names).await? {
             take(raw_row(&packet, names.len() as u64).ok_or_else(|| malformed("a result row"))?);
@@ -186,13 +194,13 @@ impl MysqlClient {
     }
 
     /// Sends a statement, and returns the names of its result's columns. A statement without a result has none.
-    async fn begin_query(&mut self, action: &'static str, statement: &str) -> Result<Vec<String>, MysqlError> {
+    async fn begin_query(&mut self, action: &'static str, statement: &str) -> Result<Vec<String>, MysqlClientError> {
         let mut command = vec![COM_QUERY];
         command.extend_from_slice(statement.as_bytes());
         self.command(&command).await?;
         let first = self.packet(action).await?;
         let columns = match first.first() {
-            Some(0xFF) => return Err(MysqlError::server(action, server_error(&first))),
+            Some(0xFF) => return Err(MysqlClientError::server(action, server_error(&first))),
             Some(0x00) => return Ok(Vec::new()),
             _ => length_encoded(&mut first.as_ref()).ok_or_else(|| malformed("a query result"))?,
         };
@@ -206,13 +214,13 @@ impl MysqlClient {
     }
 
     /// Reads the next row of a result with these columns; `None` at its end. A row may continue over several packets.
-    async fn row_packet(&mut self, action: &'static str, names: &[String]) -> Result<Option<Bytes>, MysqlError> {
+    async fn row_packet(&mut self, action: &'static str, names: &[String]) -> Result<Option<Bytes>, MysqlClientError> {
         if names.is_empty() {
             return Ok(None);
         }
         let mut packet = self.piece(action, MAX_PAYLOAD).await?;
         match packet.first() {
-            Some(0xFF) => return Err(MysqlError::server(action, server_error(&packet))),
+            Some(0xFF) => return Err(MysqlClientError::server(action, server_error(&packet))),
             Some(0xFE) if packet.len() < 9 => return Ok(None),
             _ if packet.len() < MAX_PAYLOAD => return Ok(Some(packet)),
             _ => {}
@@ -229,34 +237,38 @@ impl MysqlClient {
     }
 
     /// Runs a command to which the server answers with OK or an error.
-    pub(super) async fn simple_command(&mut self, action: &'static str, command: &[u8]) -> Result<(), MysqlError> {
+    pub(crate) async fn simple_command(
+        &mut self,
+        action: &'static str,
+        command: &[u8],
+    ) -> Result<(), MysqlClientError> {
         let answered = async {
             self.command(command).await?;
             let packet = self.packet(action).await?;
             match packet.first() {
                 Some(0x00) => Ok(()),
-                Some(0xFF) => Err(MysqlError::server(action, server_error(&packet))),
+                Some(0xFF) => Err(MysqlClientError::server(action, server_error(&packet))),
                 _ => Err(malformed("an OK packet or an error packet")),
             }
         };
         timeout(QUERY_TIMEOUT, answered)
             .await
-            .unwrap_or(Err(MysqlError::Silent { silence: QUERY_TIMEOUT }))
+            .unwrap_or(Err(MysqlClientError::Silent { silence: QUERY_TIMEOUT }))
     }
 
     /// Waits until the idle connection ends and returns the cause. Between statements, a server sends only its reason
     /// for disconnecting. Cancel safe.
-    pub(super) async fn ended(&mut self) -> MysqlError {
+    pub(crate) async fn ended(&mut self) -> MysqlClientError {
         let action = "keep the connection to the server open";
         match self.packet(action).await {
-            Ok(packet) if packet.first() == Some(&0xFF) => MysqlError::server(action, server_error(&packet)),
+            Ok(packet) if packet.first() == Some(&0xFF) => MysqlClientError::server(action, server_error(&packet)),
             Ok(_) => malformed("no data between two statements"),
             Err(error) => error,
         }
     }
 
     /// Sends a command that starts a stream of packets, and returns the socket to the caller.
-    pub(super) async fn start(mut self, command: &[u8]) -> Result<StartedDump, MysqlError> {
+    pub(crate) async fn start(mut self, command: &[u8]) -> Result<StartedDump, MysqlClientError> {
         self.command(command).await?;
         Ok(StartedDump {
             transport: self.transport,
@@ -265,12 +277,12 @@ impl MysqlClient {
         })
     }
 
-    async fn command(&mut self, payload: &[u8]) -> Result<(), MysqlError> {
+    async fn command(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
         self.sequence = 0;
         self.send(payload).await
     }
 
-    async fn send(&mut self, payload: &[u8]) -> Result<(), MysqlError> {
+    async fn send(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
         let mut out = Vec::with_capacity(payload.len() + HEADER_BYTES);
         self.sequence = frame(payload, self.sequence, &mut out);
         self.transport.write_all(&out).await.map_err(writing)?;
@@ -278,12 +290,12 @@ impl MysqlClient {
     }
 
     /// Reads the next packet's payload. Only a row may continue in another packet.
-    async fn packet(&mut self, action: &'static str) -> Result<Bytes, MysqlError> {
+    async fn packet(&mut self, action: &'static str) -> Result<Bytes, MysqlClientError> {
         self.piece(action, MAX_PAYLOAD - 1).await
     }
 
     /// Reads the payload of one packet with at most `limit` bytes.
-    async fn piece(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlError> {
+    async fn piece(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlClientError> {
         loop {
             if let Some(length) = payload_len(&self.buffer) {
                 if length > limit {
@@ -296,9 +308,9 @@ impl MysqlClient {
                 }
             }
             match self.transport.read_buf(&mut self.buffer).await {
-                Ok(0) => return Err(MysqlError::Closed),
+                Ok(0) => return Err(MysqlClientError::Closed),
                 Ok(_) => {}
-                Err(source) => return Err(MysqlError::Io { action, source }),
+                Err(source) => return Err(MysqlClientError::Io { action, source }),
             }
         }
     }
@@ -312,12 +324,12 @@ fn server_error(packet: &Bytes) -> MysqlServerError {
     })
 }
 
-fn malformed(expected: &'static str) -> MysqlError {
-    MysqlError::Malformed { expected }
+fn malformed(expected: &'static str) -> MysqlClientError {
+    MysqlClientError::Malformed { expected }
 }
 
-fn writing(source: io::Error) -> MysqlError {
-    MysqlError::Io {
+fn writing(source: io::Error) -> MysqlClientError {
+    MysqlClientError::Io {
         action: "send data to the server",
         source,
     }

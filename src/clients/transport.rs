@@ -16,7 +16,7 @@ use crate::model::timer::Pause;
 
 /// A connected socket. An enum and not a trait object: it is read in the hot path.
 #[derive(Debug)]
-pub(super) enum Transport {
+pub(crate) enum Transport {
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     Unix(UnixStream, Pause),
@@ -29,7 +29,7 @@ const GATHER: Duration = Duration::from_millis(1);
 const UNIX_GATHER: Duration = Duration::from_micros(250);
 
 impl Transport {
-    pub(super) async fn tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
+    pub(crate) async fn tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
         let stream = TcpStream::connect((host, port)).await?;
         stream.set_nodelay(true)?;
         // The server's keep-alives reveal a dead server. TCP keep-alives reveal a dead network path even while we do
@@ -38,14 +38,14 @@ impl Transport {
         Ok(stream)
     }
 
-    pub(super) async fn unix(socket: &Path) -> io::Result<Self> {
+    pub(crate) async fn unix(socket: &Path) -> io::Result<Self> {
         let stream = UnixStream::connect(socket).await?;
         Ok(Self::Unix(stream, Pause::new()?))
     }
 
     /// Pauses so that data accumulates in the socket during a backlog. This speeds up the server: waking us for each
     /// message costs it more than sending the message. Cancel safe.
-    pub(super) async fn gather(&mut self) -> io::Result<()> {
+    pub(crate) async fn gather(&mut self) -> io::Result<()> {
         match self {
             Self::Tcp(_) | Self::Tls(_) => {
                 sleep(GATHER).await;
@@ -55,7 +55,7 @@ impl Transport {
         }
     }
 
-    pub(super) fn is_tls(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         matches!(self, Self::Tls(_))
     }
 }
