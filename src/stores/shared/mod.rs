@@ -22,6 +22,9 @@ pub(crate) use redis::RedisCheckpoint;
 
 /// How long one operation may take, including its connection.
 const OPERATION: Duration = Duration::from_secs(30);
+const NO_PRIMARY: &str = "each server is read-only, expected a primary. Remedy: correct `dsn`";
+const OTHER_TABLE: &str =
+    "the table has other columns, expected a table that tailpost created: set `table` to a new name";
 
 /// A set of documents of one pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +57,11 @@ pub(crate) fn new_owner() -> String {
 
 /// A connection to one kind of server, for one pipeline. Only `claim` and `put` create a missing table or bucket.
 trait StateServer {
+    /// Fails if the first write would be refused. Changes nothing.
+    async fn check_rights(&mut self) -> Result<(), DeliveryError> {
+        Ok(())
+    }
+
     /// Makes `owner` the checkpoint's owner, and returns the checkpoint.
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
     async fn read(&mut self) -> Result<Option<String>, DeliveryError>;
@@ -150,6 +158,7 @@ impl SharedState {
         &self.place
     }
 
+    operation!(check_rights() -> ());
     operation!(claim(owner: &str) -> Option<String>);
     operation!(read() -> Option<String>);
     operation!(read_others() -> Vec<String>);
@@ -179,8 +188,13 @@ pub(crate) fn blocking<T>(work: impl Future<Output = Result<T, DeliveryError>>) 
 
 /// Checks that the store can be read and written, without changing or creating anything. `what` names its content.
 pub(crate) async fn preflight(what: &str, place: &Arc<SharedPlace>, pipeline: &str) -> Finding {
-    // Nobody is the owner under this name, so the save changes nothing.
-    match SharedState::new(place, pipeline).save("check", "").await {
+    let mut state = SharedState::new(place, pipeline);
+    let checking = async {
+        // Nobody is the owner under this name, so the save changes nothing.
+        state.save("check", "").await?;
+        state.check_rights().await
+    };
+    match checking.await {
         Ok(_) => Finding::good(what, format!("in {place}, which accepts the login")),
         Err(error) => Finding::bad(what, error.text),
     }

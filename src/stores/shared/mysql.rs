@@ -1,215 +1,208 @@
 //! The shared state in a table of MySQL or MariaDB.
 
-use mysql_async::prelude::{FromValue, Queryable};
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, Row, SslOpts, Value};
-use secrecy::ExposeSecret;
+use std::sync::Arc;
 
-use super::{Shelf, StateServer};
-use crate::clients::password::{self, MYSQL_ACCESS_DENIED, PasswordError};
+use rustls::ClientConfig;
+
+use super::{NO_PRIMARY, OTHER_TABLE, Shelf, StateServer};
+use crate::clients::mysql::client::MysqlClient;
+use crate::clients::mysql::{MysqlClientError, quote_escaped, takes_writes};
 use crate::clients::tls;
-use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode, StateTable};
+use crate::config::{MysqlDsn, MysqlHost, StateTable};
 use crate::model::delivery::DeliveryError;
+use crate::model::error_text::error_chain;
 
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
                        ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
 const NO_SUCH_TABLE: u16 = 1146;
+const ACTION: &str = "run a statement";
+const CHECKPOINT: &str = "checkpoint";
+/// This SQL mode lets a backslash escape, as [`quote_escaped`] needs it.
+const SETTINGS: [&str; 3] = [
+    "SET NAMES utf8mb4",
+    "SET autocommit = 1",
+    "SET sql_mode = 'STRICT_ALL_TABLES'",
+];
 
 #[derive(Debug)]
 pub(super) struct MysqlState {
-    connection: Conn,
+    client: MysqlClient,
     /// The table's name for statements.
     table: String,
+    /// The pipeline's name as a literal.
     pipeline: String,
 }
 
 impl MysqlState {
     /// Connects to the first server that can be written to.
     pub(super) async fn connect(dsn: &MysqlDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
-        let mut last =
-            DeliveryError::unavailable("each server is read-only, expected a primary: correct `dsn`".to_owned());
+        let tls =
+            tls::client_config(&dsn.ssl, tls::MYSQL).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
+        let mut last = DeliveryError::unavailable(NO_PRIMARY.to_owned());
         for host in &dsn.hosts {
-            let with_password = password::for_mysql(dsn, host).await;
-            let with_password = with_password.map_err(|error| DeliveryError::unavailable(error.to_string()))?;
-            match (writable(&with_password, host).await, &dsn.auth) {
-                (Ok(Some(connection)), _) => {
+            match Box::pin(writable(dsn, host, &tls)).await {
+                Ok(Some(client)) => {
                     return Ok(Self {
-                        connection,
+                        client,
                         table: table.quoted('`'),
-                        pipeline: pipeline.to_owned(),
+                        pipeline: quote_escaped(pipeline),
                     });
                 }
-                (Ok(None), _) => {}
-                (Err(Error::Server(answer)), Some(auth)) if answer.code == MYSQL_ACCESS_DENIED => {
-                    last = DeliveryError::unavailable(PasswordError::refused(auth, &answer.message).to_string());
-                }
-                (Err(error), _) => last = failure(error),
+                Ok(None) => {}
+                Err(error) if error.can_heal() => last = DeliveryError::unavailable(error_chain(&error)),
+                Err(error) => last = DeliveryError::refused(error_chain(&error)),
             }
         }
         Err(last)
     }
 
-    /// Runs a statement whose last two parameters are the pipeline and `kind`. Returns `None` if the table is missing.
-    async fn query(&mut self, sql: &str, first: &[Value], kind: &str) -> Result<Option<Vec<Row>>, DeliveryError> {
-        let parameters = [first, &[Value::from(&self.pipeline), Value::from(kind)]].concat();
-        match self
-            .connection
-            .exec(sql.replace("<table>", &self.table), parameters)
-            .await
-        {
-            Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => Ok(None),
-            rows => rows.map(Some).map_err(failure),
+    /// Runs a statement, and returns the values of its result that are not NULL. `None` if the table is missing.
+    async fn query(&mut self, sql: String) -> Result<Option<Vec<String>>, DeliveryError> {
+        match self.client.query(ACTION, &sql).await {
+            Ok(rows) => Ok(Some(rows.into_iter().flatten().flatten().collect())),
+            Err(MysqlClientError::Server { source, .. }) if source.code == NO_SUCH_TABLE => Ok(None),
+            Err(error) => Err(failure(&error)),
         }
     }
 
-    /// Like [`Self::query`], but creates a missing table.
-    async fn write(&mut self, sql: &str, first: &[Value], kind: &str) -> Result<(), DeliveryError> {
-        if self.query(sql, first, kind).await?.is_some() {
+    fn creation(&self) -> String {
+        format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table)
+    }
+
+    fn insertion(&self, kind: &str, id: i64, column: &str, value: &str) -> String {
+        let (table, pipeline, value) = (&self.table, &self.pipeline, quote_escaped(value));
+        format!(
+            "INSERT INTO {table} (pipeline, kind, id, {column}) VALUES ({pipeline}, '{kind}', {id}, {value}) \
+             ON DUPLICATE KEY UPDATE {column} = VALUES({column})"
+        )
+    }
+
+    /// Sets one column of a row. Creates the row and the table if they are missing.
+    async fn write(&mut self, kind: &str, id: i64, column: &str, value: &str) -> Result<(), DeliveryError> {
+        if self.query(self.insertion(kind, id, column, value)).await?.is_some() {
             return Ok(());
         }
-        let create = format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table);
-        self.connection.query_drop(create).await.map_err(failure)?;
-        let rows = self.query(sql, first, kind).await?;
+        self.query(self.creation()).await?;
+        let rows = self.query(self.insertion(kind, id, column, value)).await?;
         rows.map(drop)
             .ok_or_else(|| DeliveryError::unavailable("the table was dropped".to_owned()))
     }
 
-    async fn select(&mut self, kind: &str, id: i64) -> Result<Option<String>, DeliveryError> {
-        let sql = "SELECT document FROM <table> WHERE id = ? AND pipeline = ? AND kind = ?";
-        Ok(column(self.query(sql, &[id.into()], kind).await?)?.pop().flatten())
+    /// The condition for this pipeline's rows of one kind.
+    fn own(&self, kind: &str) -> String {
+        format!("pipeline = {} AND kind = '{kind}'", self.pipeline)
+    }
+
+    async fn select(&mut self, column: &str, condition: String) -> Result<Vec<String>, DeliveryError> {
+        let sql = format!("SELECT {column} FROM {} WHERE {condition}", self.table);
+        Ok(self.query(sql).await?.unwrap_or_default())
     }
 }
 
 impl StateServer for MysqlState {
+    /// The server checks the rights for a statement when it prepares that statement.
+    async fn check_rights(&mut self) -> Result<(), DeliveryError> {
+        let trial = |sql: String| format!("PREPARE trial FROM {}", quote_escaped(&sql));
+        if self
+            .query(trial(self.insertion(CHECKPOINT, 0, "owner", "")))
+            .await?
+            .is_none()
+        {
+            self.query(trial(self.creation())).await?;
+        }
+        Ok(())
+    }
+
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
-        let sql = "INSERT INTO <table> (id, owner, pipeline, kind) VALUES (0, ?, ?, ?) \
-                   ON DUPLICATE KEY UPDATE owner = VALUES(owner)";
-        self.write(sql, &[owner.into()], "checkpoint").await?;
+        self.write(CHECKPOINT, 0, "owner", owner).await?;
         self.read().await
     }
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
-        self.select("checkpoint", 0).await
+        Ok(self.select("document", self.own(CHECKPOINT)).await?.pop())
     }
 
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
-        let sql = "SELECT document FROM <table> WHERE document IS NOT NULL AND pipeline <> ? AND kind = ?";
-        column(self.query(sql, &[], "checkpoint").await?)
+        self.select(
+            "document",
+            format!("pipeline <> {} AND kind = '{CHECKPOINT}'", self.pipeline),
+        )
+        .await
     }
 
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
-        let sql = "UPDATE <table> SET document = ? WHERE id = 0 AND owner = ? AND pipeline = ? AND kind = ?";
-        let rows = self.query(sql, &[document.into(), owner.into()], "checkpoint").await?;
-        Ok(rows.is_some() && self.connection.affected_rows() > 0)
+        let owned = format!(
+            "{} AND id = 0 AND owner = {}",
+            self.own(CHECKPOINT),
+            quote_escaped(owner)
+        );
+        self.query(format!(
+            "UPDATE {} SET document = {} WHERE {owned}",
+            self.table,
+            quote_escaped(document)
+        ))
+        .await?;
+        // No name becomes the owner twice, so an owner after the UPDATE was the owner during it.
+        Ok(!self.select("id", owned + " FOR UPDATE").await?.is_empty())
     }
 
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
-        let sql = "INSERT INTO <table> (id, document, pipeline, kind) VALUES (?, ?, ?, ?) \
-                   ON DUPLICATE KEY UPDATE document = VALUES(document)";
         for (id, document) in documents {
-            self.write(sql, &[id.into(), document.into()], shelf.name()).await?;
+            self.write(shelf.name(), *id, "document", document).await?;
         }
         Ok(())
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
-        self.select(shelf.name(), id).await
+        let condition = format!("{} AND id = {id}", self.own(shelf.name()));
+        Ok(self.select("document", condition).await?.pop())
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
-        column(
-            self.query(
-                "SELECT id FROM <table> WHERE pipeline = ? AND kind = ?",
-                &[],
-                shelf.name(),
-            )
-            .await?,
-        )
+        let ids = self.select("id", self.own(shelf.name())).await?;
+        let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()));
+        ids.iter().map(number).collect()
     }
 
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
-        let ids: Vec<String> = ids.iter().map(i64::to_string).collect();
+        let ids = Vec::from_iter(ids.iter().map(i64::to_string)).join(", ");
         let sql = format!(
-            "DELETE FROM <table> WHERE id IN ({}) AND pipeline = ? AND kind = ?",
-            ids.join(", ")
+            "DELETE FROM {} WHERE {} AND id IN ({ids})",
+            self.table,
+            self.own(shelf.name())
         );
-        self.query(&sql, &[], shelf.name()).await.map(drop)
+        self.query(sql).await.map(drop)
     }
 }
 
 /// Connects to one server. Returns `None` if it is read-only.
-async fn writable(dsn: &MysqlDsn, host: &MysqlHost) -> Result<Option<Conn>, Error> {
-    let options = OptsBuilder::default()
-        .user(Some(&dsn.user))
-        .pass(dsn.password.as_ref().map(ExposeSecret::expose_secret))
-        .db_name(dsn.database.as_ref())
-        .prefer_socket(false)
-        // Tokens go in clear text, so only to a verified server.
-        .enable_cleartext_plugin(matches!(dsn.ssl.mode, SslMode::VerifyCa | SslMode::VerifyFull))
-        // A save that writes the same document again must still count its row.
-        .client_found_rows(true)
-        .init(vec!["SET autocommit = 1"]);
-    let options = match host {
-        MysqlHost::Tcp { name, port } => options
-            .ip_or_hostname(name)
-            .tcp_port(*port)
-            .ssl_opts(tls_options(&dsn.ssl)),
-        MysqlHost::Socket(path) => options.socket(Some(path.to_string_lossy())),
-    };
-    let mut connection = match Conn::new(options.clone()).await {
-        Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if dsn.ssl.mode == SslMode::Prefer => {
-            Conn::new(options.ssl_opts(None)).await?
-        }
-        connection => connection?,
-    };
-    let read_only: Option<String> = connection.query_first("SELECT CAST(@@read_only AS CHAR)").await?;
-    Ok(matches!(read_only.as_deref(), Some("0" | "OFF")).then_some(connection))
+async fn writable(
+    dsn: &MysqlDsn,
+    host: &MysqlHost,
+    tls: &Arc<ClientConfig>,
+) -> Result<Option<MysqlClient>, MysqlClientError> {
+    let mut client = MysqlClient::connect(dsn, host, tls).await?;
+    for setting in SETTINGS {
+        client.query(ACTION, setting).await?;
+    }
+    let sql = "SELECT @@read_only AS `read_only`, @@innodb_read_only AS `innodb_read_only`";
+    let variables = client.query_named(ACTION, sql).await?.pop().unwrap_or_default();
+    Ok(takes_writes(|name| variables.get(name).map(String::as_str)).then_some(client))
 }
 
-/// The library's settings for an `ssl-mode`, with the rules of [`crate::clients::tls`].
-fn tls_options(ssl: &Ssl) -> Option<SslOpts> {
-    tls::install_provider();
-    let options = SslOpts::default().with_danger_skip_domain_validation(ssl.mode != SslMode::VerifyFull);
-    let identity = ssl.client_cert.clone().zip(ssl.client_key.clone());
-    let options =
-        options.with_client_identity(identity.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())));
-    let roots = match (ssl.mode, &ssl.root_cert) {
-        (SslMode::Disable, _) => return None,
-        (SslMode::Prefer | SslMode::Require, None) => return Some(options.with_danger_accept_invalid_certs(true)),
-        (_, Some(path)) => vec![path.clone().into()],
-        (_, None) => {
-            let system = rustls_native_certs::load_native_certs().certs;
-            system
-                .into_iter()
-                .map(|certificate| certificate.to_vec().into())
-                .collect()
-        }
+fn failure(error: &MysqlClientError) -> DeliveryError {
+    let MysqlClientError::Server { source, .. } = error else {
+        return DeliveryError::unavailable(error_chain(error));
     };
-    Some(options.with_disable_built_in_roots(true).with_root_certs(roots))
-}
-
-/// The first value of each row.
-fn column<T: FromValue>(rows: Option<Vec<Row>>) -> Result<Vec<T>, DeliveryError> {
-    let values = rows.into_iter().flatten().map(|mut row| row.take_opt(0)?.ok());
-    values
-        .collect::<Option<_>>()
-        .ok_or_else(|| DeliveryError::refused(OTHER_TABLE.to_owned()))
-}
-
-const OTHER_TABLE: &str =
-    "the table has other columns, expected a table that tailpost created: set `table` to a new name";
-
-fn failure(error: Error) -> DeliveryError {
-    let Error::Server(error) = error else {
-        return DeliveryError::unavailable(error.to_string());
-    };
-    let message = error.message;
-    match error.code {
-        MYSQL_ACCESS_DENIED | 1049 => DeliveryError::refused(format!("{message}, expected a login: correct `dsn`")),
+    let message = &source.message;
+    match source.code {
         1044 | 1142 | 1143 => DeliveryError::refused(format!(
-            "{message}, expected the rights for the table: grant the user CREATE, SELECT, INSERT, UPDATE and DELETE on it"
+            "{message}, expected the rights for the table. Remedy: grant the user CREATE, SELECT, INSERT, UPDATE and \
+             DELETE on it"
         )),
+        1049 => DeliveryError::refused(format!("{message}. Remedy: create the database, or correct `table`")),
         1054 | 1364 => DeliveryError::refused(format!("{message}: {OTHER_TABLE}")),
-        _ => DeliveryError::unavailable(message),
+        _ => DeliveryError::unavailable(message.clone()),
     }
 }

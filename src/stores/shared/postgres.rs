@@ -1,21 +1,25 @@
 //! The shared state in a PostgreSQL table. No statement is prepared, so a pooler in transaction mode works too.
 
-use std::sync::Arc;
+use std::fmt::Write;
 
-use tokio_postgres::config::{Host, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Row};
-use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Shelf, StateServer};
-use crate::clients::password::{self, PasswordError};
+use super::{NO_PRIMARY, OTHER_TABLE, Shelf, StateServer};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::backend::Backend;
+use crate::clients::postgres::endpoint::PostgresEndpoint;
+use crate::clients::postgres::handover::hand_over;
+use crate::clients::postgres::login::{self, ConnectionKind};
 use crate::clients::tls;
 use crate::config::{PostgresDsn, StateTable};
 use crate::model::delivery::DeliveryError;
 use crate::model::error_text::error_chain;
 
+const GRANT: &str =
+    "grant the user CREATE on the table's schema, or create the table and grant SELECT, INSERT, UPDATE and DELETE";
 const COLUMNS: &str = "(pipeline text NOT NULL, kind text NOT NULL, id bigint NOT NULL, owner text, document text, \
                        PRIMARY KEY (pipeline, kind, id))";
 /// With `off`, a crash of the server would lose a checkpoint whose position was already confirmed.
@@ -29,40 +33,44 @@ pub(super) struct PostgresState {
     /// The table's name for statements.
     table: String,
     pipeline: String,
+    schema: Option<String>,
+    /// Whether the database can store every character.
+    is_utf8: bool,
 }
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl PostgresState {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
-        let tls =
-            tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        // A token for RDS is for one server, which is then the only one.
-        let host = dsn.config.get_hosts().first().cloned();
-        let host = host.unwrap_or_else(|| Host::Tcp("localhost".to_owned()));
-        let port = dsn.config.get_ports().first().copied().unwrap_or(5432);
-        let with_password = password::for_postgres(dsn, &host, port).await;
-        let with_password = with_password.map_err(|error| DeliveryError::unavailable(error.to_string()))?;
-        let mut config = with_password.config.clone();
-        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-        if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
-            config.host_path("/var/run/postgresql");
-        }
-        let connected = config.connect(MakeRustlsConnect::new(Arc::unwrap_or_clone(tls))).await;
-        let (client, connection) = connected.map_err(|error| match (error.as_db_error(), &dsn.auth) {
-            (Some(answer), Some(auth)) if answer.code().code().starts_with("28") => {
-                DeliveryError::unavailable(PasswordError::refused(auth, answer.message()).to_string())
-            }
-            _ => failure(error),
-        })?;
-        let state = Self {
+        let (client, connection) = hand_over(Box::pin(primary(dsn)).await?).await.map_err(failure)?;
+        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        client.batch_execute(DURABLE).await.map_err(failure)?;
+        let is_utf8 = client
+            .query_typed("SELECT current_setting('server_encoding') = 'UTF8'", &[])
+            .await;
+        Ok(Self {
             client,
-            _connection: AbortOnDropHandle::new(tokio::spawn(connection)),
+            _connection: connection,
             table: table.quoted('"'),
             pipeline: pipeline.to_owned(),
-        };
-        state.client.batch_execute(DURABLE).await.map_err(failure)?;
-        Ok(state)
+            schema: table.schema.clone(),
+            is_utf8: column::<bool>(Some(is_utf8.map_err(failure)?))? == [true],
+        })
+    }
+
+    /// The JSON document in characters that the database has.
+    fn storable(&self, document: &str) -> String {
+        if self.is_utf8 {
+            return document.to_owned();
+        }
+        let mut text = String::with_capacity(document.len());
+        for unit in document.encode_utf16() {
+            match u8::try_from(unit) {
+                Ok(byte) if byte.is_ascii() => text.push(byte.into()),
+                _ => _ = write!(text, "\\u{unit:04x}"),
+            }
+        }
+        text
     }
 
     /// Runs a statement in which `$1` is the pipeline and `$2` is `kind`. Returns `None` if the table is missing.
@@ -96,6 +104,21 @@ impl PostgresState {
 }
 
 impl StateServer for PostgresState {
+    async fn check_rights(&mut self) -> Result<(), DeliveryError> {
+        let sql = "SELECT coalesce(has_table_privilege(to_regclass($1), 'INSERT'), \
+                   has_schema_privilege(coalesce($2, current_schema()), 'CREATE'), false)";
+        let rows = self
+            .client
+            .query_typed(sql, &[(&self.table, Type::TEXT), (&self.schema, Type::TEXT)])
+            .await;
+        match column::<bool>(Some(rows.map_err(failure)?))? == [true] {
+            true => Ok(()),
+            false => Err(DeliveryError::refused(format!(
+                "the user may not create the table, or not insert into it. Remedy: {GRANT}"
+            ))),
+        }
+    }
+
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, owner) VALUES ($1, $2, 0, $3) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET owner = $3 RETURNING document";
@@ -117,7 +140,11 @@ impl StateServer for PostgresState {
         let sql =
             "UPDATE <table> SET document = $4 WHERE pipeline = $1 AND kind = $2 AND id = 0 AND owner = $3 RETURNING id";
         let rows = self
-            .query(sql, "checkpoint", &[(&owner, Type::TEXT), (&document, Type::TEXT)])
+            .query(
+                sql,
+                "checkpoint",
+                &[(&owner, Type::TEXT), (&self.storable(document), Type::TEXT)],
+            )
             .await?;
         Ok(rows.is_some_and(|rows| !rows.is_empty()))
     }
@@ -125,7 +152,8 @@ impl StateServer for PostgresState {
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document";
-        let (ids, texts): (Vec<i64>, Vec<&str>) = documents.iter().map(|(id, text)| (*id, text.as_str())).unzip();
+        let (ids, texts): (Vec<i64>, Vec<String>) =
+            documents.iter().map(|(id, text)| (*id, self.storable(text))).unzip();
         self.write(
             sql,
             shelf.name(),
@@ -152,6 +180,28 @@ impl StateServer for PostgresState {
     }
 }
 
+/// Logs in to the first of the DSN's servers that can be written to.
+async fn primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError> {
+    let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
+    let mut last = NO_PRIMARY.to_owned();
+    for endpoint in PostgresEndpoint::all(dsn) {
+        let writable = async {
+            let mut backend = login::connect(dsn, &endpoint, &tls, ConnectionKind::Ordinary).await?;
+            let rows = backend
+                .query("SELECT WHERE current_setting('transaction_read_only') = 'off'")
+                .await?;
+            Ok::<_, PostgresClientError>((!rows.is_empty()).then_some(backend))
+        };
+        match writable.await {
+            Ok(Some(backend)) => return Ok(backend),
+            Ok(None) => {}
+            Err(error) if error.can_heal() => last = error_chain(&error),
+            Err(error) => return Err(DeliveryError::refused(error_chain(&error))),
+        }
+    }
+    Err(DeliveryError::unavailable(last))
+}
+
 /// The first value of each row.
 fn column<T: FromSqlOwned>(rows: Option<Vec<Row>>) -> Result<Vec<T>, DeliveryError> {
     let values = rows.into_iter().flatten().map(|row| row.try_get(0));
@@ -160,9 +210,6 @@ fn column<T: FromSqlOwned>(rows: Option<Vec<Row>>) -> Result<Vec<T>, DeliveryErr
         .map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()))
 }
 
-const OTHER_TABLE: &str =
-    "the table has other columns, expected a table that tailpost created: set `table` to a new name";
-
 fn failure(error: tokio_postgres::Error) -> DeliveryError {
     // Leave out the error's detail, which can quote a row.
     let Some(error) = error.as_db_error() else {
@@ -170,11 +217,9 @@ fn failure(error: tokio_postgres::Error) -> DeliveryError {
     };
     let message = error.message();
     match error.code().code() {
-        "28000" | "28P01" | "3D000" => DeliveryError::refused(format!("{message}, expected a login: correct `dsn`")),
-        "42501" | "3F000" => DeliveryError::refused(format!(
-            "{message}, expected the rights for the table: grant the user CREATE on its schema, or create the table and \
-             grant SELECT, INSERT, UPDATE and DELETE"
-        )),
+        "42501" | "3F000" => {
+            DeliveryError::refused(format!("{message}, expected the rights for the table. Remedy: {GRANT}"))
+        }
         "42703" | "42P10" | "42804" | "42883" | "42809" => DeliveryError::refused(format!("{message}: {OTHER_TABLE}")),
         _ => DeliveryError::unavailable(message.to_owned()),
     }
