@@ -4,12 +4,10 @@
 //! list none. The client then stops sending for good, without an error (librdkafka issue 5301, in 2.12 and 2.13). So
 //! after unanswered requests, this module adds the configured brokers again.
 
-use std::ffi::CString;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rdkafka::bindings;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::KafkaResult;
 use rdkafka::metadata::Metadata;
@@ -86,17 +84,8 @@ impl Asking {
         self.failures.store(0, Ordering::Relaxed);
     }
 
-    #[expect(
-        unsafe_code,
-        reason = "the rdkafka crate has no function that adds brokers to an existing client"
-    )]
     fn add_brokers<C: ClientContext>(&self, client: &Client<C>) {
-        let Ok(brokers) = CString::new(self.brokers.as_str()) else {
-            return;
-        };
-        // SAFETY: the handle is valid for as long as `client` lives, which is borrowed over the call; librdkafka's handles
-        // may be used by several threads at once, and it copies the text.
-        let added = unsafe { bindings::rd_kafka_brokers_add(client.native_ptr(), brokers.as_ptr()) };
+        let added = super::native::calls::add_brokers(client, &self.brokers);
         tracing::debug!(
             brokers = self.brokers,
             added,

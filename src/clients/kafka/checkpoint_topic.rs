@@ -11,8 +11,8 @@ use crate::config::CheckpointTopic;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 use super::admin::Admin;
-use super::creation::{Creation, CreationError, WantedTopic, create_topic};
 use super::metadata::{first_broker, lists, unavailable};
+use super::native::creation::{Creation, CreationError, WantedTopic, create_topic};
 use super::obstacle::LookupError;
 use super::settings::{KafkaSettings, SettingsOf, describe};
 

@@ -9,10 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use rdkafka::bindings;
-use rdkafka::producer::Producer as _;
-
 use super::producer::SharedProducer;
+use crate::clients::kafka::native::calls::flush;
 
 /// Time limit of a flush, which otherwise lasts until all records are acknowledged. After it, the records of a new
 /// backlog can linger.
@@ -37,7 +35,8 @@ impl Hurry {
         tokio::task::spawn_blocking(move || {
             // This thread may be the last owner of the producer. Dropping a producer blocks, which is allowed here.
             while state.swap(FLUSHING, Ordering::AcqRel) == AGAIN {
-                flush(&producer);
+                // The flush may time out, because it only has to start the sending.
+                let _ = flush(&**producer, LONGEST);
                 if state
                     .compare_exchange(FLUSHING, NOTHING, Ordering::AcqRel, Ordering::Acquire)
                     .is_ok()
@@ -47,16 +46,4 @@ impl Hurry {
             }
         });
     }
-}
-
-/// Flushes the producer. Unlike the flush of the `rdkafka` crate it polls no reports, which the sending task must
-/// handle.
-#[expect(
-    unsafe_code,
-    reason = "rdkafka's flush also polls reports, and waits at least 100 ms"
-)]
-fn flush(producer: &SharedProducer) {
-    let milliseconds = i32::try_from(LONGEST.as_millis()).unwrap_or(i32::MAX);
-    // SAFETY: the producer outlives the call. It delivers reports as events, and a flush consumes no events.
-    unsafe { bindings::rd_kafka_flush(producer.client().native_ptr(), milliseconds) };
 }

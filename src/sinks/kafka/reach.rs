@@ -16,7 +16,7 @@ use crate::config;
 
 use super::error::client_error;
 use crate::clients::kafka::connection::{Trouble, client_config, no_answer};
-use crate::clients::kafka::queue::Queue;
+use crate::clients::kafka::native::queue::Queue;
 use crate::clients::kafka::service::KafkaService;
 
 const CONNECT: Duration = Duration::from_secs(3);

@@ -6,26 +6,20 @@
 
 use std::future::Future;
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use rdkafka::bindings;
 use rdkafka::producer::Producer as _;
 use tokio::net::unix::pipe;
 
 use super::producer::SharedProducer;
-use crate::clients::kafka::queue::Queue;
-
-/// The byte that librdkafka writes to the pipe, once between two polls.
-static WAKE: u8 = 1;
+use crate::clients::kafka::native::queue::{Queue, SignallingQueue};
 
 /// A producer's queue of reports, and the pipe that signals new reports.
 pub(super) struct Reports {
+    // Declared first, so that the queue is dropped before its producer.
+    signalling: SignallingQueue,
     producer: SharedProducer,
-    queue: Queue,
     arrived: pipe::Receiver,
-    /// The write end of the pipe, kept open for librdkafka.
-    _wakes: pipe::Sender,
 }
 
 impl Reports {
@@ -33,20 +27,12 @@ impl Reports {
     ///
     /// # Errors
     /// When the pipe cannot be created, for example for lack of file descriptors.
-    #[expect(unsafe_code, reason = "rdkafka has no way to signal that reports are waiting")]
     pub(super) fn of(producer: &SharedProducer) -> io::Result<Self> {
         let (wakes, arrived) = pipe::pipe()?;
-        let queue = Queue::main(producer.client());
-        // SAFETY: the queue is valid and the byte is static. The pipe stays open until `drop`, which first stops
-        // librdkafka from writing to it.
-        unsafe {
-            bindings::rd_kafka_queue_io_event_enable(queue.as_ptr(), wakes.as_raw_fd(), (&raw const WAKE).cast(), 1);
-        }
         let reports = Self {
+            signalling: SignallingQueue::new(Queue::main(producer.client()), wakes),
             producer: SharedProducer::clone(producer),
-            queue,
             arrived,
-            _wakes: wakes,
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
         reports.take();
@@ -56,7 +42,7 @@ impl Reports {
     /// Handles all waiting reports. librdkafka signals no new report until the queue has been emptied.
     pub(super) fn take(&self) {
         // Each poll handles one report, which covers a batch of records.
-        while !self.queue.is_empty() {
+        while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
         }
     }
@@ -81,14 +67,6 @@ impl Reports {
                 () = self.arrived() => {}
             }
         }
-    }
-}
-
-#[expect(unsafe_code, reason = "librdkafka must stop writing to the pipe before it is closed")]
-impl Drop for Reports {
-    fn drop(&mut self) {
-        // SAFETY: the queue is valid. With descriptor -1 librdkafka stops writing, so the pipe can be closed.
-        unsafe { bindings::rd_kafka_queue_io_event_enable(self.queue.as_ptr(), -1, std::ptr::null(), 0) }
     }
 }
 

@@ -16,7 +16,7 @@ use super::producer::Producer;
 use super::request_limit;
 use super::timestamps::{TimestampRange, now_ms};
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::creation::{Creation, CreationError, WantedTopic, create_topic};
+use crate::clients::kafka::native::creation::{Creation, CreationError, WantedTopic, create_topic};
 use crate::clients::kafka::obstacle::LookupError;
 use crate::clients::kafka::settings::{KafkaSettings, SettingsOf, describe};
 

@@ -12,7 +12,7 @@ use super::description::{DescribedMember, GroupDescription, describe};
 use super::exchange::Compared;
 use super::{GroupPlace, topics};
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::creation::Creation;
+use crate::clients::kafka::native::creation::Creation;
 use crate::model::group::{FileSummaries, GroupMember, GroupView, PipelineNames};
 
 pub(super) const JOINING: &str = "this machine has not joined the group yet";

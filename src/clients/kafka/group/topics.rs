@@ -6,8 +6,8 @@ use rdkafka::types::RDKafkaRespErr;
 
 use super::GroupPlace;
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::creation::{Creation, WantedTopic, create_topic};
 use crate::clients::kafka::metadata::{first_broker, lists};
+use crate::clients::kafka::native::creation::{Creation, WantedTopic, create_topic};
 use crate::model::delivery::DeliveryError;
 use crate::model::group::PipelineNames;
 

@@ -3,26 +3,20 @@
 //! librdkafka asks for a token only while a client is polled, and a client that waits for metadata is not. So one thread
 //! for each login fetches the tokens ahead of time, and hands them to all clients with that login.
 
-mod native;
 mod oauth;
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-use rdkafka::admin::AdminClient;
-use rdkafka::bindings::rd_kafka_t;
-use rdkafka::client::ClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
-use rdkafka::producer::{BaseProducer, Producer, ProducerContext, ThreadedProducer};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::native::token::{ClientList, HasNativeClient, KafkaToken, Listed};
 use crate::clients::aws;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use native::{KafkaToken, NativeClient};
 
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
@@ -31,52 +25,26 @@ const LATE_REFUSAL: Duration = Duration::from_secs(30);
 
 static FEEDS: Mutex<Vec<Weak<TokenFeed>>> = Mutex::new(Vec::new());
 
-/// A client of the `rdkafka` crate.
-pub(crate) trait HasNativeClient {
-    fn native(&self) -> *mut rd_kafka_t;
-}
-
-impl<C: ProducerContext> HasNativeClient for BaseProducer<C> {
-    fn native(&self) -> *mut rd_kafka_t {
-        self.client().native_ptr()
-    }
-}
-
-impl<C: ProducerContext + 'static> HasNativeClient for ThreadedProducer<C> {
-    fn native(&self) -> *mut rd_kafka_t {
-        self.client().native_ptr()
-    }
-}
-
-impl<C: ConsumerContext> HasNativeClient for BaseConsumer<C> {
-    fn native(&self) -> *mut rd_kafka_t {
-        self.client().native_ptr()
-    }
-}
-
-impl<C: ClientContext> HasNativeClient for AdminClient<C> {
-    fn native(&self) -> *mut rd_kafka_t {
-        self.inner().native_ptr()
-    }
-}
-
 /// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`.
 pub(crate) struct TokenClient<T> {
-    client: T,
-    feed: Option<(Arc<TokenFeed>, NativeClient)>,
+    client: Listed<T>,
+    _feed: Option<Arc<TokenFeed>>,
 }
 
 impl<T: HasNativeClient> TokenClient<T> {
     pub(crate) fn new(client: T, kafka: &config::Kafka) -> Self {
-        let feed = kafka.auth.as_ref().map(|login| {
-            let (feed, native) = (TokenFeed::of(&kafka.brokers, login), NativeClient(client.native()));
-            let mut state = feed.state();
-            state.clients.push(native);
-            state.supply(&[native]);
-            drop(state);
-            (feed, native)
-        });
-        Self { client, feed }
+        let feed = kafka.auth.as_ref().map(|login| TokenFeed::of(&kafka.brokers, login));
+        let client = match feed.as_deref().map(TokenFeed::state) {
+            Some(state) => {
+                let client = state.clients.add(client);
+                if let Some(token) = state.offer() {
+                    client.supply(token);
+                }
+                client
+            }
+            None => ClientList::default().add(client),
+        };
+        Self { client, _feed: feed }
     }
 }
 
@@ -84,15 +52,7 @@ impl<T> Deref for TokenClient<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        &self.client
-    }
-}
-
-impl<T> Drop for TokenClient<T> {
-    fn drop(&mut self) {
-        if let Some((feed, native)) = &self.feed {
-            feed.state().clients.retain(|client| client != native);
-        }
+        self.client.client()
     }
 }
 
@@ -130,8 +90,7 @@ struct TokenFeed {
 
 #[derive(Default)]
 struct FeedState {
-    /// Each is alive, because [`TokenClient`] removes its client before it destroys it.
-    clients: Vec<NativeClient>,
+    clients: ClientList,
     token: Option<KafkaToken>,
     /// The failure of the last attempt to fetch a token.
     failure: Option<DeliveryError>,
@@ -151,20 +110,13 @@ impl FeedState {
         self.valid_token().is_none() || self.failure.is_some() || was_late
     }
 
-    /// Gives the token to some of `self.clients`. Without a valid token, a final refusal becomes their error.
-    #[expect(unsafe_code, reason = "a client is known only by its address")]
-    fn supply(&self, clients: &[NativeClient]) {
-        for client in clients {
-            match (self.valid_token(), &self.failure) {
-                // SAFETY: the client is in `self.clients`, and the caller holds the lock that its removal needs.
-                (Some(token), _) => unsafe { client.set_token(token) },
-                // SAFETY: as above.
-                (None, Some(error)) if error.kind == DeliveryErrorKind::Refused => unsafe {
-                    client.set_failure(&error.text);
-                },
-                (None, _) => {}
-            }
-        }
+    /// The token for the clients. Without a valid token, a final refusal becomes their error.
+    fn offer(&self) -> Option<Result<&KafkaToken, &str>> {
+        let refusal = self
+            .failure
+            .as_ref()
+            .filter(|error| error.kind == DeliveryErrorKind::Refused);
+        self.valid_token().map(Ok).or(refusal.map(|error| Err(&*error.text)))
     }
 
     fn take(&mut self, fetched: Result<KafkaToken, DeliveryError>) {
@@ -188,7 +140,9 @@ impl FeedState {
                 self.failure = Some(DeliveryError { text, ..error });
             }
         }
-        self.supply(&self.clients);
+        if let Some(token) = self.offer() {
+            self.clients.supply(token);
+        }
     }
 }
 

@@ -4,7 +4,6 @@
 //! transactions, so that a fenced instance cannot overwrite the checkpoint of a newer instance. Either the store's own
 //! producer writes them, or the sink writes them together with its records.
 
-mod polling;
 mod read;
 mod record;
 mod writer;

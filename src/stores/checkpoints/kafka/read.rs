@@ -29,8 +29,8 @@ use crate::clients::kafka::service::KafkaService;
 use crate::config;
 
 use super::KafkaStoreError;
-use super::polling::{self, Polled, PolledRecord};
 use super::record::PARTITION;
+use crate::clients::kafka::native::polling::{self, Polled, PolledRecord};
 
 const REQUEST: Duration = Duration::from_secs(10);
 /// How long to wait for open transactions in the checkpoint topic. The next session waits again.

@@ -1,21 +1,20 @@
 //! An owned handle to a librdkafka event queue.
 
+use std::os::fd::AsRawFd as _;
 use std::ptr::NonNull;
 
 use rdkafka::bindings;
 use rdkafka::client::{Client, ClientContext};
+use tokio::net::unix::pipe;
 
 /// A handle to a librdkafka queue. It must be dropped before the client that it belongs to.
 pub(crate) struct Queue(NonNull<bindings::rd_kafka_queue_t>);
 
 // SAFETY: librdkafka locks its queues itself, so any thread may use and release a handle.
-#[expect(unsafe_code, reason = "a thread may wait on a queue that another thread created")]
 unsafe impl Send for Queue {}
 // SAFETY: librdkafka locks its queues itself, so threads may share a handle.
-#[expect(unsafe_code, reason = "several threads may use the same librdkafka queue")]
 unsafe impl Sync for Queue {}
 
-#[expect(unsafe_code, reason = "the rdkafka crate does not expose its queues")]
 impl Queue {
     /// An empty queue, for the answers to admin requests.
     pub(crate) fn new<C: ClientContext>(client: &Client<C>) -> Self {
@@ -49,10 +48,33 @@ impl Queue {
     }
 }
 
-#[expect(unsafe_code, reason = "only librdkafka's own function can release its queue")]
 impl Drop for Queue {
     fn drop(&mut self) {
         // SAFETY: we own the handle, and nothing refers to it any more.
         unsafe { bindings::rd_kafka_queue_destroy(self.as_ptr()) }
+    }
+}
+
+/// A queue for which librdkafka writes a byte to a pipe, once between two polls.
+pub(crate) struct SignallingQueue {
+    pub(crate) queue: Queue,
+    _pipe: pipe::Sender,
+}
+
+impl SignallingQueue {
+    pub(crate) fn new(queue: Queue, pipe: pipe::Sender) -> Self {
+        static WAKE: u8 = 1;
+        // SAFETY: the queue is valid and the byte is static. The pipe stays open until `drop` has stopped the writes.
+        unsafe {
+            bindings::rd_kafka_queue_io_event_enable(queue.as_ptr(), pipe.as_raw_fd(), (&raw const WAKE).cast(), 1);
+        }
+        Self { queue, _pipe: pipe }
+    }
+}
+
+impl Drop for SignallingQueue {
+    fn drop(&mut self) {
+        // SAFETY: the queue is valid. With descriptor -1 librdkafka stops writing, so the pipe can be closed.
+        unsafe { bindings::rd_kafka_queue_io_event_enable(self.queue.as_ptr(), -1, std::ptr::null(), 0) }
     }
 }

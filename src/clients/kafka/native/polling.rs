@@ -12,10 +12,10 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::queue::Queue;
+use crate::clients::kafka::native::queue::Queue;
 
 /// The result of one poll.
-pub(super) enum Polled {
+pub(crate) enum Polled {
     Nothing,
     Record(PolledRecord),
     /// The partition ends at this offset, as far as its leader knows.
@@ -26,15 +26,15 @@ pub(super) enum Polled {
 }
 
 /// A record, copied out of librdkafka's memory.
-pub(in crate::stores) struct PolledRecord {
-    pub(in crate::stores) offset: i64,
-    pub(in crate::stores) key: Option<Vec<u8>>,
+pub(crate) struct PolledRecord {
+    pub(crate) offset: i64,
+    pub(crate) key: Option<Vec<u8>>,
     /// The record's value; `None` for a tombstone.
-    pub(in crate::stores) value: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
 }
 
 /// A consumer together with its event queue. Only this type may poll the consumer.
-pub(super) struct PolledConsumer<C: ConsumerContext + 'static> {
+pub(crate) struct PolledConsumer<C: ConsumerContext + 'static> {
     // Declared first, so that the queue is dropped before its consumer.
     queue: Queue,
     consumer: TokenClient<BaseConsumer<C>>,
@@ -42,22 +42,18 @@ pub(super) struct PolledConsumer<C: ConsumerContext + 'static> {
 
 impl<C: ConsumerContext + 'static> PolledConsumer<C> {
     /// Returns `None` if the consumer has no group, without which it cannot be assigned partitions.
-    pub(super) fn new(consumer: TokenClient<BaseConsumer<C>>) -> Option<Self> {
+    pub(crate) fn new(consumer: TokenClient<BaseConsumer<C>>) -> Option<Self> {
         let queue = Queue::of_consumer(consumer.client())?;
         Some(Self { queue, consumer })
     }
 
     /// The consumer, for every call except polling.
-    pub(super) fn consumer(&self) -> &BaseConsumer<C> {
+    pub(crate) fn consumer(&self) -> &BaseConsumer<C> {
         &self.consumer
     }
 
     /// Waits for the next record or error. The timeout is rounded down to milliseconds.
-    #[expect(
-        unsafe_code,
-        reason = "the rdkafka crate does not expose the offset of a partition's end"
-    )]
-    pub(super) fn poll(&self, timeout: Duration) -> Polled {
+    pub(crate) fn poll(&self, timeout: Duration) -> Polled {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         // SAFETY: the queue is valid, and we own the returned event.
         let event = unsafe { bindings::rd_kafka_queue_poll(self.queue.as_ptr(), timeout_ms) };
@@ -79,7 +75,6 @@ struct ClientEvent(NonNull<bindings::rd_kafka_event_t>);
 
 impl ClientEvent {
     /// Copies the record out of a fetch event. Each fetch event of a consumer holds one record.
-    #[expect(unsafe_code, reason = "librdkafka's messages are plain structures")]
     fn record(&self) -> Option<PolledRecord> {
         // SAFETY: the event is valid, and is a fetch event.
         let message = unsafe { bindings::rd_kafka_event_message_next(self.0.as_ptr()) };
@@ -98,7 +93,6 @@ impl ClientEvent {
     }
 
     /// Interprets an error event. librdkafka reports the end of a partition as an error too.
-    #[expect(unsafe_code, reason = "the offset is in a librdkafka structure")]
     fn failure(&self) -> Polled {
         // SAFETY: the event lives, and is an error.
         let code = RDKafkaErrorCode::from(unsafe { bindings::rd_kafka_event_error(self.0.as_ptr()) });
@@ -117,10 +111,6 @@ impl ClientEvent {
     }
 }
 
-#[expect(
-    unsafe_code,
-    reason = "a librdkafka event must be freed by librdkafka's own function"
-)]
 impl Drop for ClientEvent {
     fn drop(&mut self) {
         // SAFETY: we own the event, and nothing refers to it any more.

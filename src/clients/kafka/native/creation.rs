@@ -8,9 +8,9 @@ use std::ptr::NonNull;
 use rdkafka::bindings;
 use rdkafka::error::RDKafkaErrorCode;
 
-use super::admin::Admin;
-use super::metadata::REQUEST;
 use super::queue::Queue;
+use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::metadata::REQUEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Creation {
@@ -77,7 +77,6 @@ impl<T> Native<T> {
     }
 }
 
-#[expect(unsafe_code, reason = "only librdkafka's own function can free its object")]
 impl<T> Drop for Native<T> {
     fn drop(&mut self) {
         // SAFETY: we own the object, and nothing refers to it any more.
@@ -89,10 +88,6 @@ impl<T> Drop for Native<T> {
 ///
 /// # Errors
 /// When the broker refuses or does not answer. A topic that exists already is an error too.
-#[expect(
-    unsafe_code,
-    reason = "calls librdkafka directly; the module's documentation says why"
-)]
 pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Creation) -> Result<(), CreationError> {
     let client = admin.client.inner();
     let (topic, options) = (new_topic(wanted)?, options(admin, creation)?);
@@ -136,7 +131,6 @@ pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Cre
 
 /// # Safety
 /// `sentence` is null or a C string that lives over the call.
-#[expect(unsafe_code, reason = "reads a C string that librdkafka returns")]
 unsafe fn outcome(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) -> Result<(), CreationError> {
     let code = RDKafkaErrorCode::from(code);
     if code == RDKafkaErrorCode::NoError {
@@ -150,10 +144,6 @@ unsafe fn outcome(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) 
     })
 }
 
-#[expect(
-    unsafe_code,
-    reason = "calls librdkafka directly; the module's documentation says why"
-)]
 fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTopic_t>, CreationError> {
     let c_text = |text: &str| {
         CString::new(text)
@@ -189,10 +179,6 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
     Ok(topic)
 }
 
-#[expect(
-    unsafe_code,
-    reason = "calls librdkafka directly; the module's documentation says why"
-)]
 fn options(admin: &Admin, creation: Creation) -> Result<Native<bindings::rd_kafka_AdminOptions_t>, CreationError> {
     let operation = bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     // SAFETY: the client lives over the call.
