@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} is not streaming"
           description: "The pipeline is still starting, or is retrying after an error. /readyz shows the cause. Events stay in the database's log meanwhile."
+      - alert: TailpostDenied
+        expr: tailpost_access_denied == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A server refuses a login, a right or a certificate of pipeline {{ $labels.pipeline }}"
+          description: "tailpost status has the server's answer and the remedy. The pipeline goes on by itself once the access is back."
       - alert: TailpostNotCaptured
         expr: tailpost_not_captured == 1
         labels: {severity: critical}

@@ -16,6 +16,11 @@ impl DeliveryError {
         Self { kind, text }
     }
 
+    pub fn fatal(text: String) -> Self {
+        let kind = DeliveryErrorKind::Fatal;
+        Self { kind, text }
+    }
+
     /// A failure that only an operator can end.
     pub fn refused(text: String) -> Self {
         let kind = DeliveryErrorKind::Refused;
@@ -42,8 +47,10 @@ pub enum DeliveryErrorKind {
     Unavailable,
     /// This instance lost its right to write, because another instance took over or the target timed it out.
     Fenced,
-    /// The target refuses this client, and an operator must act.
+    /// The target refuses this client, and an operator must act. The pipeline waits for that if the access has worked.
     Refused,
+    /// The pipeline must halt, whatever has worked before.
+    Fatal,
 }
 
 /// Why a specific record was not delivered.

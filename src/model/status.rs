@@ -3,6 +3,7 @@
 //! The counts change once per batch under one lock, so a reader always sees
 //! received = published + skipped + dead-lettered + in flight.
 
+mod access;
 mod log_reach;
 mod overlap;
 mod rate;
@@ -34,6 +35,7 @@ pub use crate::model::status::overlap::LastRun;
 use crate::model::status::overlap::Overlap;
 use crate::model::status::rate::Rate;
 
+pub(crate) use self::access::Access;
 pub use self::snapshot::{SinkSnapshot, Snapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
 pub use self::totals::Totals;
@@ -100,6 +102,7 @@ pub(crate) struct StatusFields {
     pub(crate) left_out: Option<String>,
     /// Whether the checkpoint says that such events were skipped.
     has_left_out: bool,
+    access: access::AccessHistory,
     last_error: Option<(String, SystemTime)>,
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
@@ -223,6 +226,7 @@ impl PipelineStatus {
                 not_captured: Vec::new(),
                 left_out: None,
                 has_left_out: false,
+                access: access::AccessHistory::default(),
                 last_error: None,
                 retry: None,
                 attempts: 0,
@@ -337,6 +341,7 @@ impl PipelineStatus {
     /// Notes that the source has started streaming.
     pub(crate) fn streaming(&self) {
         self.streams.fetch_add(1, Ordering::Relaxed);
+        self.access_works(Access::Source);
         self.all().for_each(|status| status.inner().overlap.close());
         let mut inner = self.inner();
         if inner
@@ -490,6 +495,7 @@ impl PipelineStatus {
     }
 
     pub fn saved(&self, position: &Position) {
+        self.access_works(Access::Checkpoint);
         self.inner().saved = Some((position.clone(), Instant::now()));
     }
 
@@ -534,6 +540,11 @@ impl PipelineStatus {
         inner.totals.skipped.merge(settled.skipped.clone());
         inner.delivery.merge(&progress.delivery);
         inner.end_to_end.merge(&progress.end_to_end);
+        if settled.published > 0 {
+            inner.access.works(Access::SinkWrite);
+        } else if inner.totals.in_flight() == 0 {
+            inner.access.denied.remove(&Access::SinkWrite);
+        }
     }
 
     /// Updates the in-flight gauges. `records` counts the unsettled records, and `bytes` is the size of the

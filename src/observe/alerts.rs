@@ -67,6 +67,8 @@ pub enum AlertKind {
     Failed,
     /// A pipeline has not been streaming for as long as the `stalled` threshold.
     Down,
+    /// A login, a right or a certificate that has worked is refused now.
+    Denied,
     /// Changes of a selected table do not arrive as the pipeline file asks.
     NotCaptured,
     /// Events are skipped because the pipeline file selects less than the checkpoint did.
@@ -86,10 +88,11 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
+        Self::Denied,
         Self::NotCaptured,
         Self::LeftOut,
         Self::KeptRows,
@@ -108,6 +111,7 @@ impl AlertKind {
             Self::Unreachable => "unreachable",
             Self::Failed => "failed",
             Self::Down => "down",
+            Self::Denied => "denied",
             Self::NotCaptured => "not_captured",
             Self::LeftOut => "left_out",
             Self::KeptRows => "kept_rows",
@@ -178,6 +182,9 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
             }
         }
         State::Streaming | State::Paused | State::StandBy { .. } | State::Draining | State::Stopped => {}
+    }
+    for line in &p.denied {
+        alert(AlertKind::Denied, line.clone());
     }
     for line in &p.not_captured {
         alert(AlertKind::NotCaptured, line.clone());

@@ -50,6 +50,8 @@ pub struct PipelineReport {
     /// omit this field.
     #[serde(default)]
     pub not_captured: Vec<String>,
+    /// The refusals of logins and rights that have worked before. Older versions omit this field.
+    pub denied: Vec<String>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy; `None` if nothing is left out, or
     /// an operator has confirmed it. Older versions omit this field.
     #[serde(default)]
@@ -326,6 +328,7 @@ impl PipelineReport {
             not_ready_because,
             not_ready,
             not_captured: s.not_captured,
+            denied: s.denied,
             left_out: s.left_out,
             left_out_earlier: s.left_out_earlier,
             kept_rows: s.kept_rows,
@@ -434,6 +437,7 @@ pub(super) mod tests {
             at: SystemTime::now() + Duration::from_secs(30),
             keys: 2,
             is_reached,
+            is_denied: false,
         }
     }
 

@@ -175,9 +175,10 @@ impl DeadLetters {
     ) -> DeadLetter {
         let detail = match error.kind {
             DeliveryErrorKind::Record(fault) => fault,
-            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced | DeliveryErrorKind::Refused => {
-                RecordFault::Refused
-            }
+            DeliveryErrorKind::Unavailable
+            | DeliveryErrorKind::Fenced
+            | DeliveryErrorKind::Refused
+            | DeliveryErrorKind::Fatal => RecordFault::Refused,
         };
         let why = Why {
             reason: DeadLetterReason::of_delivery(error),

@@ -7,6 +7,7 @@
 use tokio_util::sync::CancellationToken;
 
 use crate::model::position::Position;
+use crate::model::status::Access;
 use crate::sinks::Sink;
 use crate::sources::CheckpointAnswer;
 use crate::stores::checkpoints::CheckpointStore;
@@ -50,7 +51,10 @@ impl<P: Parts> Supervisor<P> {
         }
         let claiming = async {
             if let Some(sink) = leading.and_then(Sink::exactly_once) {
-                sink.fence().await?;
+                sink.fence()
+                    .await
+                    .map_err(|error| self.sinks[0].judge(error, Access::SinkLogin))?;
+                self.status.access_works(Access::SinkLogin);
             }
             let from = store.load().await?;
             self.journal.recover(self.pipeline.sink.id(), from.as_ref()).await;
@@ -72,6 +76,7 @@ impl<P: Parts> Supervisor<P> {
                 return Claimed::NotMade(Some(error));
             }
         };
+        self.status.forget_denial(Access::Checkpoint);
         self.log_checkpoint(from.as_ref(), store);
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
             tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Restart;
 use crate::model::error_text::error_chain;
-use crate::model::status::{PipelinePart, PipelineStatus, State};
+use crate::model::status::{Access, PipelinePart, PipelineStatus, State};
 use crate::sources::{LogChannel, OperatorWord, Recovery, SourceError, SourceOptions};
 
 use super::parts::Parts;
@@ -33,6 +33,15 @@ pub(super) struct SourceConnector<P> {
 }
 
 impl<P: Parts> SourceConnector<P> {
+    /// Whether the source connects again after this error.
+    fn may_pass(&self, error: &SourceError) -> bool {
+        if matches!(error.recovery(), Recovery::StandBy | Recovery::WaitForReader) {
+            self.status.access_works(Access::Source);
+        }
+        let waits_for_access = error.is_denial() && self.status.access_denied(Access::Source, &error_chain(error));
+        waits_for_access || error.recovery() != Recovery::Halt
+    }
+
     /// Runs until the source ends, or fails in a way that reconnecting cannot fix. Also returns the operator's start
     /// option, such as `--accept-gap`, if it is still unused.
     pub(super) async fn run(mut self, mut log: LogChannel) -> (Result<(), SourceError>, OperatorWord) {
@@ -58,6 +67,7 @@ impl<P: Parts> SourceConnector<P> {
                 again = true;
             }
             let ending = log.stop.is_cancelled() || log.batches.is_closed();
+            let may_pass = result.as_ref().is_err_and(|error| self.may_pass(error));
             let error = match result {
                 // End the session: another instance may be sending the events in flight, and this session's position is
                 // outdated.
@@ -65,10 +75,10 @@ impl<P: Parts> SourceConnector<P> {
                 Err(error) if claimed && error.may_be_overtaken() && !ending => {
                     return (Err(SourceError::TakenOver(Box::new(error))), self.word);
                 }
-                Err(error) if error.recovery() != Recovery::Halt && !ending => error,
+                Err(error) if may_pass && !ending => error,
                 // An apparent gap may only mean that another instance has advanced. The next session reads that
                 // instance's checkpoint.
-                Err(error) if error.recovery() != Recovery::Halt || (claimed && error.may_be_overtaken()) => {
+                Err(error) if may_pass || (claimed && error.may_be_overtaken()) => {
                     tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
                     return (Ok(()), self.word);
                 }
@@ -101,6 +111,12 @@ impl<P: Parts> SourceConnector<P> {
 
 /// Enters the stand-by state, and logs it only if the state or its reason is new.
 pub(super) fn stand_by(status: &PipelineStatus, reason: String) {
+    // A stand-by writes nothing, so it would never learn that these refusals have ended.
+    for status in status.all() {
+        for access in [Access::SinkLogin, Access::SinkWrite, Access::Checkpoint] {
+            status.forget_denial(access);
+        }
+    }
     let state = State::StandBy { reason };
     if status.state() != state
         && let State::StandBy { reason } = &state

@@ -11,6 +11,7 @@ use crate::clients::backoff::Backoff;
 use crate::model::batch::LogBatch;
 use crate::model::error_text::error_chain;
 use crate::model::position::Position;
+use crate::model::status::Access;
 use crate::sinks::SinkError;
 use crate::stores::audit::Journal;
 
@@ -140,7 +141,8 @@ impl<P: Parts> OptionalSink<P> {
     ) -> Result<(), OptionalSinkError> {
         let pipeline = &self.configured.pipeline;
         let window = InFlightWindow::new(WindowLimits::of(&pipeline.delivery, false));
-        let sink = self.parts.sink(self.sink_index, window.acks())?;
+        let sink = self.parts.sink(self.sink_index, window.acks());
+        let sink = sink.map_err(|error| self.configured.judge(error, Access::SinkLogin))?;
         self.configured.status.sink_gone(None);
         let search_state = mem::take(&mut self.first_search);
         let parts = self.configured.relay_parts(
@@ -161,7 +163,7 @@ impl<P: Parts> OptionalSink<P> {
         }
         match end {
             RelayEnd::Drained | RelayEnd::Abandoned => Ok(()),
-            RelayEnd::SinkFailed(error) => Err(error.into()),
+            RelayEnd::SinkFailed(error) => Err(self.configured.judge_failure(error).into()),
             RelayEnd::Halted(halt) => Err(OptionalSinkError::Halted(halt)),
             RelayEnd::Suspended { seconds } => Err(OptionalSinkError::Suspended { seconds }),
         }

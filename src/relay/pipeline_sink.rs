@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::config::{CommitPolicy, Pipeline};
-use crate::model::status::{PipelineStatus, StatusOutline};
+use crate::model::error_text::error_chain;
+use crate::model::status::{Access, PipelineStatus, StatusOutline};
 use crate::processors::DeadLetters;
-use crate::sinks::acks_in_any_order;
+use crate::sinks::{SinkError, acks_in_any_order};
 use crate::stores::audit::Journal;
 use crate::stores::dead_letters::notifier::notices_of;
 
@@ -40,6 +41,28 @@ impl PipelineSink {
             is_counted: required || !counted,
         });
         sinks.collect()
+    }
+
+    /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
+    pub(super) fn judge(&self, error: SinkError, access: Access) -> SinkError {
+        let reason = error_chain(&error);
+        match error.is_denial() && self.status.access_denied(access, &reason) {
+            true => SinkError::Denied { reason },
+            false => error,
+        }
+    }
+
+    /// Like [`Self::judge`], for a sink that was running.
+    pub(super) fn judge_failure(&self, error: SinkError) -> SinkError {
+        let is_of_login = self.status.is_denied(Access::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
+        self.judge(
+            error,
+            if is_of_login {
+                Access::SinkLogin
+            } else {
+                Access::SinkWrite
+            },
+        )
     }
 
     /// Builds the relay parts for this sink, assuming that it is one of several and that none of its events was counted

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::model::error_text::error_chain;
 use crate::model::failpoint;
 use crate::model::position::Position;
-use crate::model::status::PipelineStatus;
+use crate::model::status::{Access, PipelineStatus};
 use crate::stores::audit::Journal;
 
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
@@ -21,6 +21,8 @@ use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 /// The minimum interval between two saves of the checkpoint. The final save at shutdown does not wait for it.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(1);
+/// While the store denies access, the wait grows up to this time.
+const LONGEST_RETRY: Duration = Duration::from_secs(30);
 /// The maximum number of attempts to save the checkpoint once shutdown has begun.
 const LAST_TRIES: u32 = 3;
 
@@ -66,10 +68,13 @@ pub(super) async fn run<S: CheckpointStore>(
                 Err(error) => {
                     tries += 1;
                     last_tries += u32::from(ending);
-                    if !error.can_heal() || last_tries >= LAST_TRIES {
+                    let text = error_chain(&error);
+                    let is_denied = error.is_denial()
+                        && !error.needs_new_client()
+                        && status.access_denied(Access::Checkpoint, &text);
+                    if !(error.can_heal() || is_denied) || last_tries >= LAST_TRIES {
                         return (store, Err(error));
                     }
-                    let text = error_chain(&error);
                     if tries == 1 {
                         tracing::error!(
                             error = %text,
@@ -79,6 +84,9 @@ pub(super) async fn run<S: CheckpointStore>(
                     }
                     status.checkpoint_trouble(Some(text));
                     sleep(RETRY).await;
+                    if is_denied {
+                        let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), ended(&mut acked)).await;
+                    }
                     ending |= acked.has_changed().is_err();
                 }
             }

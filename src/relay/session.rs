@@ -13,7 +13,7 @@ use crate::config::CommitPolicy;
 use crate::model::batch::LogBatch;
 use crate::model::error_text::error_chain;
 use crate::model::position::Position;
-use crate::model::status::SourceView;
+use crate::model::status::{Access, SourceView};
 use crate::sinks::{Sink, SinkError};
 use crate::sources::{BatchSender, CheckpointQuestion, Claim, LogChannel, OperatorWord, SourceError};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
@@ -242,14 +242,17 @@ impl<P: Parts> Supervisor<P> {
             Ok(()) => None,
             Err(error) if error.is_fenced() => return Ok(Some(error.into())),
             // The next session retries the save, and keeps this session's position and search state.
-            Err(error) if error.can_heal() => Some(SessionError::from(error)),
+            Err(error) if error.can_heal() || error.is_denial() => Some(SessionError::from(error)),
             Err(error) => return Err(error.into()),
         };
         let mut failed = Vec::new();
         for (sink_index, ended) in ends.required {
             match ended.end {
                 RelayEnd::Halted(halt) => return Err(self.named_halt(sink_index, halt).into()),
-                RelayEnd::SinkFailed(error) => failed.push(SessionError::from(self.named(sink_index, error))),
+                RelayEnd::SinkFailed(error) => {
+                    let error = self.sinks[sink_index].judge_failure(error);
+                    failed.push(SessionError::from(self.named(sink_index, error)));
+                }
                 RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
                 RelayEnd::Drained | RelayEnd::Abandoned => {}
             }
@@ -336,7 +339,7 @@ impl<P: Parts> Supervisor<P> {
                 }),
                 Err(error) => {
                     close(made).await;
-                    return Err(self.named(sink_index, error));
+                    return Err(self.named(sink_index, configured.judge(error, Access::SinkLogin)));
                 }
             }
         }

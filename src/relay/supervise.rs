@@ -14,10 +14,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use super::errors::SessionError;
 use crate::clients::backoff::Backoff;
 use crate::config::{OnFenced, Pipeline};
 use crate::model::error_text::error_chain;
-use crate::model::status::{PipelineStatus, State};
+use crate::model::status::{Access, PipelineStatus, State};
 use crate::sources::{GivenFlag, OperatorWord, ReadAhead};
 use crate::stores::audit::Journal;
 use crate::stores::checkpoints::CheckpointStore;
@@ -64,6 +65,9 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("pipeline", name = pipeline.name, tenant = pipeline.tenant);
+    if !options.once {
+        status.allow_waiting_for_access();
+    }
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
     let mut upkeep = span.in_scope(|| Upkeep::start(&pipeline, &file, &options, &status));
@@ -138,7 +142,7 @@ impl<P: Parts> Supervisor<P> {
             carry_over = next;
             let error = match error {
                 None => return Ok(()),
-                Some(error) if error.can_heal() && !self.stop.is_cancelled() => error,
+                Some(error) if self.may_pass(&error) && !self.stop.is_cancelled() => error,
                 // Treat this failure like an expired drain timeout.
                 Some(error) if error.leaves_the_rest_to_the_next_start() => {
                     tracing::warn!(
@@ -187,6 +191,16 @@ impl<P: Parts> Supervisor<P> {
             if self.stop.is_cancelled() {
                 return Ok(());
             }
+        }
+    }
+
+    /// Whether a new session follows this error.
+    fn may_pass(&self, error: &SessionError) -> bool {
+        match error {
+            SessionError::Checkpoint(error) if error.is_denial() => {
+                self.status.access_denied(Access::Checkpoint, &error_chain(error))
+            }
+            error => error.can_heal(),
         }
     }
 

@@ -57,7 +57,7 @@ impl Medium<DeadLetter> for DeadLetterMedium {
         match self {
             Self::File(store) => store.insert(&letters).map_err(|error| match error.can_heal() {
                 true => DeliveryError::unavailable(error_chain(&error)),
-                false => DeliveryError::refused(error_chain(&error)),
+                false => DeliveryError::fatal(error_chain(&error)),
             }),
             Self::Shared { place, pipeline } => {
                 shared::blocking(async { SharedDeadLetters::new(place, pipeline).insert(letters).await })

@@ -45,7 +45,7 @@ impl Medium for StdoutLines {
         }
         written.map_err(|error| DeliveryError {
             // Do not retry: the reader of standard output will not come back.
-            kind: DeliveryErrorKind::Refused,
+            kind: DeliveryErrorKind::Fatal,
             text: format!("cannot write to stdout: {error}"),
         })
     }

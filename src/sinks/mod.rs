@@ -41,6 +41,9 @@ pub enum SinkError {
     /// failed record.
     #[error("delivery failed")]
     Delivery(#[from] DeliveryError),
+    /// The target refuses a login or a right that has worked, so the pipeline waits for it.
+    #[error("{reason}")]
+    Denied { reason: String },
     /// Adds the sink's id to the error, in a pipeline with several sinks.
     #[error("sink `{id}`")]
     Of { id: String, source: Box<Self> },
@@ -53,7 +56,18 @@ impl SinkError {
             Self::Kafka(error) => matches!(error, KafkaSinkError::Fenced { .. }),
             Self::Delivery(error) => error.kind == DeliveryErrorKind::Fenced,
             Self::Of { source, .. } => source.is_fenced(),
-            Self::Http(_) | Self::Lines(_) | Self::DeadLetterStore(_) => false,
+            Self::Http(_) | Self::Lines(_) | Self::DeadLetterStore(_) | Self::Denied { .. } => false,
+        }
+    }
+
+    /// Whether a login, a right or a certificate has failed.
+    pub(crate) fn is_denial(&self) -> bool {
+        match self {
+            Self::Kafka(error) => !error.can_heal(),
+            Self::Delivery(error) => error.kind == DeliveryErrorKind::Refused,
+            Self::Of { source, .. } => source.is_denial(),
+            Self::Http(_) => true,
+            Self::Lines(_) | Self::DeadLetterStore(_) | Self::Denied { .. } => false,
         }
     }
 
@@ -61,8 +75,9 @@ impl SinkError {
     pub fn can_heal(&self) -> bool {
         match self {
             Self::Kafka(error) => error.can_heal(),
-            Self::Delivery(error) => error.kind != DeliveryErrorKind::Refused,
+            Self::Delivery(error) => !matches!(error.kind, DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal),
             Self::Of { source, .. } => source.can_heal(),
+            Self::Denied { .. } => true,
             // The HTTP client's setup failed, for example on a certificate file. An operator must fix that.
             Self::Http(_) => false,
             Self::Lines(error) => error.can_heal(),

@@ -11,7 +11,7 @@ use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::outgoing::Outgoing;
 use crate::model::record::Record;
-use crate::model::status::PipelineStatus;
+use crate::model::status::{Access, PipelineStatus};
 
 use super::{GivenBack, Sink, SinkError};
 
@@ -58,6 +58,7 @@ impl<T: Send + 'static> Worker<T> {
         #[expect(clippy::disallowed_methods, reason = "the in-flight window bounds this queue")]
         let (queue, given) = channel();
         let stop = Arc::new(AtomicBool::new(false));
+        status.forget_denial(Access::DeadLetters);
         let job = WorkerThread {
             acks,
             status,
@@ -117,6 +118,14 @@ impl WorkerThread {
         }
     }
 
+    fn waits_for(&self, error: &DeliveryError) -> bool {
+        match error.kind {
+            // Of all destinations, only a shared store for dead letters has a login.
+            DeliveryErrorKind::Refused => self.status.access_denied(Access::DeadLetters, &error.text),
+            kind => kind == DeliveryErrorKind::Unavailable,
+        }
+    }
+
     /// Writes the records, and retries while the target is unavailable. Returns false if the thread must end.
     fn write<T>(&self, medium: &mut impl Medium<T>, records: &[T]) -> bool {
         let mut wait = RETRY;
@@ -125,11 +134,12 @@ impl WorkerThread {
             match medium.write(records) {
                 Ok(()) => {
                     if failed {
+                        self.status.access_works(Access::DeadLetters);
                         self.status.sink_trouble(None);
                     }
                     return true;
                 }
-                Err(error) if error.kind == DeliveryErrorKind::Unavailable => {
+                Err(error) if self.waits_for(&error) => {
                     failed = true;
                     if self.status.sink_trouble(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");

@@ -272,6 +272,15 @@ impl SourceError {
         }
     }
 
+    /// Whether a login, a right or a certificate has failed.
+    pub(crate) fn is_denial(&self) -> bool {
+        match self {
+            Self::Postgres(PostgresError::Client(error)) => error.is_denial(),
+            Self::Mysql(error) => error.is_denial(),
+            _ => false,
+        }
+    }
+
     /// Whether this error may mean that another instance has taken over.
     pub fn may_be_overtaken(&self) -> bool {
         match self {

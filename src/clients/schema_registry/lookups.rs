@@ -12,7 +12,7 @@ use super::client::RegistryClient;
 use super::{Known, RegistryAnswer, RegistryError, SchemaId, SchemaQuestion};
 use crate::clients::backoff::Backoff;
 use crate::config::{Restart, SchemaRegistry};
-use crate::model::status::PipelineStatus;
+use crate::model::status::{Access, PipelineStatus};
 
 /// After this time, answers that can change are fetched again: the `latest` version, and schemas that were missing.
 const AGE: Duration = Duration::from_secs(60);
@@ -131,14 +131,24 @@ impl SchemaLookups {
                 Ok(answer) => {
                     self.silent.retain(|silent| !Arc::ptr_eq(silent, &registry));
                     self.heard(status);
+                    status.access_works(Access::Registry);
                     if let Some(question) = question {
                         self.remember(index, &question.id);
                     }
                     return Ok(answer);
                 }
+                Err(error @ RegistryError::Refused { .. })
+                    if status.access_denied(Access::Registry, &error.to_string()) =>
+                {
+                    error
+                }
                 Err(error) if !error.can_heal() => return Err(error),
                 Err(error) => error,
             };
+            // A new client reads renewed certificate files.
+            if let Ok(client) = RegistryClient::new(&registry) {
+                self.clients[index] = client;
+            }
             self.failed_at = Some(Instant::now());
             if status.registry_trouble(Some(error.to_string())) {
                 tracing::warn!(%error, "a request to the schema registry failed; retrying");

@@ -13,7 +13,7 @@ use crate::model::status::source_view::RetainedLog;
 use crate::model::status::state;
 use crate::model::status::state::{NotReady, RestartWait, SinkRetry, State, Troubles};
 
-use super::{DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
+use super::{Access, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
 
 /// A consistent copy of a pipeline's whole status.
 #[derive(Debug, Clone)]
@@ -24,6 +24,8 @@ pub struct Snapshot {
     /// The reasons why the pipeline is not ready, each with the part that it concerns.
     pub not_ready: Vec<NotReady>,
     pub not_captured: Vec<String>,
+    /// The refusals of logins and rights that have worked before.
+    pub denied: Vec<String>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
     pub left_out: Option<String>,
     /// Whether such events were skipped before the present connection.
@@ -111,7 +113,9 @@ impl SinkSnapshot {
     /// has exceeded `max_attempts`.
     fn is_tolerated(&self, max_attempts: Option<u32>) -> bool {
         match (max_attempts, self.retry) {
-            (Some(max), Some(retry)) => self.only_retries && retry.is_reached && retry.attempts <= max,
+            (Some(max), Some(retry)) => {
+                self.only_retries && retry.is_reached && !retry.is_denied && retry.attempts <= max
+            }
             _ => false,
         }
     }
@@ -121,7 +125,12 @@ impl PipelineStatus {
     /// Takes a snapshot of this status's own sink.
     fn sink(&self, inner: &StatusFields) -> SinkSnapshot {
         let totals = &inner.totals;
-        let other_trouble = inner.sink_gone.as_ref().or(inner.sink_trouble.as_ref());
+        let denied = inner.access.denied.range(Access::SinkLogin..=Access::SinkWrite).next();
+        // Between two sessions, the state itself has this reason.
+        let denied = denied
+            .map(|(_, reason)| reason)
+            .filter(|_| !matches!(inner.state, State::Waiting { .. }));
+        let other_trouble = inner.sink_gone.as_ref().or(denied).or(inner.sink_trouble.as_ref());
         // A sink that has ended retries nothing.
         let retry = inner.sink_retry.as_ref().filter(|_| inner.sink_gone.is_none());
         let trouble = other_trouble.or(retry.map(|(_, reason)| reason));
@@ -237,6 +246,7 @@ impl PipelineStatus {
         Snapshot {
             ready: state::ready(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),
+            denied: if state.is_end() { Vec::new() } else { all_sinks.denied },
             left_out: inner.left_out.clone(),
             left_out_earlier: inner.has_left_out,
             state,
@@ -284,6 +294,7 @@ impl PipelineStatus {
 /// The figures that a snapshot shows for all sinks together.
 #[derive(Default)]
 struct SumOfSinks {
+    denied: Vec<String>,
     dead_lettered: BTreeMap<&'static str, u64>,
     dead_letters_of_late: u64,
     sequence_faults: BTreeMap<SequenceFault, u64>,
@@ -296,6 +307,14 @@ impl SumOfSinks {
     fn of<'a>(sinks: impl Iterator<Item = &'a StatusFields>) -> Self {
         let mut sum = Self::default();
         for sink in sinks {
+            let retried = sink.sink_retry.iter().filter(|(retry, _)| retry.is_denied);
+            sum.denied.extend(
+                sink.access
+                    .denied
+                    .values()
+                    .chain(retried.map(|(_, reason)| reason))
+                    .cloned(),
+            );
             sum.retry_delays.merge(&sink.retry_delays);
             let recent = sink.recent_dead_letters.as_ref();
             sum.dead_letters_of_late += recent.map_or(0, |rate| rate.of_late(Instant::now()));

@@ -115,6 +115,8 @@ pub struct SinkRetry {
     pub keys: u64,
     /// Whether the last attempt of every retried delivery could connect to the target.
     pub is_reached: bool,
+    /// Whether the target denies access to the delivery that is shown.
+    pub is_denied: bool,
 }
 
 /// The current problem of each part of a pipeline.

@@ -148,6 +148,7 @@ fn a_retry_is_of_its_sink_until_that_is_gone() {
         at: SystemTime::now(),
         keys: 1,
         is_reached: true,
+        is_denied: false,
     };
     let further = &status.further_sinks()[0];
     further.sink_retry(Some((retry, "answers 500")), "answers 500");

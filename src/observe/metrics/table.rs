@@ -287,6 +287,13 @@ pub const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| Some(truth(s.ready.is_ok()))),
     },
     Metric {
+        name: "access_denied",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while the pipeline waits for a login, a right or a certificate that has worked before",
+        reading: MetricReading::Gauge(|s| Some(truth(!s.denied.is_empty()))),
+    },
+    Metric {
         name: "not_captured",
         unit: "0 or 1",
         labels: &[],

@@ -14,7 +14,7 @@ use crate::config::Retry;
 use crate::config::quantity::show_duration;
 use crate::model::acks::{Acks, Refused, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::status::PipelineStatus;
+use crate::model::status::{Access, PipelineStatus};
 use crate::model::timer::until;
 
 use super::dropped::DroppedRepeats;
@@ -92,10 +92,13 @@ impl<C: TargetClient> Dispatcher<C> {
     /// Runs until the sink is dropped or the target denies access.
     pub(super) async fn run(mut self, mut given: mpsc::UnboundedReceiver<DispatchCommand>) {
         match timeout(self.retry.attempt_timeout, Box::pin(self.target.connect())).await {
-            Ok(Err(error)) if error.kind == DeliveryErrorKind::Refused => return self.acks.broken(error),
+            Ok(Err(error)) if error.kind == DeliveryErrorKind::Refused && !self.status.waits_for(Access::SinkLogin) => {
+                return self.acks.broken(error);
+            }
             Ok(Err(error)) => tracing::warn!(%error, "the sink is not connected; it tries again with the first event"),
             // After a timeout, the first attempt tells what is wrong.
-            Ok(Ok(())) | Err(_) => {}
+            Err(_) => {}
+            Ok(Ok(())) => self.status.access_works(Access::SinkLogin),
         }
         while self.step(&mut given).await.is_ok() {}
     }
@@ -274,6 +277,12 @@ impl<C: TargetClient> Dispatcher<C> {
         if !matches!(verdict, AnswerVerdict::Accepted | AnswerVerdict::Repeat) {
             self.status.count(|totals| totals.failed += job.items.len() as u64);
         }
+        let verdict = match verdict {
+            AnswerVerdict::Forbidden { why, access } if self.status.waits_for(access) => {
+                AnswerVerdict::later(Failed::Denied, why)
+            }
+            verdict => verdict,
+        };
         if let AnswerVerdict::Later { why, said, after, how } = verdict {
             self.later(job, why, said, after, how);
             return Ok(());
@@ -286,6 +295,7 @@ impl<C: TargetClient> Dispatcher<C> {
                     self.dropped.note(&job, &self.status, &self.acks);
                 }
                 self.hold.accepted();
+                self.status.access_works(Access::SinkWrite);
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);
                     self.acks.acked(item.seq);
@@ -295,9 +305,12 @@ impl<C: TargetClient> Dispatcher<C> {
             AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.split(job),
             AnswerVerdict::Refused { why, said, fault } => self.refuse(job, why, said, fault),
             AnswerVerdict::Suspect => self.queues.split(job),
-            AnswerVerdict::Forbidden { why } => {
-                let (kind, text) = (DeliveryErrorKind::Refused, why);
-                self.acks.broken(DeliveryError { kind, text });
+            AnswerVerdict::Fatal { why } => {
+                self.acks.broken(DeliveryError::fatal(why));
+                return Err(DispatchEnd);
+            }
+            AnswerVerdict::Forbidden { why, .. } => {
+                self.acks.broken(DeliveryError::refused(why));
                 return Err(DispatchEnd);
             }
         }
@@ -317,7 +330,7 @@ impl<C: TargetClient> Dispatcher<C> {
             totals.network_errors += u64::from(matches!(how, Failed::Unreached | Failed::Cut));
             totals.timeouts += u64::from(how == Failed::TimedOut);
         });
-        if how == Failed::Overloaded {
+        if matches!(how, Failed::Overloaded | Failed::Denied) {
             self.hold.begin(Instant::now(), after.unwrap_or_default(), |count| {
                 delay(&self.retry.delays, count)
             });
@@ -350,6 +363,7 @@ impl<C: TargetClient> Dispatcher<C> {
             None => Arc::from(why),
         };
         let trouble = RetriedJob {
+            is_denied: Reverse(how == Failed::Denied),
             attempts: Reverse(attempts),
             at: SystemTime::now() + wait,
             number: self.number,

@@ -8,9 +8,10 @@ use std::time::SystemTime;
 use crate::model::acks::Seq;
 use crate::model::status::{FailedAttempts, SinkRetry};
 
-/// The retry state of a failed job. The job with the most attempts sorts first, and the status shows that job.
+/// The retry state of a failed job. The status shows the job that sorts first: a denied one, or the most tried one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RetriedJob {
+    pub(super) is_denied: Reverse<bool>,
     pub(super) attempts: Reverse<u32>,
     pub(super) at: SystemTime,
     /// Separates jobs that are due at the same time.
@@ -84,6 +85,7 @@ impl RetriedJobs {
             at: most.at,
             keys: self.keys as u64,
             is_reached: self.unreached == 0,
+            is_denied: most.is_denied.0,
         };
         Some((retry, &*most.why))
     }
@@ -97,6 +99,7 @@ mod tests {
 
     fn trouble(attempts: u32, seconds: u64, keys: usize, is_reached: bool) -> RetriedJob {
         RetriedJob {
+            is_denied: Reverse(false),
             attempts: Reverse(attempts),
             at: UNIX_EPOCH + Duration::from_secs(seconds),
             number: 0,

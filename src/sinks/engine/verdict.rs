@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::error_text::shown_text;
+use crate::model::status::Access;
 
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,8 +40,10 @@ pub(in crate::sinks) enum AnswerVerdict {
     },
     /// Some record of the batch made the attempt fail. Send this record again at once, alone.
     Suspect,
-    /// The target refuses all requests, whatever the event, and an operator must act.
-    Forbidden { why: String },
+    /// The target denies access, whatever the event. The engine waits if this access has worked, and halts otherwise.
+    Forbidden { why: String, access: Access },
+    /// The pipeline must halt.
+    Fatal { why: String },
 }
 
 impl AnswerVerdict {
@@ -50,6 +53,14 @@ impl AnswerVerdict {
             said: String::new(),
             after: None,
             how,
+        }
+    }
+
+    /// The target denies the right to write.
+    pub(in crate::sinks) fn forbidden(why: String) -> Self {
+        Self::Forbidden {
+            why,
+            access: Access::SinkWrite,
         }
     }
 
@@ -78,7 +89,7 @@ impl AnswerVerdict {
     /// Whether records with this verdict may be retried together, because none of them is at fault.
     pub(super) fn is_shared(&self) -> bool {
         match self {
-            Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } => true,
+            Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } | Self::Fatal { .. } => true,
             Self::Later { how, .. } => !matches!(how, Failed::Answered | Failed::Missing),
             Self::Refused { .. } => false,
         }
@@ -89,7 +100,11 @@ impl AnswerVerdict {
 impl From<DeliveryError> for AnswerVerdict {
     fn from(error: DeliveryError) -> Self {
         match error.kind {
-            DeliveryErrorKind::Refused => Self::Forbidden { why: error.text },
+            DeliveryErrorKind::Refused => Self::Forbidden {
+                why: error.text,
+                access: Access::SinkLogin,
+            },
+            DeliveryErrorKind::Fatal => Self::Fatal { why: error.text },
             DeliveryErrorKind::Record(fault) => Self::refused(fault, error.text),
             DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => Self::later(Failed::Unreached, error.text),
         }
@@ -115,6 +130,8 @@ pub(in crate::sinks) enum Failed {
     Busy,
     /// The target asks for a pause of all requests.
     Overloaded,
+    /// The target refuses a login or a right that has worked.
+    Denied,
 }
 
 impl Failed {
@@ -123,7 +140,7 @@ impl Failed {
         match self {
             Self::Answered | Self::Missing => true,
             Self::TimedOut | Self::Cut => can_fail_on_an_event,
-            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded => false,
+            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded | Self::Denied => false,
         }
     }
 

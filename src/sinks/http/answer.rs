@@ -74,11 +74,15 @@ impl Rules {
             };
         }
         if self.halt_on.contains(status) {
-            let why = format!(
-                "{answer}: the target denies access; correct `auth`, `tls` or `headers` of the sink, or remove \
-                 {status} from `halt_on` if it concerns only one event"
-            );
-            return AnswerVerdict::Forbidden { why };
+            let or_remove = format!("or remove {status} from `halt_on` if it concerns only one event");
+            return match status {
+                401 | 403 | 407 => AnswerVerdict::forbidden(format!(
+                    "{answer}: the target denies access. Remedy: correct `auth`, `tls` or `headers` of the sink, {or_remove}"
+                )),
+                _ => AnswerVerdict::Fatal {
+                    why: format!("{answer}, which is in `halt_on`. Remedy: check the target, {or_remove}"),
+                },
+            };
         }
         if let (300..=399, Some(location)) = (status, headers.get(LOCATION)) {
             let said = format!("location: {}", shown_text(location.as_bytes()));

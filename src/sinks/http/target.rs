@@ -55,6 +55,7 @@ impl TargetClient for HttpTarget {
                 "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
             }
             Failed::TimedOut => SLOW_TARGET,
+            Failed::Denied => return None,
             Failed::Cut | Failed::Answered | Failed::Missing => {
                 "expected a complete answer with a status in `success`: check the target; the request is retried"
             }

@@ -15,7 +15,7 @@ use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::status::PipelineStatus;
+use crate::model::status::{Access, PipelineStatus};
 
 use super::diagnosis::Destinations;
 use super::error::{delivery_error, no_partition, position_error};
@@ -158,6 +158,7 @@ impl SinkContext {
 
     /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls.
     pub(super) fn note_topic(&self, topic: &Arc<str>) {
+        self.status.access_works(Access::SinkLogin);
         self.destinations().topics.insert(Arc::clone(topic));
     }
 
@@ -266,6 +267,7 @@ impl ClientContext for SinkContext {
                 self.report(Some(Obstacle::NoAnswer));
             }
             Some(Trouble::Refused(text)) => {
+                self.status.access_denied(Access::SinkLogin, &text);
                 let refusal = DeliveryError {
                     kind: DeliveryErrorKind::Refused,
                     text,

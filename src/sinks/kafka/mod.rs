@@ -229,7 +229,7 @@ impl KafkaSink {
                 self.start_preparing(name, Duration::ZERO);
                 Err(self.later())
             }
-            DeliveryErrorKind::Refused => {
+            DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal => {
                 self.refused = Some(error);
                 Err(NotTaken::NoRoom)
             }

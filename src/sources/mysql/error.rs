@@ -336,6 +336,15 @@ impl MysqlError {
         }
     }
 
+    /// Whether a login, a right or a certificate has failed.
+    pub(in crate::sources) fn is_denial(&self) -> bool {
+        match self {
+            Self::Client(error) => error.is_denial(),
+            Self::NoServer { tried } => tried.iter().any(|tried| tried.error.is_denial()),
+            _ => matches!(self, Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. }),
+        }
+    }
+
     /// Whether another instance may have taken over the pipeline. See
     /// [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
     pub(in crate::sources) fn may_be_overtaken(&self) -> bool {

@@ -140,6 +140,20 @@ impl CheckpointError {
         }
     }
 
+    /// Whether a login, a right or a certificate has failed.
+    pub(crate) fn is_denial(&self) -> bool {
+        match self {
+            Self::Kafka(KafkaStoreError::Refused { .. } | KafkaStoreError::Client { .. }) => true,
+            Self::Shared(error @ SharedStoreError::Server(_)) => !error.can_heal(),
+            _ => self.needs_new_client(),
+        }
+    }
+
+    /// Whether no save can succeed before the checkpoint is loaded again.
+    pub(crate) fn needs_new_client(&self) -> bool {
+        matches!(self, Self::Kafka(KafkaStoreError::Unusable { .. }))
+    }
+
     /// Whether the store could not be read at all, which says nothing about the checkpoint.
     pub(crate) fn is_of_access(&self) -> bool {
         let is_refused_start = matches!(self, Self::File(FileStoreError::Leftover { .. }));

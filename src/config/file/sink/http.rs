@@ -47,8 +47,8 @@ keys! {
         success: StatusSet = statuses().default(["2xx"]),
         /// The statuses that cause a retry.
         retry_on: StatusSet = statuses_or(json!([408, 425, 429, "5xx"])),
-        /// The statuses that stop the pipeline, because the target denies access. A status that is in none of the three
-        /// lists rejects the event.
+        /// The statuses that stop the pipeline. For 401, 403 and 407 it [waits](logins.md#when-access-is-denied) instead, if the
+        /// target has accepted an event before. A status that is in none of the three lists rejects the event.
         halt_on: StatusSet = statuses_or(json!([401, 403, 407])),
         /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
         /// combined with `batch`.

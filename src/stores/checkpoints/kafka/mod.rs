@@ -46,6 +46,9 @@ pub enum KafkaStoreError {
     Unavailable { reason: String },
     #[error("{text}")]
     Refused { text: String },
+    /// The brokers refuse the store's producer, and only a new producer can succeed.
+    #[error("{text}")]
+    Unusable { text: String },
     #[error(
         "checkpoint topic `{topic}` cannot be read to its end: a transaction is open since offset {stable}, expected \
          no open transaction before offset {end}; it probably belongs to another pipeline, and ends when that \
@@ -88,6 +91,7 @@ impl KafkaStoreError {
             Self::Client { .. }
             | Self::Vanished { .. }
             | Self::Refused { .. }
+            | Self::Unusable { .. }
             | Self::Damaged { .. }
             | Self::Version { .. }
             | Self::Fenced { .. } => false,

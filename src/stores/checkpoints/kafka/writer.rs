@@ -190,10 +190,19 @@ impl PositionWriter {
     fn failure(&self, action: &'static str, error: TransactionError) -> KafkaStoreError {
         let TransactionError { kind, code, reason } = &error;
         if let Some(text) = self.refusal() {
-            return KafkaStoreError::Refused { text };
+            return KafkaStoreError::Unusable { text };
         }
         if let Some(remedy) = refusal_remedy(*code, &self.transactional_id, self.producer.context().asking.service()) {
             let text = format!("cannot {action} to topic `{}`: {reason}; {remedy}", self.topic);
+            if self.producer.client().fatal_error().is_some() {
+                return KafkaStoreError::Unusable { text };
+            }
+            // The client keeps refusing a topic until it has new metadata.
+            let _ = self
+                .producer
+                .context()
+                .asking
+                .metadata(self.producer.client(), Some(&self.topic), ANSWER);
             return KafkaStoreError::Refused { text };
         }
         match (kind, code) {

@@ -1,0 +1,82 @@
+//! Remembers which logins and rights have worked. If one of those fails later, the pipeline waits for it.
+//!
+//! A refusal of something that has never worked is most likely a mistake in the file, and ends the pipeline.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::PipelineStatus;
+
+/// A login or a right that a pipeline needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Access {
+    Source,
+    /// Everything that a sink needs while it has no event to send.
+    SinkLogin,
+    SinkWrite,
+    Checkpoint,
+    DeadLetters,
+    Registry,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct AccessHistory {
+    /// False for a run that must end by itself, such as one with `--once`.
+    may_wait: bool,
+    worked: BTreeSet<Access>,
+    /// The refusals that the pipeline is waiting for.
+    pub(super) denied: BTreeMap<Access, String>,
+}
+
+impl AccessHistory {
+    pub(super) fn works(&mut self, access: Access) {
+        self.worked.insert(access);
+        self.denied.remove(&access);
+        if access == Access::SinkWrite {
+            self.works(Access::SinkLogin);
+            // The first dead letter may come after years, and that is no refusal at the start.
+            self.worked.insert(Access::DeadLetters);
+        }
+    }
+}
+
+impl PipelineStatus {
+    /// Lets the pipeline wait for logins and rights that have worked.
+    pub(crate) fn allow_waiting_for_access(&self) {
+        self.all().for_each(|status| status.inner().access.may_wait = true);
+    }
+
+    /// Takes over what has worked in an earlier run of the same pipeline file.
+    pub(crate) fn inherit_access(&self, earlier: &Self) {
+        for (status, earlier) in self.all().zip(earlier.all()) {
+            status.inner().access.worked = earlier.inner().access.worked.clone();
+        }
+    }
+
+    pub(crate) fn access_works(&self, access: Access) {
+        self.inner().access.works(access);
+    }
+
+    /// Whether the pipeline would wait if this access were refused.
+    pub(crate) fn waits_for(&self, access: Access) -> bool {
+        let history = &self.inner().access;
+        history.may_wait && history.worked.contains(&access)
+    }
+
+    /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.
+    pub(crate) fn access_denied(&self, access: Access, reason: &str) -> bool {
+        let waits = self.waits_for(access);
+        if waits {
+            self.inner().access.denied.insert(access, reason.to_owned());
+        }
+        waits
+    }
+
+    /// For a refusal that comes again if it still holds.
+    pub(crate) fn forget_denial(&self, access: Access) {
+        self.inner().access.denied.remove(&access);
+    }
+
+    pub(crate) fn is_denied(&self, access: Access) -> bool {
+        self.inner().access.denied.contains_key(&access)
+    }
+}
