@@ -11,6 +11,7 @@ pub mod otlp;
 pub mod password;
 pub(crate) mod postgres;
 pub(crate) mod redis;
+pub(crate) mod renewal;
 pub mod schema_registry;
 pub mod tls;
 pub(crate) mod transport;

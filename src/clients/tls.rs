@@ -83,6 +83,17 @@ pub(crate) fn is_tls_verdict(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
 }
 
+/// Whether one side of a TLS connection has refused the other, by this error or by one of its causes.
+pub(crate) fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
+    // An I/O error does not name its inner error as its source.
+    let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    matches!(
+        error.downcast_ref(),
+        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))
+    ) || inner.is_some_and(|inner| is_refusal(inner))
+        || error.source().is_some_and(is_refusal)
+}
+
 /// Makes ring the provider for libraries that build their own TLS configuration. Has no effect the second time.
 pub(crate) fn install_provider() {
     let _ = ring::default_provider().install_default();

@@ -135,7 +135,10 @@ impl AdminOnDemand {
     pub(crate) fn get(&self) -> Result<Arc<Admin>, DeliveryError> {
         let until = Instant::now() + KEPT;
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(kept) = kept.as_mut() {
+        if let Some(kept) = kept
+            .as_mut()
+            .filter(|kept| !kept.admin.client.certificates.have_changed())
+        {
             kept.until = until;
             return Ok(Arc::clone(&kept.admin));
         }

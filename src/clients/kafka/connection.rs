@@ -45,6 +45,9 @@ fn names_authorities(client: &ClientConfig) -> bool {
             .any(|name| std::env::var_os(name).is_some())
 }
 
+pub(crate) const RENEWED: &str =
+    "the certificate files for Kafka have changed, so tailpost connects with the new files";
+
 /// A problem with the connection to the cluster, as librdkafka reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Trouble {

@@ -327,7 +327,7 @@ impl<C: TargetClient> Dispatcher<C> {
 
     fn later(&mut self, mut job: Job, why: String, said: String, after: Option<Duration>, how: Failed) {
         self.status.count(|totals| {
-            totals.network_errors += u64::from(matches!(how, Failed::Unreached | Failed::Cut));
+            totals.network_errors += u64::from(matches!(how, Failed::Unreached | Failed::Cut | Failed::Certificate));
             totals.timeouts += u64::from(how == Failed::TimedOut);
         });
         if matches!(how, Failed::Overloaded | Failed::Denied) {
@@ -363,7 +363,7 @@ impl<C: TargetClient> Dispatcher<C> {
             None => Arc::from(why),
         };
         let trouble = RetriedJob {
-            is_denied: Reverse(how == Failed::Denied),
+            is_denied: Reverse(matches!(how, Failed::Denied | Failed::Certificate)),
             attempts: Reverse(attempts),
             at: SystemTime::now() + wait,
             number: self.number,

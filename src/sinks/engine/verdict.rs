@@ -132,6 +132,8 @@ pub(in crate::sinks) enum Failed {
     Overloaded,
     /// The target refuses a login or a right that has worked.
     Denied,
+    /// One side does not accept the other side's certificate.
+    Certificate,
 }
 
 impl Failed {
@@ -140,7 +142,7 @@ impl Failed {
         match self {
             Self::Answered | Self::Missing => true,
             Self::TimedOut | Self::Cut => can_fail_on_an_event,
-            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded | Self::Denied => false,
+            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded | Self::Denied | Self::Certificate => false,
         }
     }
 

@@ -4,13 +4,13 @@
 //! A 429 or 503 pauses all requests. Only a status listed in `halt_on` ends the sink.
 
 mod answer;
+mod client;
 mod request;
 mod target;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::Client;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -24,11 +24,10 @@ use crate::model::status::PipelineStatus;
 
 use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
 use answer::Rules;
+use client::RenewedClient;
 use request::RequestMaker;
 use target::HttpTarget;
 
-/// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
-const IDLE: Duration = Duration::from_secs(30);
 const CHECK: Duration = Duration::from_secs(10);
 
 /// Creates the sink, which connects when the first event arrives. Must be called within a Tokio runtime.
@@ -41,7 +40,7 @@ pub(super) fn start(
     status: Arc<PipelineStatus>,
 ) -> Result<EngineSink, HttpClientError> {
     let target = HttpTarget {
-        client: client(config)?,
+        client: RenewedClient::new(config)?,
         method: config.method,
         requests: RequestMaker::new(config),
         rules: Rules::new(config),
@@ -59,18 +58,9 @@ pub(super) fn start(
     Ok(EngineSink::start(target, settings, acks, status))
 }
 
-fn client(config: &config::Http) -> Result<Client, HttpClientError> {
-    let client = http::builder_with(&config.tls)?
-        .retry(reqwest::retry::never())
-        .connect_timeout(config.connect_timeout)
-        .pool_idle_timeout(IDLE)
-        .pool_max_idle_per_host(config.concurrency);
-    Ok(client.build()?)
-}
-
 /// Checks that the target's host accepts TCP connections. Sends no request, because a request could have side effects.
 pub async fn preflight(config: &config::Http) -> Vec<Finding> {
-    if let Err(error) = client(config) {
+    if let Err(error) = RenewedClient::new(config) {
         return vec![Finding::bad("HTTP client", error_chain(&error))];
     }
     // The host is in the literal text at the start of the URL template.

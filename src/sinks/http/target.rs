@@ -3,8 +3,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use reqwest::{Client, Url};
+use reqwest::Url;
 
+use super::client::RenewedClient;
+use crate::clients::tls;
 use crate::config::Method;
 use crate::model::delivery::RecordFault;
 use crate::model::error_text::error_chain;
@@ -22,7 +24,7 @@ const MAX_HEADERS: usize = 500;
 /// The HTTP client and the settings that all requests share.
 #[derive(Debug)]
 pub(super) struct HttpTarget {
-    pub(super) client: Client,
+    pub(super) client: RenewedClient,
     pub(super) method: Method,
     pub(super) requests: RequestMaker,
     pub(super) rules: Rules,
@@ -56,6 +58,7 @@ impl TargetClient for HttpTarget {
             }
             Failed::TimedOut => SLOW_TARGET,
             Failed::Denied => return None,
+            Failed::Certificate => "expected a connection: renew the certificates, or correct `tls` of the sink",
             Failed::Cut | Failed::Answered | Failed::Missing => {
                 "expected a complete answer with a status in `success`: check the target; the request is retried"
             }
@@ -97,6 +100,7 @@ impl HttpTarget {
             Err(error) if error.is_builder() => refused(error_chain(&error.without_url())),
             Err(error) => {
                 let how = match (error.is_connect(), error.is_timeout()) {
+                    _ if tls::is_refusal(&error) => Failed::Certificate,
                     (true, _) => Failed::Unreached,
                     (false, true) => Failed::TimedOut,
                     (false, false) => Failed::Cut,
@@ -120,6 +124,7 @@ impl HttpTarget {
         };
         let mut answer = self
             .client
+            .current()
             .request(method, url)
             .headers(headers)
             .body(body)

@@ -117,7 +117,7 @@ pub(super) struct SinkContext {
     /// Set when a record was reported as delivered but may not have been written. Its transaction must not be
     /// committed.
     pub(super) unwritten: AtomicBool,
-    /// The error with which the brokers refused the connection, if they did.
+    /// Why the producer must not be used any more, such as a refused login.
     refusal: Mutex<Option<DeliveryError>>,
 }
 
@@ -143,7 +143,6 @@ impl SinkContext {
         }
     }
 
-    /// The error with which the brokers refused the connection; `None` if they have not refused it.
     pub(super) fn refusal(&self) -> Option<DeliveryError> {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -180,9 +179,15 @@ impl SinkContext {
         old.explain(None);
     }
 
-    /// Ends the sink, so that a new one reads the cluster's limits again.
+    /// Ends the sink, so that a new one reads the cluster's limits and the certificate files again.
     pub(super) fn start_over(&self, reason: String) {
-        self.acks.broken(unavailable(reason));
+        self.end(unavailable(reason));
+    }
+
+    /// Ends the sink, also while it waits in a transaction call.
+    fn end(&self, error: DeliveryError) {
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
+        self.acks.broken(error);
     }
 
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
@@ -268,12 +273,26 @@ impl ClientContext for SinkContext {
             }
             Some(Trouble::Refused(text)) => {
                 self.status.access_denied(Access::SinkLogin, &text);
-                let refusal = DeliveryError {
-                    kind: DeliveryErrorKind::Refused,
-                    text,
-                };
-                *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal.clone());
-                self.acks.broken(refusal);
+                self.end(DeliveryError::refused(text));
+            }
+            // With TLS 1.3, a refused client certificate looks like a broken connection.
+            None if reason.contains("alert")
+                && reason.contains("certificate")
+                && self.status.waits_for(Access::SinkLogin) =>
+            {
+                let (brokers, reason) = (
+                    self.asking.brokers(),
+                    reason
+                        .rsplit(':')
+                        .find(|part| part.contains("alert") && part.contains("certificate"))
+                        .unwrap_or(reason),
+                );
+                let text = format!(
+                    "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
+                     client_conf names"
+                );
+                self.status.access_denied(Access::SinkLogin, &text);
+                self.end(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),
         }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::config::{self, CheckpointTopic};
 use crate::model::acks::{Acks, Seq};
+use crate::model::delivery::DeliveryErrorKind;
 use crate::model::failpoint;
 use crate::model::position::Position;
 use crate::stores::checkpoints::Heading;
@@ -242,6 +243,9 @@ impl Transactions {
                 Ok(())
             }
             (Ok(Err(error)), call) => match producer.context().refusal() {
+                Some(end) if end.kind == DeliveryErrorKind::Unavailable => {
+                    Err(KafkaSinkError::Fatal { reason: end.text })
+                }
                 Some(refusal) => Err(KafkaSinkError::Refused { text: refusal.text }),
                 None => Err(transaction_error(
                     error,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rdkafka::producer::Producer as _;
 use tokio::time::sleep;
 
+use crate::clients::kafka::connection::RENEWED;
 use crate::config;
 
 use super::producer::Producer;
@@ -60,6 +61,9 @@ pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, 
             let is_stalled = looks > 0 || matches!(obstacle, Some(Obstacle::SlowCall(_)));
             if !is_stalled && obstacle != Some(Obstacle::NoAnswer) && !context.has_cause() {
                 continue;
+            }
+            if producer.certificates.have_changed() {
+                return context.start_over(RENEWED.to_owned());
             }
             is_stalled.then(|| Stall {
                 destinations: context.destinations().clone(),

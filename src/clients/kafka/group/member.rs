@@ -20,14 +20,14 @@ use super::announcement::MachineId;
 use super::exchange::{ExchangeLink, FileExchange, MemberConsumer};
 use super::monitor::{GroupMonitor, MemberState};
 use super::share::{MachineShare, Proposals};
-use super::{GroupLink, GroupName, GroupPlace};
+use super::{GroupName, GroupPlace};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::REQUEST;
 use crate::clients::kafka::remedies::client_reason;
-use crate::model::group::{GroupView, PipelineNames};
+use crate::model::group::{FileSummaries, GroupView, PipelineNames};
 
 /// Kafka gives the pipelines of a silent machine to the others after this time. The databases free a silent client's
 /// lock after the same time.
@@ -40,49 +40,39 @@ const REFRESH_MS: &str = "5000";
 /// ends. Without a limit, one stuck sink would hold up all other pipelines that move.
 const HAND_OVER: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
-/// How long the process waits for Kafka to hear that it leaves.
-const LEAVING: Duration = Duration::from_secs(2);
 
-/// The tasks that keep this machine in its group.
+/// The channels to the process. They outlive a consumer.
+#[derive(Debug, Clone)]
+pub(super) struct MemberChannels {
+    pub(super) offered: watch::Receiver<FileSummaries>,
+    pub(super) running: watch::Receiver<PipelineNames>,
+    pub(super) told: watch::Sender<Proposals>,
+    pub(super) view: watch::Sender<GroupView>,
+}
+
+/// The tasks that keep this machine in its group with one consumer.
 #[derive(Debug)]
-pub(crate) struct GroupMembership {
+pub(super) struct MemberTasks {
     consumer: JoinHandle<()>,
+    stop: CancellationToken,
     _monitor: AbortOnDropHandle<()>,
     _exchange: AbortOnDropHandle<()>,
 }
 
-impl GroupMembership {
-    /// Starts to join the group as `member`. After `stop`, the machine leaves as soon as its pipelines have ended.
-    ///
+impl MemberTasks {
     /// # Errors
     /// The reason why librdkafka rejects the settings.
-    pub(crate) fn start(
-        place: GroupPlace,
-        member: String,
-        stop: CancellationToken,
-    ) -> Result<(Self, GroupLink), String> {
-        let (offered, running) = (watch::Sender::default(), watch::Sender::default());
+    pub(super) fn start(place: GroupPlace, link: MemberChannels) -> Result<Self, String> {
         let (subscribed, state) = (watch::Sender::default(), watch::Sender::default());
-        let view = watch::Sender::new(GroupView {
-            name: place.name.0.clone(),
-            member: member.clone(),
-            not_ready_because: Some(super::monitor::JOINING.to_owned()),
-            ..GroupView::default()
-        });
+        let (member, stop) = (link.view.borrow().member.clone(), CancellationToken::new());
         let context = MemberContext {
             group: place.name.clone(),
             asking: Asking::new(&place.kafka.brokers),
             share: Mutex::default(),
-            told: watch::Sender::default(),
-            running: running.subscribe(),
+            told: link.told,
+            running: link.running,
             state: state.clone(),
             runtime: Handle::current(),
-        };
-        let link = GroupLink {
-            share: context.told.subscribe(),
-            view: view.subscribe(),
-            offered,
-            running,
         };
         let rejected = |error| client_reason(&error, &place.kafka);
         let machine = MachineId::random();
@@ -105,7 +95,7 @@ impl GroupMembership {
         let exchange_link = ExchangeLink {
             consumer: Arc::downgrade(&consumer),
             context: Arc::clone(consumer.context()),
-            offered: link.offered.subscribe(),
+            offered: link.offered.clone(),
             state: state.subscribe(),
             compared: watch::Sender::default(),
         };
@@ -114,26 +104,27 @@ impl GroupMembership {
         let monitor = GroupMonitor::new(
             place,
             admin,
-            link.offered.subscribe(),
+            link.offered.clone(),
             subscribed,
             state.subscribe(),
             compared,
-            view,
+            link.view,
         );
-        let membership = Self {
+        Ok(Self {
+            stop: stop.clone(),
             consumer: spawn_blocking(move || {
                 take_part(&consumer, wanted, &stop);
                 leave(consumer);
             }),
             _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())),
             _exchange: AbortOnDropHandle::new(tokio::spawn(exchange.run())),
-        };
-        Ok((membership, link))
+        })
     }
 
-    /// Waits until the machine has left the group. Without Kafka's answer, its membership ends by the session timeout.
-    pub(crate) async fn left(self) {
-        let _ = timeout(LEAVING, self.consumer).await;
+    /// Leaves the group. This can take long while Kafka does not answer.
+    pub(super) async fn leave(self) {
+        self.stop.cancel();
+        let _ = self.consumer.await;
     }
 }
 

@@ -16,6 +16,7 @@ mod description;
 mod exchange;
 mod files;
 mod member;
+mod membership;
 mod monitor;
 mod offsets;
 mod preflight;
@@ -31,7 +32,7 @@ use self::share::Proposals;
 use crate::config;
 use crate::model::group::{FileSummaries, GroupView, PipelineNames};
 
-pub(crate) use member::GroupMembership;
+pub(crate) use membership::GroupMembership;
 pub(crate) use preflight::preflight;
 
 /// The name of a group, as the user gives it. It has no dot, so that it ends unambiguously in a topic's name.

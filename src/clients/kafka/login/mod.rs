@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::native::token::{ClientList, HasNativeClient, KafkaToken, Listed};
 use crate::clients::aws;
+use crate::clients::renewal::CertificateFiles;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
@@ -28,6 +29,8 @@ static FEEDS: Mutex<Vec<Weak<TokenFeed>>> = Mutex::new(Vec::new());
 /// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`.
 pub(crate) struct TokenClient<T> {
     client: Listed<T>,
+    /// librdkafka reads these files only once.
+    pub(crate) certificates: CertificateFiles,
     _feed: Option<Arc<TokenFeed>>,
 }
 
@@ -44,7 +47,11 @@ impl<T: HasNativeClient> TokenClient<T> {
             }
             None => ClientList::default().add(client),
         };
-        Self { client, _feed: feed }
+        Self {
+            client,
+            certificates: CertificateFiles::of_kafka(kafka),
+            _feed: feed,
+        }
     }
 }
 

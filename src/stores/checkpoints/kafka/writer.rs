@@ -13,7 +13,7 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
-use crate::clients::kafka::connection::{Trouble, client_config, no_answer};
+use crate::clients::kafka::connection::{RENEWED, Trouble, client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::leave_configured_address;
 use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
@@ -217,6 +217,9 @@ impl PositionWriter {
             (TransactionErrorKind::Fenced | TransactionErrorKind::Fatal, _) => KafkaStoreError::Fenced {
                 topic: self.topic.clone(),
                 reason: reason.clone(),
+            },
+            _ if action == SAVE && self.producer.certificates.have_changed() => KafkaStoreError::Unusable {
+                text: RENEWED.to_owned(),
             },
             (TransactionErrorKind::Unfinished | TransactionErrorKind::Abortable, _) => self.unavailable(action, error),
         }

@@ -1,0 +1,81 @@
+//! Keeps this machine in its group while the process runs, with a new consumer after its certificate was renewed.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::member::{MemberChannels, MemberTasks};
+use super::{GroupLink, GroupPlace};
+use crate::clients::kafka::connection::RENEWED;
+use crate::clients::renewal::CertificateFiles;
+use crate::model::group::GroupView;
+
+const LOOK: Duration = Duration::from_secs(2);
+/// How long the process waits for Kafka to hear that it leaves.
+const LEAVING: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct GroupMembership(AbortOnDropHandle<()>);
+
+impl GroupMembership {
+    /// Starts to join the group as `member`. After `stop`, the machine leaves as soon as its pipelines have ended.
+    ///
+    /// # Errors
+    /// The reason why librdkafka rejects the settings.
+    pub(crate) fn start(
+        place: GroupPlace,
+        member: String,
+        stop: CancellationToken,
+    ) -> Result<(Self, GroupLink), String> {
+        let (offered, running) = (watch::Sender::default(), watch::Sender::default());
+        let channels = MemberChannels {
+            offered: offered.subscribe(),
+            running: running.subscribe(),
+            told: watch::Sender::default(),
+            view: watch::Sender::new(GroupView {
+                name: place.name.0.clone(),
+                member,
+                not_ready_because: Some(super::monitor::JOINING.to_owned()),
+                ..GroupView::default()
+            }),
+        };
+        let link = GroupLink {
+            share: channels.told.subscribe(),
+            view: channels.view.subscribe(),
+            offered,
+            running,
+        };
+        let first = MemberTasks::start(place.clone(), channels.clone())?;
+        Ok((
+            Self(AbortOnDropHandle::new(tokio::spawn(stay(first, place, channels, stop)))),
+            link,
+        ))
+    }
+
+    /// Waits until the machine has left the group. Without Kafka's answer, its membership ends by the session timeout.
+    pub(crate) async fn left(self) {
+        let _ = timeout(LEAVING, self.0).await;
+    }
+}
+
+async fn stay(mut tasks: MemberTasks, place: GroupPlace, channels: MemberChannels, stop: CancellationToken) {
+    let mut certificates = CertificateFiles::of_kafka(&place.kafka);
+    while stop.run_until_cancelled(sleep(LOOK)).await.is_some() {
+        // A new consumer makes the pipelines move, so a consumer that works is kept.
+        if channels.view.borrow().not_ready_because.is_none() || !certificates.have_changed() {
+            continue;
+        }
+        certificates = CertificateFiles::of_kafka(&place.kafka);
+        match MemberTasks::start(place.clone(), channels.clone()) {
+            Ok(new) => {
+                tracing::info!("{RENEWED}");
+                let _ = timeout(LEAVING, std::mem::replace(&mut tasks, new).leave()).await;
+            }
+            Err(error) => tracing::warn!(error, "cannot create the Kafka client for the group"),
+        }
+    }
+    tasks.leave().await;
+}

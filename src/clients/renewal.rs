@@ -1,0 +1,44 @@
+//! Notices that certificate files were replaced after a client had read them.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use secrecy::ExposeSecret;
+
+use crate::config::{self, Ssl};
+
+/// The inode, and the time of its last change in seconds and nanoseconds. `None` for a missing file.
+type FileVersion = Option<(u64, i64, i64)>;
+
+/// The versions of a client's files at one moment.
+#[derive(Debug, Clone)]
+pub(crate) struct CertificateFiles(Vec<(PathBuf, FileVersion)>);
+
+impl CertificateFiles {
+    pub(crate) fn of(ssl: &Ssl) -> Self {
+        Self::now(
+            [&ssl.root_cert, &ssl.client_cert, &ssl.client_key]
+                .into_iter()
+                .flatten()
+                .map(PathBuf::as_path),
+        )
+    }
+
+    pub(crate) fn of_kafka(kafka: &config::Kafka) -> Self {
+        let files = kafka.client_conf.iter().filter(|(name, _)| name.ends_with(".location"));
+        Self::now(files.map(|(_, path)| Path::new(path.expose_secret())))
+    }
+
+    fn now<'a>(paths: impl Iterator<Item = &'a Path>) -> Self {
+        Self(paths.map(|path| (path.to_owned(), version(path))).collect())
+    }
+
+    pub(crate) fn have_changed(&self) -> bool {
+        self.0.iter().any(|(path, known)| version(path) != *known)
+    }
+}
+
+fn version(path: &Path) -> FileVersion {
+    let file = path.metadata().ok()?;
+    Some((file.ino(), file.ctime(), file.ctime_nsec()))
+}

@@ -1,0 +1,51 @@
+//! The sink's HTTP client, which is replaced when its certificate files change.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use reqwest::Client;
+
+use crate::clients::http::{self, HttpClientError};
+use crate::clients::renewal::CertificateFiles;
+use crate::config;
+use crate::model::error_text::error_chain;
+
+/// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
+const IDLE: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct RenewedClient {
+    config: config::Http,
+    current: Mutex<(CertificateFiles, Client)>,
+}
+
+impl RenewedClient {
+    pub(super) fn new(config: &config::Http) -> Result<Self, HttpClientError> {
+        Ok(Self {
+            current: Mutex::new((CertificateFiles::of(&config.tls), client(config)?)),
+            config: config.clone(),
+        })
+    }
+
+    /// The last usable client stays while only some of its files are renewed.
+    pub(super) fn current(&self) -> Client {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.0.have_changed() {
+            current.0 = CertificateFiles::of(&self.config.tls);
+            match client(&self.config) {
+                Ok(client) => current.1 = client,
+                Err(error) => tracing::warn!(error = error_chain(&error), "the sink keeps its earlier certificates"),
+            }
+        }
+        current.1.clone()
+    }
+}
+
+fn client(config: &config::Http) -> Result<Client, HttpClientError> {
+    let client = http::builder_with(&config.tls)?
+        .retry(reqwest::retry::never())
+        .connect_timeout(config.connect_timeout)
+        .pool_idle_timeout(IDLE)
+        .pool_max_idle_per_host(config.concurrency);
+    Ok(client.build()?)
+}
