@@ -66,6 +66,7 @@ impl Trouble {
             .any(|cause| reason.contains(cause));
         let remedy = match error.rdkafka_error_code()? {
             RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed if !broke => {
+                login::refused(brokers);
                 match login::failure(brokers) {
                     Some(error) if error.kind == DeliveryErrorKind::Refused => return Some(Self::Refused(error.text)),
                     _ if login::may_have_expired(brokers) => return Some(Self::Unreachable),

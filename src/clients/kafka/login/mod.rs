@@ -21,6 +21,8 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// The shortest time between two tokens while the brokers refuse them.
+const LOOK: Duration = Duration::from_secs(5);
 /// For how long after an expired token was replaced a broker's refusal may still be about that token.
 const LATE_REFUSAL: Duration = Duration::from_secs(30);
 
@@ -76,6 +78,11 @@ pub(crate) fn may_have_expired(brokers: &str) -> bool {
     feeds_of(brokers).iter().any(|feed| feed.state().may_have_expired())
 }
 
+/// Asks for new tokens, because these brokers have refused a login.
+pub(crate) fn refused(brokers: &str) {
+    feeds_of(brokers).iter().for_each(|feed| feed.state().is_refused = true);
+}
+
 /// Whether a client logs in to these brokers with tokens.
 pub(crate) fn is_used_for(brokers: &str) -> bool {
     !feeds_of(brokers).is_empty()
@@ -103,6 +110,8 @@ struct FeedState {
     failure: Option<DeliveryError>,
     /// When a token was last replaced only at its end, or after a failed attempt.
     replaced_late: Option<Instant>,
+    /// Whether a broker has refused the present token.
+    is_refused: bool,
 }
 
 impl FeedState {
@@ -193,13 +202,16 @@ impl TokenFeed {
     }
 }
 
-/// Fetches a new token whenever half of the last one's life is over.
+/// Fetches a new token whenever half of the last one's life is over, or a broker has refused it.
 async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
-    let mut wait = FIRST_WAIT;
+    let (mut wait, mut encodes) = (FIRST_WAIT, false);
     loop {
         let asked = SystemTime::now();
         let (fetched, extensions) = match &login {
-            KafkaLogin::Oauth(client) => (Box::pin(oauth::token(client)).await, client.extensions.clone()),
+            KafkaLogin::Oauth(client) => (
+                Box::pin(oauth::token(client, &mut encodes)).await,
+                client.extensions.clone(),
+            ),
             KafkaLogin::AwsIam(identity) => (Box::pin(aws::tokens::for_msk(identity)).await, Vec::new()),
         };
         let next = match &fetched {
@@ -221,7 +233,13 @@ async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
         }
         // Tokens end by the wall clock, which also moves while the machine is suspended.
         while let Ok(rest) = next.duration_since(SystemTime::now()) {
-            sleep(rest.min(LONGEST_WAIT)).await;
+            sleep(rest.min(LOOK)).await;
+            if feed
+                .upgrade()
+                .is_some_and(|feed| std::mem::take(&mut feed.state().is_refused))
+            {
+                break;
+            }
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Asks an identity provider for a token, by OAuth's grant type `client_credentials`.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::utf8_percent_encode;
 use reqwest::StatusCode;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
@@ -10,7 +12,7 @@ use serde_json::Value;
 
 use crate::clients::http::{self as http_client, RESERVED};
 use crate::config::OauthClient;
-use crate::model::delivery::DeliveryError;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::error_text::error_chain;
 use crate::model::error_text::shown_text;
 
@@ -20,7 +22,40 @@ const USUAL_LIFE: Duration = Duration::from_secs(300);
 const LONGEST_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Returns a token, and how long it is valid.
-pub(super) async fn token(client: &OauthClient) -> Result<(String, Duration), DeliveryError> {
+///
+/// RFC 6749 wants the id and the secret form-encoded, but some providers do not decode them. So a refused client tries
+/// the other form too, and `encodes` remembers the form that has worked.
+pub(super) async fn token(client: &OauthClient, encodes: &mut bool) -> Result<(String, Duration), DeliveryError> {
+    match request(client, *encodes).await {
+        Err(error) if error.kind == DeliveryErrorKind::Refused && login(client, true) != login(client, false) => {
+            let token = request(client, !*encodes).await?;
+            *encodes = !*encodes;
+            Ok(token)
+        }
+        answer => answer,
+    }
+}
+
+fn login(client: &OauthClient, encodes: bool) -> [String; 2] {
+    [&client.client_id, client.client_secret.expose_secret()].map(|text| match encodes {
+        true => utf8_percent_encode(text, RESERVED).to_string(),
+        false => text.to_owned(),
+    })
+}
+
+/// The seconds until the end of a JWT; `None` for another kind of token.
+fn seconds_left(token: &str) -> Option<u64> {
+    let claims = URL_SAFE_NO_PAD
+        .decode(token.split('.').nth(1)?.trim_end_matches('='))
+        .ok()?;
+    let end = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_f64()?;
+    (end as u64)
+        .checked_sub(UNIX_EPOCH.elapsed().ok()?.as_secs())
+        .filter(|seconds| *seconds > 0)
+}
+
+async fn request(client: &OauthClient, encodes: bool) -> Result<(String, Duration), DeliveryError> {
+    let [id, secret] = login(client, encodes);
     let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
     let http = http_client::builder_with(&client.tls).map_err(unusable)?;
     let http = http.timeout(REQUEST).build().map_err(|error| unusable(error.into()))?;
@@ -36,8 +71,7 @@ pub(super) async fn token(client: &OauthClient) -> Result<(String, Duration), De
         .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
     let request = http
         .post(client.token_url.clone())
-        // Not percent-encoded, as with Kafka's own clients.
-        .basic_auth(&client.client_id, Some(client.client_secret.expose_secret()))
+        .basic_auth(id, Some(secret))
         .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
         .header(ACCEPT, "application/json")
         .body(form.collect::<Vec<_>>().join("&"));
@@ -62,7 +96,8 @@ fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Du
         // Some providers write the number as text.
         let life = &answer["expires_in"];
         let life = life.as_u64().or_else(|| life.as_str()?.parse().ok());
-        let life = life.filter(|life| *life > 0).map_or(USUAL_LIFE, Duration::from_secs);
+        let lives = life.filter(|life| *life > 0).into_iter().chain(seconds_left(token));
+        let life = lives.min().map_or(USUAL_LIFE, Duration::from_secs);
         return Ok((token.to_owned(), life.min(LONGEST_LIFE)));
     }
     let words = ["error", "error_description"].map(|name| answer[name].as_str());
@@ -85,6 +120,16 @@ fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Du
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_jwt_without_expires_in_ends_at_its_own_time() {
+        let end = UNIX_EPOCH.elapsed().unwrap().as_secs() + 100;
+        let claims = URL_SAFE_NO_PAD.encode(format!(r#"{{"exp":{end}}}"#));
+        let body = format!(r#"{{"access_token":"e30.{claims}.c2ln"}}"#);
+        let (_, life) = read_answer("url", StatusCode::OK, body.as_bytes()).unwrap();
+        assert!(life <= Duration::from_secs(100), "{life:?}");
+    }
+
     use crate::model::delivery::DeliveryErrorKind::{Refused, Unavailable};
 
     fn read(status: u16, body: &str) -> Result<(String, Duration), DeliveryError> {
