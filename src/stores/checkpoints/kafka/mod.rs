@@ -51,8 +51,10 @@ pub enum KafkaStoreError {
     Unusable { text: String },
     #[error(
         "checkpoint topic `{topic}` cannot be read to its end: a transaction is open since offset {stable}, expected \
-         no open transaction before offset {end}; it probably belongs to another pipeline, and ends when that \
-         pipeline completes it or after its transaction.timeout.ms"
+         no open transaction before offset {end}. Remedy: a running transaction of another pipeline ends within its \
+         transaction.timeout.ms, and each pipeline aborts its own hanging transaction when it starts. If the offset \
+         stays, run `kafka-transactions.sh --bootstrap-server BROKER find-hanging --topic {topic} --partition 0`, and \
+         then the same command with `abort --start-offset {stable}` in place of `find-hanging`"
     )]
     HeldBack { topic: String, stable: i64, end: i64 },
     #[error(
@@ -199,6 +201,18 @@ impl KafkaStore {
         Ok(())
     }
 
+    /// Ends the pipeline's own hanging transaction, if it has one. This fences the producer of the present session.
+    async fn abort_hanging(&self) -> Result<(), KafkaStoreError> {
+        let (kafka, topic, own) = (Arc::clone(&self.kafka), self.topic.name.clone(), self.own.clone());
+        blocking(move || {
+            let id = own
+                .as_ref()
+                .map_or(&*kafka.transactional_id, |own| &own.transactional_id);
+            writer::PositionWriter::claim(&kafka, &topic, id)?.abort_hanging()
+        })
+        .await
+    }
+
     /// Reads the pipeline's checkpoint document. The topic must exist.
     async fn read(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
@@ -221,8 +235,11 @@ impl CheckpointStore for KafkaStore {
             let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.clone());
             blocking(move || own.claim(&kafka, &topic)).await?;
         }
-        let read = self.read().await?;
-        let position = self.gap.loaded(read);
+        let read = self.read().await;
+        if let Err(KafkaStoreError::HeldBack { .. }) = read {
+            self.abort_hanging().await?;
+        }
+        let position = self.gap.loaded(read?);
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {
                 topic: self.topic.name.clone(),

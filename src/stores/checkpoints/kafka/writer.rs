@@ -19,7 +19,7 @@ use crate::clients::kafka::metadata::leave_configured_address;
 use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
 use crate::clients::kafka::replicas::shortage_of;
 use crate::clients::kafka::transaction::{
-    TransactionError, TransactionErrorKind, abort, begin, commit, init, until_known,
+    TransactionError, TransactionErrorKind, abort, begin, commit, flush, init, until_known,
 };
 use crate::config;
 
@@ -136,6 +136,20 @@ impl PositionWriter {
             return Err(self.failure(SAVE, error));
         }
         self.settle()
+    }
+
+    /// Aborts a transaction with one record. Its marker also aborts a hanging transaction of this id in the topic, which
+    /// no time-out ends. A commit would make that transaction's checkpoint valid.
+    pub(super) fn abort_hanging(&mut self) -> Result<(), KafkaStoreError> {
+        begin(&*self.producer).map_err(|error| self.failure(BEGIN, error))?;
+        let record = BaseRecord::<_, ()>::to(&self.topic).partition(PARTITION).key("aborted");
+        let sent = self
+            .producer
+            .send(record)
+            .map_err(|(error, _)| TransactionError::from(error));
+        let sent = sent.and_then(|()| self.until_known(SAVE_PATIENCE, flush));
+        self.abort()?;
+        sent.map_err(|error| self.failure(BEGIN, error))
     }
 
     /// Waits for the outcome of the pending transaction, if there is one.
