@@ -1,5 +1,7 @@
 //! Why a sink waits for Kafka.
 
+use std::time::Instant;
+
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 use super::connection::no_answer;
@@ -20,16 +22,26 @@ pub(crate) enum Obstacle {
 pub(crate) struct KafkaWait {
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) cause: Option<String>,
+    /// Until when a quota explains the brokers' silence.
+    pub(crate) throttled_until: Option<Instant>,
 }
 
 impl KafkaWait {
     /// The line for the log and the status; `None` if the sink does not wait.
     pub(crate) fn text(&self, brokers: &str) -> Option<String> {
         self.cause.clone().or_else(|| match self.obstacle.as_ref()? {
+            Obstacle::NoAnswer | Obstacle::SlowCall(_) if self.throttled_until.is_some() => Some(throttled(brokers)),
             Obstacle::NoAnswer => Some(no_answer(brokers)),
             Obstacle::SlowCall(text) | Obstacle::Topic(text) => Some(text.clone()),
         })
     }
+}
+
+pub(crate) fn throttled(brokers: &str) -> String {
+    format!(
+        "Kafka at {brokers} throttles this client, because it is over its quota. Remedy: raise producer_byte_rate or \
+         request_percentage for its user or client.id"
+    )
 }
 
 /// Why a request for information about the cluster or a topic failed.

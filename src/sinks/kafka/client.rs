@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
@@ -11,6 +11,7 @@ use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 use secrecy::ExposeSecret;
 
+use super::statistics::{self, ProducerStatistics};
 use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
@@ -22,7 +23,7 @@ use super::error::{delivery_error, no_partition, position_error};
 use super::pulse::{POSITION, Pulse, SEQ};
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::metadata::unavailable;
-use crate::clients::kafka::obstacle::{KafkaWait, Obstacle};
+use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled};
 
 /// librdkafka's default for `batch.size`.
 pub(super) const DEFAULT_BATCH_SIZE: u64 = 1_000_000;
@@ -86,6 +87,7 @@ pub(super) fn producer_config(
         // Records wait this long only during a backlog. Otherwise they leave at once: see the module `linger`.
         client.set("linger.ms", "5");
     }
+    client.set("statistics.interval.ms", statistics::INTERVAL.as_millis().to_string());
     if !given("message.max.bytes") {
         // Lift the client's size limit. The sink checks each record against its topic's limit before sending.
         client.set("message.max.bytes", "1000000000");
@@ -256,6 +258,36 @@ impl ClientContext for SinkContext {
                 tracing::debug!(target: "librdkafka", "librdkafka: {facility} {message}");
             }
         }
+    }
+
+    fn stats_raw(&self, json: &[u8]) {
+        let (statistics, now) = (
+            serde_json::from_slice::<ProducerStatistics>(json).unwrap_or_default(),
+            Instant::now(),
+        );
+        if statistics.is_logged_in() && self.refusal().is_none() {
+            self.status.access_works(Access::SinkLogin);
+        }
+        self.update(|waiting| match statistics.throttle() {
+            Some(delay) => {
+                if waiting
+                    .throttled_until
+                    .replace(now + delay + 2 * statistics::INTERVAL)
+                    .is_none()
+                {
+                    let (pipeline, sink, error) =
+                        (&self.status.name, &self.status.sink, throttled(self.asking.brokers()));
+                    tracing::warn!(
+                        pipeline,
+                        sink,
+                        error,
+                        delay_ms = delay.as_millis(),
+                        "the delivery is slowed down"
+                    );
+                }
+            }
+            None => _ = waiting.throttled_until.take_if(|until| *until < now),
+        });
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

@@ -13,6 +13,7 @@ use rdkafka::producer::{BaseRecord, Producer as _};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
+use super::budget::TransactionBudget;
 use crate::config::{self, CheckpointTopic};
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryErrorKind;
@@ -40,6 +41,7 @@ const TROUBLE: Duration = Duration::from_secs(3);
 pub struct PositionTarget {
     pub topic: CheckpointTopic,
     pub heading: Heading,
+    pub(super) budget: TransactionBudget,
 }
 
 /// The state of the sink's current transaction, and the blocking call in progress.
@@ -50,6 +52,8 @@ pub(super) struct Transactions {
     timeout: Duration,
     /// Whether anything was produced that is not known to be committed.
     open: bool,
+    /// The size of the open transaction's records, and the time of the first one.
+    filled: Option<(u64, Instant)>,
     under_way: Option<UnderWay>,
     /// The error that kept a commit from starting. `settled` returns it.
     failed: Option<KafkaSinkError>,
@@ -114,6 +118,7 @@ impl Transactions {
             positions,
             transactional_id: kafka.transactional_id.clone(),
             open: false,
+            filled: None,
             under_way: None,
             failed: None,
             is_over: Arc::default(),
@@ -121,8 +126,14 @@ impl Transactions {
     }
 
     /// Notes that the producer accepted a record, so the transaction needs a commit.
-    pub(super) fn taken(&mut self) {
+    pub(super) fn taken(&mut self, bytes: u64) {
         self.open = true;
+        self.filled.get_or_insert_with(|| (0, Instant::now())).0 += bytes;
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.filled
+            .is_some_and(|(bytes, _)| self.positions.budget.is_spent_by(bytes))
     }
 
     /// Whether the transaction holds uncommitted records.
@@ -149,7 +160,7 @@ impl Transactions {
 
     fn produce(&self, producer: &SharedProducer, seq: Seq, position: &Position) -> Result<(), KafkaSinkError> {
         const ACTION: &str = "save the checkpoint";
-        let PositionTarget { topic, heading } = &self.positions;
+        let PositionTarget { topic, heading, .. } = &self.positions;
         let record = PositionRecord::new(&heading.document(position)).map_err(|error| KafkaSinkError::Transaction {
             action: ACTION,
             reason: error.to_string(),
@@ -238,6 +249,9 @@ impl Transactions {
             (Ok(Ok(())), Call::Init) => Ok(()),
             (Ok(Ok(())), Call::Commit { last }) => {
                 self.open = false;
+                if let Some((bytes, begun)) = self.filled.take() {
+                    self.positions.budget.committed(bytes, begun.elapsed());
+                }
                 failpoint::hit("after_commit");
                 acks.committed_through(last);
                 Ok(())
@@ -293,6 +307,9 @@ impl Transactions {
 
 impl Drop for Transactions {
     fn drop(&mut self) {
+        if let Some((bytes, begun)) = self.filled {
+            self.positions.budget.failed(bytes, begun.elapsed());
+        }
         self.is_over.store(true, Ordering::Relaxed);
     }
 }

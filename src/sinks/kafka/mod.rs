@@ -7,6 +7,7 @@
 //! readers of committed records see both or neither. Those readers wait for an open transaction, so the sink commits
 //! before any slow step, such as looking up a topic or replacing the producer.
 
+mod budget;
 mod client;
 mod committing;
 mod compression;
@@ -22,6 +23,7 @@ mod reach;
 mod reports;
 mod request_limit;
 mod size;
+mod statistics;
 mod timestamps;
 mod topics;
 
@@ -178,7 +180,7 @@ impl KafkaSink {
 
     /// Puts a copy of the record into the producer's queue.
     fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), NotTaken> {
-        if self.next_batch_size.is_some() {
+        if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(Transactions::is_full) {
             return Err(self.later());
         }
         if self.queue_full {
@@ -208,7 +210,7 @@ impl KafkaSink {
         }
         let Err((error, _)) = self.producer.send(message(record, opaque)) else {
             if let Some(transactions) = &mut self.transactions {
-                transactions.taken();
+                transactions.taken(size);
             }
             self.lingers = true;
             return Ok(());

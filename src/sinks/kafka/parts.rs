@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use super::budget::TransactionBudget;
+use super::client::transaction_timeout;
 use crate::config;
 use crate::config::{Checkpoint, ErrorPolicy, Pipeline, Processor};
 use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, UnknownTopics};
@@ -17,6 +19,7 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
             Checkpoint::Kafka(topic) if kafka.exactly_once => Some(PositionTarget {
                 topic: topic.clone(),
                 heading: Heading::of(pipeline),
+                budget: TransactionBudget::new(transaction_timeout(kafka)),
             }),
             Checkpoint::Kafka(_) | Checkpoint::File | Checkpoint::Shared(_) => None,
         },
