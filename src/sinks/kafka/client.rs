@@ -19,7 +19,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::status::{Access, PipelineStatus};
 
 use super::diagnosis::Destinations;
-use super::error::{delivery_error, no_partition, position_error};
+use super::error::{delivery_error, no_key, no_partition, position_error};
 use super::pulse::{POSITION, Pulse, SEQ};
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::metadata::unavailable;
@@ -357,6 +357,12 @@ impl ProducerContext for SinkContext {
             Err((error, message)) if opaque & POSITION != 0 => {
                 self.acks
                     .failed(seq, position_error(error, message.topic(), self.asking.service()));
+            }
+            // The user may not read this topic's settings, so the sink could not know that it is compacted.
+            Err((KafkaError::MessageProduction(RDKafkaErrorCode::InvalidRecord), message))
+                if message.key().is_none() =>
+            {
+                self.acks.failed(seq, no_key(message.topic()))
             }
             Err((error, message)) => self.acks.failed(seq, self.delivery_error(error, message.topic())),
         }

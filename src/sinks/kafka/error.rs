@@ -107,6 +107,17 @@ pub(super) fn no_partition(topic: &str) -> DeliveryError {
     }
 }
 
+/// The error for a record without a key whose topic is compacted.
+pub(super) fn no_key(topic: &str) -> DeliveryError {
+    DeliveryError {
+        kind: DeliveryErrorKind::Record(RecordFault::Refused),
+        text: format!(
+            "cannot deliver to topic `{topic}`: the record has no key, and a compacted topic needs one. Remedy: give \
+             each event an aggregate id or a `key`, or set cleanup.policy=delete for the topic"
+        ),
+    }
+}
+
 /// The error for a checkpoint record that was not delivered. It never blames the other records of the transaction.
 pub(super) fn position_error(error: &KafkaError, topic: &str, service: KafkaService) -> DeliveryError {
     let DeliveryError { kind, text } = delivery_error(error, topic, service);

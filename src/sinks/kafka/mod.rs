@@ -101,6 +101,8 @@ pub struct KafkaSink {
     preparing: Option<Preparing>,
     /// Whether `send` handed a record back because librdkafka's queue was full.
     queue_full: bool,
+    /// Whether the topic was looked up again for the record that waits.
+    is_rechecked: bool,
     /// Why the cluster does not let us write.
     refused: Option<DeliveryError>,
     /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
@@ -166,6 +168,7 @@ impl KafkaSink {
             timestamp_field,
             preparing: None,
             queue_full: false,
+            is_rechecked: false,
             refused: None,
             hurry: (!has_fixed_linger).then(Hurry::default),
             lingers: false,
@@ -196,6 +199,9 @@ impl KafkaSink {
         };
         topic.timestamps.apply(record, now_ms, &self.timestamp_field);
         let topic = *topic;
+        if topic.needs_key && record.key.is_none() {
+            return Err(self.reject_after_lookup(record, error::no_key(&record.topic)));
+        }
         let size = match self.judge_size(record, topic) {
             SizeVerdict::Fits(size) => size,
             SizeVerdict::Later => return Err(self.later()),
@@ -212,7 +218,7 @@ impl KafkaSink {
             if let Some(transactions) = &mut self.transactions {
                 transactions.taken(size);
             }
-            self.lingers = true;
+            (self.lingers, self.is_rechecked) = (true, false);
             return Ok(());
         };
         context.pulse.ended(opaque);
@@ -222,7 +228,7 @@ impl KafkaSink {
         }
         let error = context.delivery_error(&error, &record.topic);
         match error.kind {
-            DeliveryErrorKind::Record(_) => Err(NotTaken::Rejected(error)),
+            DeliveryErrorKind::Record(_) => Err(self.reject_after_lookup(record, error)),
             DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
                 // Either the topic is gone, or the producer or its transaction failed, which the next commit reports.
                 // Look the topic up again.
@@ -236,6 +242,16 @@ impl KafkaSink {
                 Err(NotTaken::NoRoom)
             }
         }
+    }
+
+    /// Rejects a record only by new facts about its topic, which may have got partitions or other settings.
+    fn reject_after_lookup(&mut self, record: &Record, error: DeliveryError) -> NotTaken {
+        self.is_rechecked = !self.is_rechecked;
+        if !self.is_rechecked {
+            return NotTaken::Rejected(error);
+        }
+        self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
+        self.later()
     }
 
     /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.

@@ -63,6 +63,8 @@ pub(super) struct Topic {
     /// Whether the limits were read after the last oversized record. If not, an operator may have raised them since.
     pub(super) fresh: bool,
     pub(super) timestamps: TimestampRange,
+    /// Whether the topic is compacted.
+    pub(super) needs_key: bool,
 }
 
 /// Creates the topic if it is missing and `create_topics` is set, and reads its limits. This call blocks.
@@ -131,6 +133,7 @@ pub(super) fn prepare(
         request_limit,
         request_room: request_limit.map_or(u64::MAX, |limit| request_limit::batch_room(limit, kafka, name)),
         fresh: true,
+        needs_key: settings.has_policy("compact") == Some(true),
         timestamps: TimestampRange::new(&settings, now_ms()),
     })
 }
