@@ -22,6 +22,7 @@ mod pulse;
 mod reach;
 mod reports;
 mod request_limit;
+mod risks;
 mod size;
 mod statistics;
 mod timestamps;

@@ -82,6 +82,7 @@ fn look(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Resu
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
         let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
         findings.push(Finding::good(format!("topic {name}"), text));
+        findings.extend(super::risks::of(topic, &settings));
         findings.extend(replica_finding(&admin, &metadata, name));
     }
     if routes_by_event(kafka, pipeline) {

@@ -10,6 +10,7 @@ use rdkafka::producer::Producer as _;
 use crate::clients::kafka::metadata::{REQUEST, first_broker, lists, unavailable};
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::finding::Finding;
 use crate::model::record::Record;
 
 use super::producer::Producer;
@@ -126,6 +127,11 @@ pub(super) fn prepare(
     let settings = settings_or_defaults(admin, name, broker)?;
     let request_limit = request_limit::read(admin, kafka, broker);
     let partitions = metadata.topics().iter().find(|topic| topic.name() == name);
+    if let Some(topic) = partitions.filter(|_| !producer.context().destinations().topics.contains(name)) {
+        super::risks::of(topic, &settings)
+            .iter()
+            .for_each(Finding::log_if_warning);
+    }
     wait_online(admin, name, partitions.map_or(0, |topic| topic.partitions().len()));
     Ok(Topic {
         limit: settings.number("max.message.bytes").unwrap_or(DEFAULT_LIMIT),

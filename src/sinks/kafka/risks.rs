@@ -1,0 +1,33 @@
+//! The settings under which Kafka acknowledges a record and may then drop it.
+
+use rdkafka::metadata::MetadataTopic;
+
+use crate::clients::kafka::settings::KafkaSettings;
+use crate::model::finding::Finding;
+
+pub(super) fn of(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding> {
+    let is_replicated = topic
+        .partitions()
+        .iter()
+        .any(|partition| partition.replicas().len() > 1);
+    let risks = [
+        (
+            settings.text("unclean.leader.election.enable") == Some("true"),
+            "a replica that lacks acknowledged records may become the leader. Remedy: set \
+             unclean.leader.election.enable=false",
+        ),
+        (
+            is_replicated && settings.number("min.insync.replicas") == Some(1),
+            "one replica may acknowledge a record alone, and lose it. Remedy: set min.insync.replicas=2, with three replicas",
+        ),
+        (
+            settings.has_policy("compact") == Some(true),
+            "compaction deletes all but the last event of each key, read or not. Remedy: set cleanup.policy=delete, \
+             unless each event has the whole state",
+        ),
+    ];
+    let present = risks.into_iter().filter(|(applies, _)| *applies);
+    present
+        .map(|(_, text)| Finding::warning(format!("topic {}", topic.name()), text))
+        .collect()
+}
