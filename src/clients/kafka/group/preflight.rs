@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use rdkafka::consumer::BaseConsumer;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::{Offset, TopicPartitionList};
 
 use super::comparison::FileVersions;
 use super::description::{DescribedMember, GroupDescription, describe, names_with_file};
@@ -39,9 +41,34 @@ fn check_cluster(place: &GroupPlace, files: &FileSummaries) -> Result<(Finding, 
     let admin = Admin::new(&place.kafka).map_err(|error| client_reason(&error, &place.kafka))?;
     let missing = create_missing(&admin, place, &files.keys().cloned().collect(), Creation::Trial)?;
     let description = describe(&admin, place)?;
+    check_right_to_join(place)?;
     let (machines, brokers) = (description.members.len(), admin.brokers());
     let text = format!("at {brokers}; machines in the group: {machines}; control topics to create: {missing}");
     Ok((Finding::good("Kafka", text), description))
+}
+
+fn outsider(place: &GroupPlace) -> Result<TokenClient<BaseConsumer>, String> {
+    // This consumer subscribes to nothing, so it does not join the group.
+    let consumer: BaseConsumer = client_config(&place.kafka)
+        .set("group.id", place.name.id())
+        .set("enable.auto.commit", "false")
+        .create()
+        .map_err(|error| client_reason(&error, &place.kafka))?;
+    Ok(TokenClient::new(consumer, &place.kafka))
+}
+
+/// Joining would move pipelines. A commit needs the same right, and stores nothing for a topic that does not exist.
+fn check_right_to_join(place: &GroupPlace) -> Result<(), String> {
+    let (consumer, mut offsets) = (outsider(place)?, TopicPartitionList::new());
+    let added = offsets.add_partition_offset(&place.name.topic_of(""), 0, Offset::Offset(0));
+    match added.and_then(|()| consumer.commit(&offsets, CommitMode::Sync)) {
+        Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::GroupAuthorizationFailed)) => Err(format!(
+            "the user may not join the group `{}`. Remedy: allow it to read that group (ACL READ; with IAM, the actions \
+             kafka-cluster:AlterGroup and kafka-cluster:DescribeGroup)",
+            place.name.id()
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns a warning for each pipeline whose files differ, and one for the machines that announce nothing.
@@ -49,13 +76,7 @@ fn compare(place: &GroupPlace, files: &FileSummaries, members: &[DescribedMember
     if members.is_empty() {
         return Ok(Vec::new());
     }
-    // This consumer subscribes to nothing, so it does not join the group.
-    let consumer: BaseConsumer = client_config(&place.kafka)
-        .set("group.id", place.name.id())
-        .set("enable.auto.commit", "false")
-        .create()
-        .map_err(|error| client_reason(&error, &place.kafka))?;
-    let consumer = TokenClient::new(consumer, &place.kafka);
+    let consumer = outsider(place)?;
     let pipelines = members.iter().flat_map(|member| member.files.clone()).collect();
     let mut stored = offsets::read(&consumer, &place.name, &pipelines).map_err(|error| error.to_string())?;
     let (mut warnings, mut silent) = (Vec::new(), BTreeSet::new());
