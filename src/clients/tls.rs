@@ -105,7 +105,15 @@ pub(crate) fn install_provider() {
 /// # Errors
 /// A certificate or key file cannot be used.
 pub(crate) fn for_servers(servers: &QueueServers) -> Result<Option<Arc<ClientConfig>>, DeliveryError> {
-    let config = servers.tls.as_ref().map(|ssl| client_config(ssl, HTTP)).transpose();
+    let hosts = servers
+        .addresses
+        .iter()
+        .filter_map(|address| ServerName::try_from(address.host.clone()).ok());
+    let config = servers
+        .tls
+        .as_ref()
+        .map(|ssl| config_for(ssl, HTTP, hosts.collect()))
+        .transpose();
     config.map_err(|error| DeliveryError::refused(error_chain(&error)))
 }
 
@@ -114,9 +122,20 @@ pub(crate) fn for_servers(servers: &QueueServers) -> Result<Option<Arc<ClientCon
 /// # Errors
 /// A certificate or key file cannot be used. A person must fix the file.
 pub(crate) fn client_config(ssl: &Ssl, names: FileOptions) -> Result<Arc<ClientConfig>, TlsSetupError> {
+    config_for(ssl, names, Vec::new())
+}
+
+fn config_for(
+    ssl: &Ssl,
+    names: FileOptions,
+    cluster_names: Vec<ServerName<'static>>,
+) -> Result<Arc<ClientConfig>, TlsSetupError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
-    let verifier = Arc::new(verifier(ssl, names, Arc::clone(&provider))?);
+    let verifier = Arc::new(CertificateVerifier {
+        cluster_names,
+        ..verifier(ssl, names, Arc::clone(&provider))?
+    });
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&ssl.client_cert, &ssl.client_key) {
         (Some(cert), Some(key)) => {
@@ -189,6 +208,7 @@ fn verifier(
         chain,
         pinned,
         host: ssl.mode == SslMode::VerifyFull,
+        cluster_names: Vec::new(),
     })
 }
 
@@ -202,6 +222,8 @@ struct CertificateVerifier {
     pinned: Vec<CertificateDer<'static>>,
     /// Whether the server's certificate must match the host name.
     host: bool,
+    /// The hosts in the pipeline file. A server that a cluster has announced by its address may show one of these names.
+    cluster_names: Vec<ServerName<'static>>,
 }
 
 impl ServerCertVerifier for CertificateVerifier {
@@ -216,6 +238,15 @@ impl ServerCertVerifier for CertificateVerifier {
         let Some(chain) = &self.chain else {
             return Ok(ServerCertVerified::assertion());
         };
+        if matches!(server_name, ServerName::IpAddress(_)) && !self.cluster_names.contains(&server_name.to_owned()) {
+            let verify = |name| {
+                self.verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
+                    .ok()
+            };
+            if let Some(verified) = self.cluster_names.iter().find_map(verify) {
+                return Ok(verified);
+            }
+        }
         let name_is_wrong = |error: &rustls::Error| {
             matches!(
                 error,

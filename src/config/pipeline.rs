@@ -13,6 +13,7 @@ mod mask;
 mod outbox;
 mod past;
 mod queue;
+mod remembered;
 mod shared;
 mod sink;
 mod validate;
@@ -41,6 +42,7 @@ pub use queue::{
     AwsConfig, AwsService, HostPort, NatsConfig, NatsLogin, QueueConfig, QueueSending, QueueServers, QueueTarget,
     RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag,
 };
+pub use remembered::Remembered;
 pub use shared::{NatsBucket, SharedPlace, StateTable};
 pub use sink::{
     BatchForm, Body, CommitPolicy, CreateTopics, File, FurtherSink, Http, HttpAuth, HttpBatch, Kafka, Method, OnFenced,
@@ -136,6 +138,18 @@ impl Pipeline {
             .filter(|template| template.is_constant());
         let defaults = outboxes().filter_map(|outbox| outbox.default_topic.clone());
         constants.map(ToString::to_string).chain(defaults).collect()
+    }
+
+    /// The topics that depend on the event, with `any` in place of each field.
+    pub(crate) fn topic_patterns(&self, any: &str) -> BTreeSet<String> {
+        let outboxes = self.processors.iter().filter_map(Processor::outbox);
+        let templates = outboxes
+            .filter_map(|outbox| outbox.topic.as_ref()?.template())
+            .chain(self.sink.topic());
+        templates
+            .filter(|template| !template.is_constant())
+            .map(|template| template.with_fields_as(any))
+            .collect()
     }
 
     /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.

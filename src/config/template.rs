@@ -42,6 +42,17 @@ pub enum TemplateError {
 }
 
 impl Template {
+    /// The text that results if each field has this value.
+    pub(crate) fn with_fields_as(&self, value: &str) -> String {
+        self.parts
+            .iter()
+            .map(|part| match part {
+                Part::Literal(text) => text,
+                Part::Field(_) => value,
+            })
+            .collect()
+    }
+
     /// Parses a template whose placeholders are all event fields.
     ///
     /// # Errors

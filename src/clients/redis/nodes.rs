@@ -1,7 +1,7 @@
 //! Finds the primary for a key: the configured server, the one that the sentinels name, or the owner of the key's slot.
 
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::select_ok;
 use rand::seq::SliceRandom;
@@ -26,8 +26,6 @@ pub(crate) fn slot_of(key: &str) -> u16 {
 #[derive(Debug)]
 pub(crate) struct RedisNodes {
     pub(crate) config: RedisConfig,
-    /// Some nodes from the cluster's last answer. They can be asked when the configured nodes are gone.
-    learnt: Mutex<Vec<HostPort>>,
 }
 
 /// A primary, and the slots that it owns.
@@ -35,10 +33,7 @@ type Primary = (HostPort, Vec<RangeInclusive<u16>>);
 
 impl RedisNodes {
     pub(crate) fn new(config: RedisConfig) -> Self {
-        Self {
-            config,
-            learnt: Mutex::default(),
-        }
+        Self { config }
     }
 
     /// Connects to the primary that has this key now. Also returns the slots of that primary.
@@ -55,9 +50,7 @@ impl RedisNodes {
             database: &servers.path,
             timeout: servers.connect_timeout,
         };
-        let mut addresses = servers.addresses.clone();
-        let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        addresses.extend(learnt.into_iter().filter(|node| !servers.addresses.contains(node)));
+        let addresses = servers.known();
         // Ask all at once and take the first answer, so that a frozen server delays nothing.
         let questions = addresses.iter().map(|address| Box::pin(self.ask(address, login, key)));
         let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
@@ -114,7 +107,7 @@ impl RedisNodes {
         let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
         nodes.shuffle(&mut rand::rng());
         nodes.truncate(MOST_LEARNT);
-        *self.learnt.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+        self.config.servers.announced.set(nodes);
     }
 }
 

@@ -63,6 +63,8 @@ impl QueueTarget {
 pub struct QueueServers {
     /// The servers to try; never empty.
     pub addresses: Vec<HostPort>,
+    /// Further servers that a cluster has named. They can be asked when the others are gone.
+    pub announced: super::Remembered<Vec<HostPort>>,
     /// `None` for a connection without TLS.
     pub tls: Option<Ssl>,
     pub username: Option<String>,
@@ -70,6 +72,18 @@ pub struct QueueServers {
     /// The URL's path without its first slash, decoded: RabbitMQ's virtual host, or the number of a Redis database.
     pub path: String,
     pub connect_timeout: Duration,
+}
+
+impl QueueServers {
+    /// The servers of the pipeline file, and then the announced ones.
+    pub(crate) fn known(&self) -> Vec<HostPort> {
+        let further = self
+            .announced
+            .value()
+            .into_iter()
+            .filter(|server| !self.addresses.contains(server));
+        self.addresses.iter().cloned().chain(further).collect()
+    }
 }
 
 /// Lists the addresses, and nothing secret.

@@ -127,6 +127,7 @@ pub(super) fn servers(form: UrlForm) -> Section<QueueServers> {
         keys.tls.allow_if(url.is_secure, reader, &unused);
         Ok(QueueServers {
             addresses: url.addresses,
+            announced: Default::default(),
             tls: Some(keys.tls.value?).filter(|_| url.is_secure),
             username: keys.username.value?.or(url.username),
             password: keys.password.value?.or(url.password.map(SecretString::from)),
