@@ -43,7 +43,15 @@ pub(super) fn start(config: &QueueConfig, acks: Acks, status: Arc<PipelineStatus
     match &config.target {
         QueueTarget::Nats(nats) => {
             let settings = settings(BATCH_BYTES, BatchTopics::Any, false);
-            EngineSink::start(nats::NatsClient::new(nats), settings, acks, status)
+            match nats.jetstream {
+                true => EngineSink::start(
+                    nats::JetstreamClient::new(nats, settings.retry.attempt_timeout),
+                    settings,
+                    acks,
+                    status,
+                ),
+                false => EngineSink::start(nats::CoreClient::new(nats), settings, acks, status),
+            }
         }
         QueueTarget::Rabbitmq(rabbitmq) => {
             let settings = settings(BATCH_BYTES, BatchTopics::Any, false);
@@ -67,7 +75,7 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
     let topics = pipeline.named_topics();
     let looking = async {
         match &config.target {
-            QueueTarget::Nats(nats) => nats::preflight(nats, &topics).await,
+            QueueTarget::Nats(nats) => nats::preflight(nats, pipeline).await,
             QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::preflight(rabbitmq, &topics).await,
             QueueTarget::Aws(aws) => aws::preflight(aws, &topics).await,
             QueueTarget::Redis(redis) => redis::preflight(redis, &topics).await,

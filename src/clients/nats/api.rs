@@ -1,0 +1,81 @@
+//! Asks JetStream about its streams. A question that the user may not ask ends the connection.
+
+use std::time::Duration;
+
+use async_nats::Request;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::NatsConnection;
+use crate::model::delivery::DeliveryError;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+const STREAM_NOT_FOUND: u32 = 10059;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ApiError {
+    /// A status as in HTTP.
+    pub(crate) code: u16,
+    pub(crate) err_code: u32,
+    pub(crate) description: String,
+}
+
+/// The settings of a stream. A limit below 1 means that there is none, and times are in nanoseconds.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct StreamSettings {
+    pub(crate) retention: String,
+    pub(crate) storage: String,
+    pub(crate) discard: String,
+    pub(crate) persist_mode: String,
+    pub(crate) discard_new_per_subject: bool,
+    pub(crate) no_ack: bool,
+    pub(crate) sealed: bool,
+    pub(crate) max_msgs: i64,
+    pub(crate) max_bytes: i64,
+    pub(crate) max_msgs_per_subject: i64,
+    pub(crate) max_age: u64,
+    pub(crate) duplicate_window: u64,
+    pub(crate) num_replicas: usize,
+}
+
+impl NatsConnection {
+    /// The streams that take messages for this subject, which may have wildcards.
+    pub(crate) async fn streams_of(&self, subject: &str) -> Result<Vec<String>, DeliveryError> {
+        Ok(self
+            .ask("STREAM.NAMES", json!({"subject": subject}), "streams")
+            .await?
+            .unwrap_or_default())
+    }
+
+    /// `None` if the stream does not exist.
+    pub(crate) async fn stream(&self, name: &str) -> Result<Option<StreamSettings>, DeliveryError> {
+        self.ask(&format!("STREAM.INFO.{name}"), json!({}), "config").await
+    }
+
+    /// Returns one field of the answer.
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        question: &str,
+        body: Value,
+        field: &str,
+    ) -> Result<Option<T>, DeliveryError> {
+        let failed = |why: String| DeliveryError::unavailable(format!("JetStream does not answer {question}: {why}"));
+        let request = Request::new().payload(body.to_string().into()).timeout(Some(PATIENCE));
+        let answer = tokio::select! {
+        biased; // nothing is begun on a failed connection
+        error = self.failed() => return Err(error),
+        answer = self.client.send_request(format!("$JS.API.{question}"), request) => answer,
+        };
+        let answer = answer.map_err(|error| failed(error.to_string()))?;
+        let answer: Value = serde_json::from_slice(&answer.payload).map_err(|error| failed(error.to_string()))?;
+        match (ApiError::deserialize(&answer["error"]), answer.get(field)) {
+            (Ok(error), _) if error.err_code == STREAM_NOT_FOUND => Ok(None),
+            (Ok(error), _) => Err(failed(error.description)),
+            (Err(_), Some(value)) => Option::deserialize(value).map_err(|error| failed(error.to_string())),
+            (Err(_), None) => Err(failed(format!("the answer has no `{field}`"))),
+        }
+    }
+}

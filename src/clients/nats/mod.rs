@@ -1,0 +1,218 @@
+//! A connection to NATS, for the sink and for the shared store.
+//!
+//! The client library would reconnect in the background and leave requests waiting. Here a connection ends with its
+//! first failure, so that the caller can tell why and connect again.
+
+mod api;
+mod publisher;
+
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError, ServerInfo};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use secrecy::ExposeSecret;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::tls;
+use crate::config::{HostPort, NatsConfig, NatsLogin};
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::error_text::error_chain;
+
+pub(crate) use api::{ApiError, StreamSettings};
+pub(crate) use publisher::{CorePublisher, header_bytes};
+
+/// How long a server is tried alone, before the next server is tried beside it.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// The most servers of a cluster that are remembered.
+const MOST_ANNOUNCED: usize = 16;
+
+#[derive(Debug)]
+pub(crate) struct NatsConnection {
+    pub(crate) client: Client,
+    /// Why the connection must not be used any more; `None` while it works.
+    failure: watch::Receiver<Option<DeliveryError>>,
+}
+
+impl NatsConnection {
+    /// Connects to one of the servers and logs in.
+    ///
+    /// # Errors
+    /// No server answers, or the login is refused.
+    pub(crate) async fn connect(config: &NatsConfig) -> Result<Self, DeliveryError> {
+        first_that_answers(config, |address| Box::pin(Self::connect_to(config, address))).await
+    }
+
+    async fn connect_to(config: &NatsConfig, address: HostPort) -> Result<Self, DeliveryError> {
+        let servers = &config.servers;
+        let name = format!("NATS {servers}");
+        let (fail, failure) = watch::channel(None);
+        let of_events = name.clone();
+        let options = login(config).await?.event_callback(move |event| {
+            if let Some(error) = failure_in(&of_events, event) {
+                fail.send_modify(|first| _ = first.get_or_insert(error));
+            }
+            std::future::ready(())
+        });
+        let mut options = options
+            .name("tailpost")
+            .connection_timeout(servers.connect_timeout)
+            .ignore_discovered_servers()
+            .max_reconnects(1);
+        // A server may ask for TLS although the URL does not. The library then builds its own configuration.
+        tls::install_provider();
+        if let Some(tls) = tls::for_servers(servers)? {
+            options = options.require_tls(true).tls_client_config(Arc::unwrap_or_clone(tls));
+        }
+        let client = Box::pin(options.connect(format!("nats://{address}"))).await;
+        let client = client.map_err(|error| connect_failure(&name, &error))?;
+        learn(config, &client.server_info());
+        Ok(Self { client, failure })
+    }
+
+    /// Notes the servers that have joined the cluster since the login.
+    pub(crate) fn learn_servers(&self, config: &NatsConfig) {
+        learn(config, &self.client.server_info());
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.failure.borrow().is_none()
+    }
+
+    /// Waits until the connection fails, and returns the reason. Cancel safe.
+    pub(crate) async fn failed(&self) -> DeliveryError {
+        let mut failure = self.failure.clone();
+        let error = failure
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|error| error.clone());
+        error.unwrap_or_else(|| DeliveryError::unavailable("the connection to NATS is closed".to_owned()))
+    }
+}
+
+/// Tries the servers of the pipeline file, and then those that the cluster has announced.
+async fn first_that_answers<C, F: Future<Output = Result<C, DeliveryError>>>(
+    config: &NatsConfig,
+    connect: impl Fn(HostPort) -> F,
+) -> Result<C, DeliveryError> {
+    let (mut untried, mut attempts) = (config.servers.known().into_iter(), FuturesUnordered::new());
+    let mut failure = None;
+    loop {
+        attempts.extend(untried.next().map(&connect));
+        match timeout(HEAD_START, attempts.next()).await {
+            Ok(Some(Ok(connection))) => return Ok(connection),
+            Ok(Some(Err(error))) if failure.is_none() || error.kind == DeliveryErrorKind::Refused => {
+                failure = Some(error)
+            }
+            Ok(None) => return Err(failure.expect("a sink has at least one server")),
+            Ok(Some(Err(_))) | Err(_) => {}
+        }
+    }
+}
+
+fn learn(config: &NatsConfig, server: &ServerInfo) {
+    let address = |text: &String| {
+        let (host, port) = text.rsplit_once(':')?;
+        Some(HostPort {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: port.parse().ok()?,
+        })
+    };
+    if !server.connect_urls.is_empty() {
+        config.servers.announced.set(
+            server
+                .connect_urls
+                .iter()
+                .filter_map(address)
+                .take(MOST_ANNOUNCED)
+                .collect(),
+        );
+    }
+}
+
+async fn login(config: &NatsConfig) -> Result<ConnectOptions, DeliveryError> {
+    let options = ConnectOptions::new();
+    let servers = &config.servers;
+    let password = servers
+        .password
+        .as_ref()
+        .map(|password| password.expose_secret().to_owned());
+    Ok(match (&config.login, servers.username.clone(), password) {
+        (Some(NatsLogin::Token(token)), ..) => options.token(token.expose_secret().to_owned()),
+        (Some(NatsLogin::Nkey(seed)), ..) => options.nkey(seed.expose_secret().trim().to_owned()),
+        (Some(NatsLogin::CredentialsFile(path)), ..) => options
+            .credentials_file(path)
+            .await
+            .map_err(|error| bad_credentials(path, &error))?,
+        (None, Some(user), Some(password)) => options.user_and_password(user, password),
+        // In a NATS URL, a user name without a password is a token.
+        (None, Some(token), None) => options.token(token),
+        (None, None, _) => options,
+    })
+}
+
+fn bad_credentials(path: &Path, why: &dyn Display) -> DeliveryError {
+    DeliveryError::refused(format!(
+        "cannot use the NATS credentials file `{}` ({why}), expected a user's JWT and seed. Remedy: correct \
+         `credentials_file` of the sink",
+        path.display()
+    ))
+}
+
+fn refused_login(name: &str, why: &dyn Display) -> DeliveryError {
+    DeliveryError::refused(format!(
+        "{name} refuses the login ({why}), expected a known user. Remedy: correct `username` and `password`, `token`, \
+         `nkey_seed` or `credentials_file` of the sink"
+    ))
+}
+
+fn unreached(name: &str, why: &dyn Display) -> DeliveryError {
+    DeliveryError::unavailable(format!(
+        "cannot connect to {name} ({why}), expected a connection. Remedy: start the server, or correct `url` and `tls` \
+         of the sink"
+    ))
+}
+
+fn connect_failure(name: &str, error: &ConnectError) -> DeliveryError {
+    match error.kind() {
+        ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => {
+            refused_login(name, &error.kind())
+        }
+        // The library's text already contains its cause.
+        _ => unreached(
+            name,
+            &std::error::Error::source(error).map_or_else(|| error.to_string(), error_chain),
+        ),
+    }
+}
+
+/// The error for a missing permission; `None` if the server's error is another one.
+pub(crate) fn violation(name: &str, error: &str) -> Option<DeliveryError> {
+    let lower = error.to_lowercase();
+    let (error, right) = match lower.contains("violation for subscription") {
+        // The inbox has another name in each connection.
+        true => ("Permissions Violation for Subscription", "subscribe to `_INBOX.>`"),
+        false => (error, "publish to that subject"),
+    };
+    let text = format!("{name} answers `{error}`, expected a permission. Remedy: allow the user to {right}");
+    lower
+        .contains("permissions violation")
+        .then(|| DeliveryError::refused(text))
+}
+
+fn failure_in(name: &str, event: Event) -> Option<DeliveryError> {
+    match event {
+        // The server drops such a message and answers nothing else.
+        Event::ServerError(ServerError::Other(text)) if violation(name, &text).is_some() => violation(name, &text),
+        Event::ServerError(error) => Some(DeliveryError::unavailable(format!("{name} reports an error: {error}"))),
+        Event::Disconnected | Event::Closed => Some(DeliveryError::unavailable(format!(
+            "the connection to {name} broke; tailpost connects again"
+        ))),
+        _ => None,
+    }
+}

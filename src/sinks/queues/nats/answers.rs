@@ -1,0 +1,96 @@
+//! The table of JetStream's answers to a message. The codes are those of the server's `errors.json`.
+
+use serde::Deserialize;
+
+use crate::clients::nats::ApiError;
+use crate::model::delivery::RecordFault;
+use crate::sinks::engine::{AnswerVerdict, Failed};
+
+#[derive(Debug, Deserialize)]
+struct PublishAnswer<'a> {
+    #[serde(default, borrow)]
+    stream: std::borrow::Cow<'a, str>,
+    /// The message's number in its stream.
+    #[serde(default)]
+    seq: u64,
+    /// Whether the stream dropped the message, because it has seen its id.
+    #[serde(default)]
+    duplicate: bool,
+    error: Option<ApiError>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum StreamAnswer {
+    Clear(AnswerVerdict),
+    /// The stream has no room. Only its settings tell whether the message can ever fit.
+    NoRoom {
+        stream: String,
+        otherwise: AnswerVerdict,
+    },
+    /// Nobody listens to the subject, or the answer is a plain subscriber's.
+    NoStream,
+}
+
+pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
+    let (error, stream) = match serde_json::from_slice(answer) {
+        Ok(PublishAnswer {
+            error: Some(error),
+            stream,
+            ..
+        }) => (error, stream),
+        Ok(PublishAnswer {
+            seq: 1..,
+            duplicate: true,
+            ..
+        }) => return StreamAnswer::Clear(AnswerVerdict::Repeat),
+        Ok(PublishAnswer { seq: 1.., .. }) => return StreamAnswer::Clear(AnswerVerdict::Accepted),
+        _ => return StreamAnswer::NoStream,
+    };
+    let why = |remedy: &str| {
+        format!(
+            "{name} answers `{}` for subject `{subject}`. Remedy: {remedy}",
+            error.description
+        )
+    };
+    let later = |how, remedy| AnswerVerdict::later(how, why(remedy));
+    let too_large = |remedy| AnswerVerdict::refused(RecordFault::TooLarge, why(remedy));
+    StreamAnswer::Clear(match (error.code, error.err_code) {
+        // These answers are about the event.
+        (_, 10054) => too_large("raise `max_msg_size` of the stream"),
+        (_, 10097) => too_large("give the event smaller headers"),
+        (_, 10077) if error.description.ends_with(" large") => too_large("make the event smaller"),
+        (_, 10060) => later(Failed::Missing, "correct `stream` of the sink, or the subject"),
+        // All other answers are waited for.
+        (_, 10077) => {
+            let otherwise = later(Failed::Busy, "let the stream's consumers catch up, or raise its limits");
+            return StreamAnswer::NoRoom {
+                stream: stream.into_owned(),
+                otherwise,
+            };
+        }
+        (_, 10002) => later(
+            Failed::Busy,
+            "let the consumers catch up, or raise the limits of the account",
+        ),
+        (_, 10109) => later(Failed::Busy, "replace the sealed stream by a new one"),
+        (429, _) => later(Failed::Overloaded, "lower `concurrency` or `batch_size` of the sink"),
+        _ => later(Failed::Busy, "check the stream's settings and the server's log"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_that_the_table_lacks_is_waited_for() {
+        for code in [10002, 10109, 19999] {
+            let answer = format!(r#"{{"error":{{"code":400,"err_code":{code},"description":"own words"}}}}"#);
+            let StreamAnswer::Clear(AnswerVerdict::Later { how, why, .. }) = read("NATS", "a", answer.as_bytes())
+            else {
+                panic!("{code}")
+            };
+            assert!(how == Failed::Busy && why.contains("own words"), "{why}");
+        }
+    }
+}

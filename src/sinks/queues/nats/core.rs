@@ -1,0 +1,96 @@
+//! Publishes to core NATS. A record is accepted when the server has handled it without an error.
+
+use std::sync::{Mutex, PoisonError};
+
+use super::{headers, refusal_of_subject, too_large};
+use crate::clients::nats::{CorePublisher, violation};
+use crate::config::NatsConfig;
+use crate::model::delivery::DeliveryError;
+use crate::model::record::Record;
+use crate::sinks::engine::{AnswerVerdict, Job, TargetClient, Verdicts};
+
+#[derive(Debug)]
+pub(in crate::sinks::queues) struct CoreClient {
+    config: NatsConfig,
+    name: String,
+    idle: Mutex<Vec<CorePublisher>>,
+}
+
+impl TargetClient for CoreClient {
+    async fn connect(&self) -> Result<(), DeliveryError> {
+        self.keep(self.take().await?);
+        Ok(())
+    }
+
+    async fn attempt(&self, job: &Job) -> Verdicts {
+        let mut publisher = match self.take().await {
+            Ok(publisher) => publisher,
+            Err(error) => return Verdicts::All(error.into()),
+        };
+        let mut verdicts: Vec<_> = job.records().map(|record| self.add(&mut publisher, record)).collect();
+        let mut violations = match publisher.send(&self.config).await {
+            Ok(violations) => violations,
+            Err(error) => return Verdicts::All(AnswerVerdict::cut(&self.name, &error)),
+        };
+        if violations.is_empty() {
+            self.keep(publisher);
+        }
+        violations.dedup();
+        for error in violations {
+            let is_named = |record: &Record| error.ends_with(&format!(" \"{}\"", record.topic));
+            // The server escapes some characters. If it names no subject of the batch, no record is known to have passed.
+            let names_one = job.records().any(is_named);
+            let why = violation(&self.name, &error).map_or_else(|| error.clone(), |error| error.text);
+            for (record, verdict) in job.records().zip(&mut verdicts) {
+                if *verdict == AnswerVerdict::Accepted && (!names_one || is_named(record)) {
+                    *verdict = AnswerVerdict::forbidden(why.clone());
+                }
+            }
+        }
+        Verdicts::Each(verdicts)
+    }
+
+    fn name(&self, _: &Job) -> String {
+        self.name.clone()
+    }
+}
+
+impl CoreClient {
+    pub(in crate::sinks::queues) fn new(config: &NatsConfig) -> Self {
+        Self {
+            name: format!("NATS {}", config.servers),
+            config: config.clone(),
+            idle: Mutex::default(),
+        }
+    }
+
+    fn add(&self, publisher: &mut CorePublisher, record: &Record) -> AnswerVerdict {
+        if let Some(verdict) = refusal_of_subject(&record.topic) {
+            return verdict;
+        }
+        match publisher.add(
+            &record.topic,
+            &headers(&self.config, record),
+            record.value.as_deref().unwrap_or_default(),
+        ) {
+            true => AnswerVerdict::Accepted,
+            false => too_large(&self.name, record, publisher.max_payload()),
+        }
+    }
+
+    async fn take(&self) -> Result<CorePublisher, DeliveryError> {
+        let idle = {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.retain_mut(CorePublisher::is_open);
+            idle.pop()
+        };
+        match idle {
+            Some(publisher) => Ok(publisher),
+            None => CorePublisher::connect(&self.config).await,
+        }
+    }
+
+    fn keep(&self, publisher: CorePublisher) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(publisher);
+    }
+}

@@ -1,0 +1,141 @@
+//! The checks of `tailpost check` for NATS.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::no_stream;
+use crate::clients::nats::{NatsConnection, StreamSettings};
+use crate::config::{NatsConfig, Pipeline};
+use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
+
+/// The most streams that are checked for one template.
+const MOST_STREAMS: usize = 100;
+
+pub(in crate::sinks::queues) async fn preflight(
+    config: &NatsConfig,
+    pipeline: &Pipeline,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let mut connection = NatsConnection::connect(config).await?;
+    let (name, server) = (format!("NATS {}", config.servers), connection.client.server_info());
+    let text = format!(
+        "version {}; a message may have {} bytes",
+        server.version, server.max_payload
+    );
+    let mut findings = vec![Finding::good(&name, text)];
+    if !config.jetstream {
+        let text = "`jetstream: false`: a message is lost if no subscriber is connected. Remedy: use a stream";
+        findings.push(Finding::warning(name, text));
+        return Ok(findings);
+    }
+    if !server.jetstream && server.cluster.is_none() {
+        findings.push(Finding::bad(
+            name,
+            "JetStream is off. Remedy: start the server with `-js`, or set `jetstream: false`",
+        ));
+        return Ok(findings);
+    }
+    let mut streams: BTreeSet<String> = config.stream.iter().cloned().collect();
+    for subject in pipeline.named_topics() {
+        let about = format!("subject {subject}");
+        findings.push(
+            match connection.streams_of(&subject).await.map(|mut streams| streams.pop()) {
+                Ok(Some(stream)) if config.stream.as_ref().is_some_and(|expected| *expected != stream) => Finding::bad(
+                    about,
+                    format!("belongs to stream `{stream}`. Remedy: correct `stream` of the sink, or the subject"),
+                ),
+                Ok(Some(stream)) => {
+                    let text = format!("belongs to stream `{stream}`");
+                    streams.insert(stream);
+                    Finding::good(about, text)
+                }
+                Ok(None) => Finding::bad(about, no_stream(&name, &subject)),
+                Err(error) => Finding::warning(about, format!("cannot ask for its stream: {error}")),
+            },
+        );
+    }
+    if config.stream.is_none() {
+        for pattern in pipeline.topic_patterns("*") {
+            match connection.streams_of(&wildcard(&pattern)).await {
+                Ok(found) => streams.extend(found.into_iter().filter(|stream| !is_bucket(stream)).take(MOST_STREAMS)),
+                Err(error) => findings.push(Finding::warning(
+                    format!("subject {pattern}"),
+                    format!("cannot ask for its streams: {error}"),
+                )),
+            }
+        }
+    }
+    for stream in streams {
+        if !connection.is_open() {
+            connection = NatsConnection::connect(config).await?;
+        }
+        let about = format!("stream {stream}");
+        match connection.stream(&stream).await {
+            Ok(Some(settings)) => findings.extend(stream_findings(&about, &settings)),
+            Ok(None) => findings.push(Finding::bad(about, "does not exist. Remedy: create the stream")),
+            Err(error) => findings.push(Finding::warning(about, format!("cannot read its settings: {error}"))),
+        }
+    }
+    Ok(findings)
+}
+
+fn is_bucket(stream: &str) -> bool {
+    stream.starts_with("KV_") || stream.starts_with("OBJ_")
+}
+
+/// The subjects that a pattern can give. A field's value may have dots, so only the words before the first field count.
+fn wildcard(pattern: &str) -> String {
+    let fixed = pattern.split('.').take_while(|word| !word.contains('*'));
+    Vec::from_iter(fixed.chain([">"])).join(".")
+}
+
+fn stream_findings(about: &str, stream: &StreamSettings) -> Vec<Finding> {
+    if stream.no_ack {
+        return vec![Finding::bad(
+            about,
+            "acknowledges nothing. Remedy: switch its `no_ack` off",
+        )];
+    }
+    if stream.sealed {
+        return vec![Finding::bad(about, "is sealed. Remedy: replace it by a new stream")];
+    }
+    let (age, window) = (
+        Duration::from_nanos(stream.max_age),
+        Duration::from_nanos(stream.duplicate_window),
+    );
+    let expiry =
+        format!("deletes a message after {age:?}, read or not. Remedy: keep `max_age` above any outage of a consumer");
+    let risks = [
+        (
+            stream.storage == "memory",
+            "is kept in memory only, so a restart of its servers loses it. Remedy: use file storage",
+        ),
+        (
+            stream.retention == "interest",
+            "has `retention: interest`, so it acknowledges and drops a message whose subject has no consumer. Remedy: \
+             create durable consumers for all subjects first, or use `retention: limits`",
+        ),
+        (
+            stream.discard == "old" && (stream.max_msgs > 0 || stream.max_bytes > 0),
+            "deletes its oldest messages at its limit, read or not. Remedy: set `discard: new`, so that tailpost waits",
+        ),
+        (
+            stream.max_msgs_per_subject > 0 && !stream.discard_new_per_subject,
+            "deletes a subject's oldest messages at `max_msgs_per_subject`. Remedy: set `discard_new_per_subject`",
+        ),
+        (stream.max_age > 0, &expiry),
+        (
+            stream.persist_mode == "async",
+            "acknowledges a message before it is written. Remedy: remove `persist_mode: async`",
+        ),
+    ];
+    let summary = format!(
+        "has {} storage, with replicas: {}; drops repeats within {window:?}",
+        stream.storage, stream.num_replicas
+    );
+    let warnings = risks
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, text)| Finding::warning(about, text));
+    [Finding::good(about, summary)].into_iter().chain(warnings).collect()
+}
