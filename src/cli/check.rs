@@ -142,12 +142,7 @@ async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, stat
     findings.extend(of_checkpoint);
     findings.extend(sequences::preflight(pipeline, state_dir));
     findings.extend(dead_letters::preflight(pipeline, state_dir));
-    if let config::Checkpoint::Shared(place) = &pipeline.checkpoint {
-        findings.push(shared::preflight("checkpoint", place, &pipeline.name).await);
-    }
-    if let Some(config::DeadLetterPlace::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {
-        findings.push(shared::preflight("dead letters", place, &pipeline.name).await);
-    }
+    findings.extend(shared::preflight(pipeline).await);
     findings.extend(audit::preflight(pipeline, state_dir));
     findings
 }

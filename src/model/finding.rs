@@ -22,11 +22,9 @@ pub enum Verdict {
 }
 
 impl Finding {
-    /// Repeats a warning of `tailpost check` in the log of a running pipeline.
-    pub(crate) fn log_if_warning(&self) {
-        if self.verdict == Verdict::Warning {
-            tracing::warn!("{}: {}", self.subject, self.text);
-        }
+    /// Writes the finding as a warning into the log of a running pipeline.
+    pub(crate) fn log(&self) {
+        tracing::warn!("{}: {}", self.subject, self.text);
     }
 
     pub fn good(subject: impl Into<String>, text: impl Into<String>) -> Self {

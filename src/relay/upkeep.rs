@@ -9,9 +9,11 @@ use tracing::Instrument;
 use super::supervise::RunOptions;
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::status::PipelineStatus;
+use crate::sinks;
 use crate::sources::cleanup::{Cleaner, CleanupContext, GiveUp};
 use crate::sources::postgres::ReplaySlot;
 use crate::stores::delivered::DeliveryNotes;
+use crate::stores::shared;
 
 #[derive(Default)]
 pub(super) struct Upkeep {
@@ -19,6 +21,8 @@ pub(super) struct Upkeep {
     pub(super) notes: Option<Arc<DeliveryNotes>>,
     pub(super) give_up: Option<GiveUp>,
     endless: JoinSet<()>,
+    /// The search for settings under which a server drops what it has acknowledged.
+    warnings: JoinSet<()>,
     /// Ends last, because the other tasks need the notes.
     keeping_notes: JoinSet<()>,
     giving_up: JoinSet<()>,
@@ -30,6 +34,12 @@ impl Upkeep {
     /// Starts the tasks that the pipeline file asks for.
     pub(super) fn start(pipeline: &Pipeline, file: &Path, options: &RunOptions, status: &Arc<PipelineStatus>) -> Self {
         let mut upkeep = Self::default();
+        upkeep
+            .warnings
+            .spawn(sinks::warn_of_risks(pipeline.clone()).in_current_span());
+        upkeep
+            .warnings
+            .spawn(shared::warn_of_risks(pipeline.clone()).in_current_span());
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
             upkeep.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = GiveUp::new(context.clone());

@@ -106,3 +106,12 @@ pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
     }
     findings
 }
+
+/// Logs the warnings of `tailpost check` about queues. The Kafka sink warns when it looks a topic up.
+pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
+    for pipeline in Vec::from_iter(pipeline.of_each_sink()) {
+        if let config::SinkConfig::Queue(queue) = &pipeline.sink {
+            queues::risks(queue, &pipeline).await.iter().for_each(Finding::log);
+        }
+    }
+}

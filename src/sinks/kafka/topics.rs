@@ -128,9 +128,7 @@ pub(super) fn prepare(
     let request_limit = request_limit::read(admin, kafka, broker);
     let partitions = metadata.topics().iter().find(|topic| topic.name() == name);
     if let Some(topic) = partitions.filter(|_| !producer.context().destinations().topics.contains(name)) {
-        super::risks::of(topic, &settings)
-            .iter()
-            .for_each(Finding::log_if_warning);
+        super::risks::of(topic, &settings).iter().for_each(Finding::log);
     }
     wait_online(admin, name, partitions.map_or(0, |topic| topic.partitions().len()));
     Ok(Topic {

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::config::{Pipeline, QueueConfig, QueueTarget};
+use crate::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use crate::model::acks::Acks;
-use crate::model::finding::Finding;
+use crate::model::finding::{Finding, Verdict};
 use crate::model::status::PipelineStatus;
 
 use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
@@ -87,4 +87,16 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
         Err(_) => format!("the target does not answer within {CHECK:?}: check the server and the network"),
     };
     vec![Finding::bad(format!("sink {}", config.id), text)]
+}
+
+/// The warnings of [`preflight`]. A failure needs no warning, because the sink itself reports it.
+pub(super) async fn risks(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
+    let mut findings = match &config.target {
+        QueueTarget::Rabbitmq(rabbitmq) => Vec::from_iter(rabbitmq::risk(rabbitmq)),
+        // SQS stores every message that it acknowledges.
+        QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::new(),
+        _ => preflight(config, pipeline).await,
+    };
+    findings.retain(|finding| finding.verdict == Verdict::Warning);
+    findings
 }

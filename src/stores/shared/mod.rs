@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::config::SharedPlace;
+use crate::config::{Checkpoint, DeadLetterPlace, Pipeline, SharedPlace};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::finding::Finding;
 
@@ -50,6 +50,22 @@ impl Shelf {
     }
 }
 
+/// What a pipeline file keeps in a shared store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoreContent {
+    Checkpoint,
+    DeadLetters,
+}
+
+impl StoreContent {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Checkpoint => "checkpoint",
+            Self::DeadLetters => "dead letters",
+        }
+    }
+}
+
 /// A name for one session's ownership of a checkpoint.
 pub(crate) fn new_owner() -> String {
     format!("{:032x}", rand::random::<u128>())
@@ -57,6 +73,11 @@ pub(crate) fn new_owner() -> String {
 
 /// A connection to one kind of server, for one pipeline. Only `claim` and `put` create a missing table or bucket.
 trait StateServer {
+    /// The settings under which the server forgets this content.
+    async fn risks(&mut self, _content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+        Ok(Vec::new())
+    }
+
     /// Fails if the first write would be refused. Changes nothing.
     async fn check_rights(&mut self) -> Result<(), DeliveryError> {
         Ok(())
@@ -159,6 +180,7 @@ impl SharedState {
     }
 
     operation!(check_rights() -> ());
+    operation!(risks(content: StoreContent) -> Vec<Finding>);
     operation!(claim(owner: &str) -> Option<String>);
     operation!(read() -> Option<String>);
     operation!(read_others() -> Vec<String>);
@@ -186,16 +208,46 @@ pub(crate) fn blocking<T>(work: impl Future<Output = Result<T, DeliveryError>>) 
     runtime.block_on(work)
 }
 
-/// Checks that the store can be read and written, without changing or creating anything. `what` names its content.
-pub(crate) async fn preflight(what: &str, place: &Arc<SharedPlace>, pipeline: &str) -> Finding {
-    let mut state = SharedState::new(place, pipeline);
-    let checking = async {
-        // Nobody is the owner under this name, so the save changes nothing.
-        state.save("check", "").await?;
-        state.check_rights().await
-    };
-    match checking.await {
-        Ok(_) => Finding::good(what, format!("in {place}, which accepts the login")),
-        Err(error) => Finding::bad(what, error.text),
+fn stores_of(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
+    let mut stores = Vec::new();
+    if let Checkpoint::Shared(place) = &pipeline.checkpoint {
+        stores.push((StoreContent::Checkpoint, SharedState::new(place, &pipeline.name)));
+    }
+    if let Some(DeadLetterPlace::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {
+        stores.push((StoreContent::DeadLetters, SharedState::new(place, &pipeline.name)));
+    }
+    stores
+}
+
+/// Checks that the pipeline's shared stores can be read and written, without changing or creating anything.
+pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (content, mut state) in stores_of(pipeline) {
+        let checking = async {
+            // Nobody is the owner under this name, so the save changes nothing.
+            state.save("check", "").await?;
+            state.check_rights().await?;
+            state.risks(content).await
+        };
+        match checking.await {
+            Ok(risks) => {
+                findings.push(Finding::good(
+                    content.name(),
+                    format!("in {}, which accepts the login", state.place),
+                ));
+                findings.extend(risks);
+            }
+            Err(error) => findings.push(Finding::bad(content.name(), error.text)),
+        }
+    }
+    findings
+}
+
+/// Logs the settings under which a store forgets. Only NATS has such settings of its own.
+pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
+    for (content, mut state) in stores_of(&pipeline) {
+        if matches!(*state.place, SharedPlace::Nats { .. }) {
+            state.risks(content).await.iter().flatten().for_each(Finding::log);
+        }
     }
 }

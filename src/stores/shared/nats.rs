@@ -14,15 +14,19 @@ use base64::engine::general_purpose::URL_SAFE;
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
-use super::{Shelf, StateServer};
-use crate::clients::nats::NatsConnection;
+use super::{Shelf, StateServer, StoreContent};
+use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsBucket, NatsConfig};
 use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
 
 /// How often a change is tried. A replica of the bucket can answer with an older revision for a moment.
 const TRIES: u32 = 5;
 /// The size of an object's chunks, unless the server allows only smaller messages.
 const CHUNK_BYTES: usize = 128 << 10;
+/// The most that a new bucket reserves, in an account that demands a size limit.
+const CHECKPOINT_BYTES: i64 = 16 << 20;
+const SHELF_BYTES: i64 = 1 << 30;
 
 #[derive(Debug)]
 pub(super) struct NatsState {
@@ -79,6 +83,29 @@ impl NatsState {
         }
     }
 
+    /// The size limit for a new bucket: none, unless the account demands one. It takes at most a quarter of the free room.
+    async fn size_limit(&self, most: i64) -> i64 {
+        let Ok(account) = self.jetstream.query_account().await else {
+            return 0;
+        };
+        let (limits, reserved) = match account.tiers.get(&format!("R{}", self.bucket.replicas)) {
+            Some(tier) => (tier.limits, tier.reserved_storage),
+            None => (account.limits, account.reserved_storage),
+        };
+        let free = limits
+            .max_storage
+            .map(|limit| limit.saturating_sub_unsigned(reserved) / 4 / self.bucket.replicas as i64);
+        let bounds = [free, limits.storage_max_stream_bytes]
+            .into_iter()
+            .flatten()
+            .filter(|bound| *bound > 0);
+        if limits.max_bytes_required {
+            bounds.fold(most, i64::min)
+        } else {
+            0
+        }
+    }
+
     async fn keys(&self, creates: bool) -> Result<Option<kv::Store>, DeliveryError> {
         if self.has_stream("KV").await? {
             return self
@@ -91,6 +118,11 @@ impl NatsState {
         let config = kv::Config {
             bucket: self.bucket.name.clone(),
             history: 1,
+            max_bytes: if creates {
+                self.size_limit(CHECKPOINT_BYTES).await
+            } else {
+                0
+            },
             num_replicas: self.bucket.replicas,
             ..kv::Config::default()
         };
@@ -112,6 +144,7 @@ impl NatsState {
         let config = object_store::Config {
             bucket: self.bucket.name.clone(),
             num_replicas: self.bucket.replicas,
+            max_bytes: if creates { self.size_limit(SHELF_BYTES).await } else { 0 },
             ..object_store::Config::default()
         };
         match creates {
@@ -178,6 +211,39 @@ impl NatsState {
 }
 
 impl StateServer for NatsState {
+    async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+        let (kind, what) = (
+            if content == StoreContent::Checkpoint {
+                "KV"
+            } else {
+                "OBJ"
+            },
+            content.name(),
+        );
+        let (name, mut findings) = (&self.bucket.name, Vec::new());
+        let bucket = self.connection.stream(&format!("{kind}_{name}")).await?;
+        let bucket = bucket.unwrap_or_else(|| StreamSettings {
+            num_replicas: self.bucket.replicas,
+            ..StreamSettings::default()
+        });
+        if bucket.max_age > 0 {
+            let text = format!("bucket `{name}` has a TTL, so it forgets the {what}. Remedy: set its TTL to 0");
+            findings.push(Finding::bad(what, text));
+        }
+        if bucket.storage == "memory" {
+            let text = format!("bucket `{name}` is kept in memory only. Remedy: use a bucket with file storage");
+            findings.push(Finding::warning(what, text));
+        }
+        if bucket.num_replicas == 1 && self.connection.client.server_info().connect_urls.len() > 1 {
+            let text = format!(
+                "bucket `{name}` has one replica in a cluster, so it fails with one server. Remedy: give it 3 \
+                 replicas; for a new bucket, set `replicas: 3`"
+            );
+            findings.push(Finding::warning(what, text));
+        }
+        Ok(findings)
+    }
+
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let change = |old| {
             let owner = owner.to_owned();

@@ -20,7 +20,7 @@ use crate::model::record::{Header, Record};
 use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
 use connection::AmqpConnection;
 
-pub(super) use preflight::preflight;
+pub(super) use preflight::{preflight, risk};
 
 /// The most bytes of a name, a routing key or a property in AMQP.
 const SHORT: usize = 255;

@@ -19,13 +19,10 @@ pub(in crate::sinks::queues) async fn preflight(
 ) -> Result<Vec<Finding>, DeliveryError> {
     let connection = AmqpConnection::connect(&config.servers).await?;
     let name = format!("RabbitMQ {}", config.servers);
-    let mut findings = vec![Finding::good(&name, "accepts the login")];
-    if !config.persistent {
-        findings.push(Finding::warning(
-            name,
-            "`persistent: false`: a restart of the server loses the messages",
-        ));
-    }
+    let text = "accepts the login; tailpost cannot see whether a queue drops messages by its length limit or TTL, or is \
+                not durable";
+    let mut findings = vec![Finding::good(&name, text)];
+    findings.extend(risk(config));
     let exchange = Some(&config.exchange).filter(|exchange| exchange.is_constant());
     let names = match exchange.map(ToString::to_string) {
         Some(exchange) if exchange.is_empty() => routing_keys.iter().map(|queue| ("queue", queue.clone())).collect(),
@@ -48,6 +45,11 @@ pub(in crate::sinks::queues) async fn preflight(
         });
     }
     Ok(findings)
+}
+
+pub(in crate::sinks::queues) fn risk(config: &RabbitmqConfig) -> Option<Finding> {
+    let text = "`persistent: false`: a restart of the server loses the messages. Remedy: remove that key";
+    (!config.persistent).then(|| Finding::warning(format!("RabbitMQ {}", config.servers), text))
 }
 
 /// A passive declaration creates nothing.
