@@ -5,8 +5,10 @@
 
 mod connection;
 mod preflight;
+mod probes;
 
 use std::collections::HashSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use lapin::options::BasicPublishOptions;
 use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
@@ -19,6 +21,7 @@ use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::{Header, Record};
 use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
 use connection::AmqpConnection;
+use probes::Probes;
 
 pub(super) use preflight::{preflight, risk};
 
@@ -34,6 +37,7 @@ pub(super) struct RabbitmqClient {
     /// The exchange for a topic that names none, as `dlq replay --to` may give it.
     exchange: String,
     connection: SharedConnection<AmqpConnection>,
+    probes: Mutex<Probes>,
 }
 
 impl TargetClient for RabbitmqClient {
@@ -55,9 +59,13 @@ impl TargetClient for RabbitmqClient {
                 "{} blocks publishers (`{reason}`), expected free memory and disk: let the consumers catch up, or raise \
                  the server's limit", self.name
             ))),
-            verdicts = self.publish_all(&connection, job) => verdicts,
+            verdicts = self.publish_job(&connection, job) => Verdicts::Each(verdicts),
         };
-        connection.keep();
+        let is_denied = |verdict: &AnswerVerdict| matches!(verdict, AnswerVerdict::Forbidden { .. });
+        // A token's rights are those of the login, so only a new connection can have new rights.
+        if !matches!(&verdicts, Verdicts::Each(verdicts) if verdicts.iter().any(is_denied)) {
+            connection.keep();
+        }
         verdicts
     }
 
@@ -74,16 +82,50 @@ impl RabbitmqClient {
             exchange: exchange.map(ToString::to_string).unwrap_or_default(),
             config: config.clone(),
             connection: SharedConnection::default(),
+            probes: Mutex::default(),
         }
     }
 
-    async fn publish_all(&self, connection: &AmqpConnection, job: &Job) -> Verdicts {
+    fn probes(&self) -> MutexGuard<'_, Probes> {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A retry goes in parts that double in size, so a queue that is still full rejects only a few messages.
+    async fn publish_job(&self, connection: &AmqpConnection, job: &Job) -> Vec<AnswerVerdict> {
+        let all: Vec<&Record> = job.records().collect();
+        if !job.is_retry() {
+            return self.publish_all(connection, &all).await;
+        }
+        let (mut verdicts, mut size) = (vec![None; all.len()], 1_usize);
+        loop {
+            let is_next = |at: &usize| verdicts[*at].is_none() && !self.probes().holds_back(all[*at]);
+            let (places, part): (Vec<usize>, Vec<&Record>) = (0..all.len())
+                .filter(is_next)
+                .take(size)
+                .map(|at| (at, all[at]))
+                .unzip();
+            if part.is_empty() {
+                break;
+            }
+            for (at, verdict) in places.into_iter().zip(self.publish_all(connection, &part).await) {
+                verdicts[at] = Some(verdict);
+            }
+            size = size.saturating_mul(2);
+        }
+        verdicts
+            .into_iter()
+            .zip(all)
+            .map(|(verdict, record)| verdict.unwrap_or_else(|| self.not_taken(record)))
+            .collect()
+    }
+
+    async fn publish_all(&self, connection: &AmqpConnection, records: &[&Record]) -> Vec<AnswerVerdict> {
         let channel = match connection.channel().await {
             Ok(channel) => channel,
-            Err(error) => return Verdicts::All(self.failure(&error, false)),
+            Err(error) => return vec![self.failure(&error, false); records.len()],
         };
-        let mut sent = Vec::with_capacity(job.items.len());
-        for record in job.records() {
+        let mut sent = Vec::with_capacity(records.len());
+        for record in records {
             sent.push(match self.refusal(record, connection.frame_bytes()) {
                 Some(verdict) => Err(verdict),
                 None => Ok(self.publish(&channel, record).await),
@@ -92,7 +134,7 @@ impl RabbitmqClient {
         // The id and routing key of each message that no queue took.
         let mut returned: HashSet<(String, String)> = HashSet::new();
         let mut verdicts = Vec::with_capacity(sent.len());
-        for (record, sent) in job.records().zip(sent) {
+        for (record, sent) in records.iter().zip(sent) {
             let confirmation = match sent {
                 Ok(Ok(confirm)) => confirm.await,
                 Ok(Err(error)) => Err(error),
@@ -102,9 +144,15 @@ impl RabbitmqClient {
                 }
             };
             verdicts.push(match &confirmation {
-                Ok(Confirmation::Ack(_)) => AnswerVerdict::Accepted,
-                Ok(Confirmation::Nack(_) | Confirmation::NotRequested) => self.not_taken(record),
-                Err(error) => self.failure(error, job.items.len() > 1),
+                Ok(Confirmation::Ack(_)) => {
+                    self.probes().confirmed(record);
+                    AnswerVerdict::Accepted
+                }
+                Ok(Confirmation::Nack(_) | Confirmation::NotRequested) => {
+                    self.probes().rejected(record);
+                    self.not_taken(record)
+                }
+                Err(error) => self.failure(error, records.len() > 1),
             });
             if let Some(message) = confirmation.ok().and_then(Confirmation::take_message) {
                 let id = message.properties.message_id().as_ref().map(ToString::to_string);
@@ -124,17 +172,17 @@ impl RabbitmqClient {
                 .iter_mut()
                 .filter(|verdict| **verdict == AnswerVerdict::Accepted);
             accepted.for_each(|verdict| *verdict = unproved.clone());
-            return Verdicts::Each(verdicts);
+            return verdicts;
         }
         connection.give_back(channel);
         if !returned.is_empty() {
-            for (record, verdict) in job.records().zip(&mut verdicts) {
+            for (record, verdict) in records.iter().zip(&mut verdicts) {
                 if returned.contains(&(message_id(record), self.address(record).1.to_owned())) {
                     *verdict = self.unroutable(record);
                 }
             }
         }
-        Verdicts::Each(verdicts)
+        verdicts
     }
 
     /// The record's exchange and routing key.
@@ -217,8 +265,9 @@ impl RabbitmqClient {
     fn not_taken(&self, record: &Record) -> AnswerVerdict {
         let (exchange, routing_key) = self.address(record);
         let why = format!(
-            "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack), expected a confirm: let \
-             its consumers catch up, raise its length limit, or start its node",
+            "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried for \
+             all, and the exchange's other queues get each retry as a repeat. Remedy: let the queue's consumers catch \
+             up, raise its length limit, or start its node",
             self.name
         );
         AnswerVerdict::later(Failed::Busy, why)
@@ -234,9 +283,9 @@ impl RabbitmqClient {
         };
         let said = format!("{} answers `{}`", self.name, error.get_message());
         match error.get_id() {
-            403 => AnswerVerdict::Forbidden {
-                why: format!("{said}, expected a permission: grant the user write access to the exchange"),
-            },
+            403 => AnswerVerdict::forbidden(format!(
+                "{said}, expected a permission. Remedy: grant the user write access to the exchange"
+            )),
             _ if is_batch => AnswerVerdict::Suspect,
             404 => AnswerVerdict::later(
                 Failed::Missing,
@@ -247,7 +296,7 @@ impl RabbitmqClient {
                 format!("{said}, expected a smaller message: raise `max_message_size` of the server"),
             ),
             _ => AnswerVerdict::later(
-                Failed::Answered,
+                Failed::Busy,
                 format!("{said}, expected a confirm: check the server's log"),
             ),
         }
