@@ -17,7 +17,7 @@ use super::dead_letter_store::DeadLetterParts;
 use super::engine::EngineSink;
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopics};
 use super::lines::{FileLines, StdoutLines};
-use super::queues::{self, RedisTransactionParts, RedisTransactions};
+use super::queues::{self, AgedStreams, RedisTransactionParts, RedisTransactions};
 use super::worker::Worker;
 use super::{ExactlyOnce, GivenBack, Sink, SinkError, http};
 
@@ -30,7 +30,7 @@ pub(crate) struct SinkParts {
 enum TargetParts {
     Kafka(Box<KafkaSinkParts>),
     Http(Box<config::Http>),
-    Queue(Box<config::QueueConfig>),
+    Queue(Box<config::QueueConfig>, AgedStreams),
     RedisExactlyOnce(Arc<RedisTransactionParts>),
     File(PathBuf),
     Stdout,
@@ -50,7 +50,7 @@ impl SinkParts {
                     let parts = RedisTransactionParts::new(redis, &queue.sending, pipeline);
                     TargetParts::RedisExactlyOnce(Arc::new(parts))
                 }
-                _ => TargetParts::Queue(queue.clone()),
+                _ => TargetParts::Queue(queue.clone(), AgedStreams::of(pipeline)),
             },
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
@@ -98,7 +98,7 @@ impl SinkParts {
                 AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
             }
             TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
-            TargetParts::Queue(config) => AnyTarget::Engine(queues::start(config, of_target, shown)),
+            TargetParts::Queue(config, aged) => AnyTarget::Engine(queues::start(config, aged, of_target, shown)),
             // This sink stores its dead letters itself, so that it can do so before each commit.
             TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(RedisTransactions::new(
                 Arc::clone(parts),

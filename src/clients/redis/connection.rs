@@ -110,9 +110,19 @@ impl RedisConnection {
     /// Like [`Self::ask`], but returns `None` if the user may not run the command, or the server does not have it.
     pub(crate) async fn ask_if_allowed(&mut self, command: &Cmd) -> Result<Option<Value>, RedisFailure> {
         match self.ask(command).await {
-            Err(failure) if matches!(failure.code.as_deref(), Some("NOPERM" | "ERR")) => Ok(None),
+            Err(failure)
+                if matches!(failure.code.as_deref(), Some("NOPERM" | "ERR")) && !failure.is_of_full_server() =>
+            {
+                Ok(None)
+            }
             answer => answer.map(Some),
         }
+    }
+
+    /// One section of `INFO`; empty if the user may not read it.
+    pub(crate) async fn info(&mut self, section: &str) -> Result<String, RedisFailure> {
+        let answer = self.ask_if_allowed(redis::cmd("INFO").arg(section)).await?;
+        Ok(answer.as_ref().and_then(text_of).unwrap_or_default())
     }
 
     /// A setting of the server; `None` if the server does not show it, as many managed services do not.
@@ -143,6 +153,11 @@ impl RedisConnection {
     /// only [`Self::execute`] may end it.
     pub(crate) async fn queue(&mut self, commands: &PackedCommands) -> Result<(), RedisFailure> {
         self.send_part(commands, None).await
+    }
+
+    /// The number of commands in the open transaction.
+    pub(crate) fn queued(&self) -> usize {
+        self.socket.unanswered().saturating_sub(1)
     }
 
     /// Runs the queued commands and `last` in one `MULTI`. Returns the commands that failed, by their index; the other

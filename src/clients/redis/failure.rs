@@ -1,9 +1,13 @@
-//! The meaning of the errors that Redis answers with.
+//! The table of the errors that Redis answers with. An error that it lacks is waited for.
 
 use redis::ServerError;
 
 use crate::config::HostPort;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+
+pub(crate) const NEEDS_MINID: &str =
+    "Redis 6.2 or later, which `max_age` needs. Remedy: use `max_length`, or upgrade Redis";
+const FULL: &str = "max number of clients";
 
 /// Why a command or a connection failed.
 #[derive(Debug, Clone)]
@@ -47,7 +51,10 @@ impl RedisFailure {
                 Record(RecordFault::Refused),
                 "a key of tailpost's own type: delete or rename the key",
             ),
-            "OOM" => (Unavailable, "free memory: trim the streams, or raise `maxmemory`"),
+            "OOM" => (
+                Unavailable,
+                "free memory. Remedy: raise `maxmemory`, or trim the streams; with `max_age`, tailpost does so if it may XTRIM",
+            ),
             "NOREPLICAS" => (
                 Unavailable,
                 "enough replicas: start them, or lower `min-replicas-to-write`",
@@ -61,6 +68,15 @@ impl RedisFailure {
                 Unavailable,
                 "the key's own node: wait until the slot has moved, and make sure that the sink has `cluster: true`",
             ),
+            "ERR" if details.contains("too large to be stored") => (
+                Record(RecordFault::TooLarge),
+                "a smaller entry. Remedy: make the event smaller",
+            ),
+            "ERR" if details.starts_with("Invalid stream ID") => (Refused, NEEDS_MINID),
+            "ERR" if details.contains(FULL) => (
+                Unavailable,
+                "a free connection. Remedy: close other clients, or raise `maxclients`",
+            ),
             _ => (Unavailable, "no error: check the server; tailpost tries again"),
         };
         let answer = format!("Redis {address} answers `{code} {details}`");
@@ -70,6 +86,11 @@ impl RedisFailure {
             code: Some(code.to_owned()),
             answer,
         }
+    }
+
+    /// Whether the server has refused the connection, whatever its first command was.
+    pub(super) fn is_of_full_server(&self) -> bool {
+        self.answer.contains(FULL)
     }
 
     /// Too few replicas have a write. This is handled like the server's own error for that case.
@@ -82,7 +103,10 @@ impl RedisFailure {
 
     /// For a command that only the sink's settings shape: a plain error then means that they do not fit the server.
     pub(super) fn of_settings(mut self) -> Self {
-        if self.code.as_deref() == Some("ERR") && !self.answer.contains("replica instances") {
+        if self.code.as_deref() == Some("ERR")
+            && !self.answer.contains("replica instances")
+            && !self.is_of_full_server()
+        {
             let answer = &self.answer;
             let text =
                 format!("{answer}, expected settings that fit the server: correct the sink's `url` or other keys");

@@ -10,6 +10,6 @@ mod socket;
 mod wire;
 
 pub(crate) use connection::{RedisConnection, text_of};
-pub(crate) use failure::RedisFailure;
+pub(crate) use failure::{NEEDS_MINID, RedisFailure};
 pub(crate) use nodes::{RedisNodes, slot_of};
 pub(crate) use wire::PackedCommands;

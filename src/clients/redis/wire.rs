@@ -65,7 +65,7 @@ impl PackedCommands {
         &self.bytes
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.count
     }
 

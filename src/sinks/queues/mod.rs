@@ -19,7 +19,7 @@ use crate::model::status::PipelineStatus;
 
 use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
 
-pub(super) use redis::{RedisTransactionParts, RedisTransactions};
+pub(super) use redis::{AgedStreams, RedisTransactionParts, RedisTransactions};
 
 /// The size limit for a batch. A larger record is sent alone, so that its refusal concerns no other record.
 const BATCH_BYTES: u64 = 1 << 20;
@@ -29,7 +29,7 @@ const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
 const CHECK: Duration = Duration::from_secs(30);
 
 /// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
-pub(super) fn start(config: &QueueConfig, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
+pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
     let settings = |bytes, topics, repeats_keys| EngineSettings {
         limits: BatchLimits {
             events: config.sending.batch_size,
@@ -62,7 +62,7 @@ pub(super) fn start(config: &QueueConfig, acks: Acks, status: Arc<PipelineStatus
             EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
         }
         QueueTarget::Redis(redis) => {
-            let client = redis::RedisStreams::new(redis);
+            let client = redis::RedisStreams::new(redis, aged.clone());
             // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
             let settings = settings(BATCH_BYTES, client.batch_topics(), true);
             EngineSink::start(client, settings, acks, status)

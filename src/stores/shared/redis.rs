@@ -224,8 +224,7 @@ impl StateServer for RedisState {
     async fn free_bytes(&mut self, shelf: Shelf) -> Result<Option<u64>, DeliveryError> {
         let key = key_of(&self.nodes.config, &self.pipeline, shelf.name());
         let connection = connection_for(&mut self.connections, &self.nodes, &key).await?;
-        let info = connection.ask_if_allowed(redis::cmd("INFO").arg("memory")).await?;
-        let info = info.as_ref().and_then(text_of).unwrap_or_default();
+        let info = connection.info("memory").await?;
         let number = |name: &str| {
             info.lines()
                 .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())

@@ -53,7 +53,7 @@ pub(super) fn add(commands: &mut PackedCommands, config: &RedisConfig, record: &
 }
 
 /// The strategy and the threshold by which `XADD` trims a stream now.
-fn threshold_of(trim: RedisTrim) -> (&'static str, u64) {
+pub(super) fn threshold_of(trim: RedisTrim) -> (&'static str, u64) {
     match trim {
         RedisTrim::MaxLength(length) => ("MAXLEN", length),
         RedisTrim::MaxAge(age) => {

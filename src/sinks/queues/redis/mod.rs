@@ -4,8 +4,10 @@ mod entry;
 mod preflight;
 mod streams;
 mod transactions;
+mod trim;
 mod writer;
 
 pub(super) use preflight::preflight;
 pub(super) use streams::RedisStreams;
 pub(in crate::sinks) use transactions::{RedisTransactionParts, RedisTransactions};
+pub(in crate::sinks) use trim::AgedStreams;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::entry;
+use super::{entry, trim};
 use crate::clients::redis::{RedisConnection, RedisNodes, text_of};
 use crate::config::{RedisConfig, RedisTopology};
 use crate::model::delivery::DeliveryError;
@@ -41,8 +41,8 @@ async fn server_findings(
 ) -> Result<Vec<Finding>, DeliveryError> {
     let name = format!("Redis {}", connection.address);
     let mut findings = vec![Finding::good(&name, "accepts the login")];
-    let info = connection.ask_if_allowed(&redis::cmd("INFO")).await?;
-    let info = info.as_ref().and_then(text_of).unwrap_or_default();
+    trim::check_version(connection, config).await?;
+    let info = connection.info("default").await?;
     let fact = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let replicas = fact("connected_slaves").and_then(|count| count.parse::<u32>().ok());
     let mut bad = |text: String| findings.push(Finding::bad(&name, text));
@@ -74,7 +74,16 @@ async fn server_findings(
         );
     }
     if replicas.is_some_and(|replicas| replicas > config.wait.replicas) {
-        warn("has more replicas than `wait_for_replicas`, so a fail-over can lose acknowledged records");
+        warn(
+            "has more replicas than `wait_for_replicas`, so a fail-over after a crash can lose acknowledged \
+             records. Remedy: raise `wait_for_replicas`",
+        );
+    }
+    if config.trim.is_some() {
+        warn(
+            "trims entries by the sink's `max_length` or `max_age`, read or not. Remedy: keep that limit above any \
+             backlog of a consumer",
+        );
     }
     if fact("maxmemory_policy").is_some_and(|policy| policy.starts_with("allkeys")) && fact("maxmemory") != Some("0") {
         warn("may evict whole streams when its memory is full: set `maxmemory-policy noeviction`");

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Mutex, PoisonError};
 
 use super::entry;
+use super::trim::{AgedStreams, check_version};
 use crate::clients::redis::{PackedCommands, RedisConnection, RedisFailure, RedisNodes, slot_of};
 use crate::config::{RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -13,6 +14,7 @@ use crate::sinks::queues::ONE_TOPIC;
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct RedisStreams {
     nodes: RedisNodes,
+    aged: AgedStreams,
     idle: Mutex<Vec<PrimaryConnection>>,
 }
 
@@ -37,6 +39,8 @@ impl Drop for Suspicion<'_> {
 
 impl TargetClient for RedisStreams {
     async fn connect(&self) -> Result<(), DeliveryError> {
+        // A checkpoint in a full server cannot be claimed, so no event would come to trim the streams.
+        self.aged.trim(&self.nodes).await;
         let primary = self.take(&self.nodes.config.prefix).await?;
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
         Ok(())
@@ -48,6 +52,7 @@ impl TargetClient for RedisStreams {
             Ok(primary) => primary,
             Err(failure) => return Verdicts::All(failure.error.into()),
         };
+        self.aged.note(job.records().map(|record| &record.topic));
         let mut suspicion = Suspicion(Some(self));
         match self.add_all(&mut primary, job).await {
             Ok(verdicts) => {
@@ -55,7 +60,12 @@ impl TargetClient for RedisStreams {
                 self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
                 verdicts
             }
-            Err(failure) => Verdicts::All(verdict_of(failure)),
+            Err(failure) => {
+                if failure.error.text.contains("OOM ") {
+                    self.aged.trim(&self.nodes).await;
+                }
+                Verdicts::All(verdict_of(failure))
+            }
         }
     }
 
@@ -65,8 +75,9 @@ impl TargetClient for RedisStreams {
 }
 
 impl RedisStreams {
-    pub(in crate::sinks::queues) fn new(config: &RedisConfig) -> Self {
+    pub(in crate::sinks::queues) fn new(config: &RedisConfig, aged: AgedStreams) -> Self {
         Self {
+            aged,
             nodes: RedisNodes::new(config.clone()),
             idle: Mutex::default(),
         }
@@ -94,6 +105,7 @@ impl RedisStreams {
             return Ok(primary);
         }
         let (mut connection, slots) = Box::pin(self.nodes.connect(stream)).await?;
+        check_version(&mut connection, &self.nodes.config).await?;
         Ok(PrimaryConnection {
             size_limit: entry::size_limit(&mut connection).await?,
             connection,
@@ -138,13 +150,14 @@ impl RedisStreams {
 }
 
 fn verdict_of(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerdict {
-    if error.kind != DeliveryErrorKind::Unavailable {
-        return error.into();
+    match error.kind {
+        DeliveryErrorKind::Unavailable => {}
+        DeliveryErrorKind::Refused => return AnswerVerdict::forbidden(error.text),
+        _ => return error.into(),
     }
     let how = match code.as_deref() {
         None => Failed::Cut,
         Some("OOM" | "NOREPLICAS" | "MISCONF" | "LOADING" | "BUSY") => Failed::Overloaded,
-        Some("ERR") => Failed::Answered,
         Some(_) => Failed::Busy,
     };
     AnswerVerdict::later(how, error.text)

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use super::entry;
+use super::trim::AgedStreams;
 use super::writer::{RedisCommit, RedisWriter, WriterAnswer, WriterRequest};
 use crate::clients::redis::{PackedCommands, RedisNodes};
 use crate::config::{Pipeline, QueueSending, RedisConfig};
@@ -37,6 +38,7 @@ const MOST_KNOWN: usize = 100_000;
 #[derive(Debug)]
 pub(in crate::sinks) struct RedisTransactionParts {
     pub(super) nodes: RedisNodes,
+    pub(super) aged: AgedStreams,
     pub(super) checkpoint: RedisCheckpoint,
     /// The most records and dead letters in one transaction.
     most_records: usize,
@@ -47,6 +49,7 @@ impl RedisTransactionParts {
     pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSending, pipeline: &Pipeline) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
+            aged: AgedStreams::of(pipeline),
             checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
             most_records: sending.batch_size.saturating_mul(sending.concurrency),

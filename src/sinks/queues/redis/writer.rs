@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::entry;
 use super::transactions::RedisTransactionParts;
+use super::trim::check_version;
 use crate::clients::redis::{PackedCommands, RedisConnection};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
@@ -71,8 +72,11 @@ impl RedisWriter {
         acks: Acks,
     ) -> Result<(Self, usize), DeliveryError> {
         within(Box::pin(async move {
+            // The last session may have ended because the server is full.
+            parts.aged.trim(&parts.nodes).await;
             let owner = new_owner();
             let (mut connection, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
+            check_version(&mut connection, &parts.nodes.config).await?;
             // This also waits for the replicas. An earlier commit may have reached only the primary, and its position
             // is about to be confirmed to the database.
             let document = parts.checkpoint.claim(&mut connection, &owner).await?;
@@ -167,23 +171,30 @@ impl RedisWriter {
     }
 
     async fn execute(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
+        self.parts.aged.note(&commit.topics);
         // A command that fails inside EXEC does not undo the others, so rule the known cause out first.
         self.check_types(&commit.topics).await?;
         let (checkpoint, mut last) = (&self.parts.checkpoint, Pipeline::new());
         checkpoint.write(&mut last, Some(&commit.document));
         commit.entries.add(&last);
+        let entries = self.connection.queued() + commit.entries.count() - last.len();
         let failures = self.connection.execute(&commit.entries).await?.ok_or_else(fenced)?;
         if let Some((_, failure)) = failures.first() {
+            // Redis checks the rights again inside EXEC, so a right that was just taken away fails here.
+            let failed_entries = failures.iter().filter(|(index, _)| *index < entries).count();
             let undo = |commands: &mut Pipeline| checkpoint.write(commands, self.document.as_deref());
-            let checkpoint = match self.connection.transaction(undo).await {
-                Ok(_) => "the checkpoint was set back, so the other records of that transaction will come twice",
-                Err(_) => "the checkpoint could not be set back, so records of that transaction are missing",
+            let is_as_before = failed_entries < failures.len()
+                || matches!(self.connection.transaction(undo).await, Ok(Some(answers)) if matches!(answers[..], [redis::Value::Int(_)]));
+            let checkpoint = match is_as_before {
+                true if failed_entries == entries => return Err(failure.error.clone()),
+                true => "the checkpoint was set back, so the other records of that transaction will come twice",
+                false => "the checkpoint could not be set back, so records of that transaction are missing",
             };
             let text = format!(
                 "an entry failed inside a transaction, and {checkpoint}: {}",
                 failure.error.text
             );
-            return Err(DeliveryError::refused(text));
+            return Err(DeliveryError::fatal(text));
         }
         Ok(self.connection.wait(self.parts.nodes.config.wait).await?)
     }

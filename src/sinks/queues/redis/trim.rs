@@ -1,0 +1,85 @@
+//! Trims streams by `max_age` while Redis is full. Otherwise each `XADD` trims, but a full server refuses that command.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::entry;
+use crate::clients::redis::{NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, slot_of};
+use crate::config::{Pipeline, QueueTarget, RedisConfig, RedisTrim};
+use crate::model::delivery::DeliveryError;
+
+const MOST_TOPICS: usize = 10_000;
+
+/// The topics that the pipeline file names, and those that have got events. All sessions share them.
+#[derive(Debug, Clone)]
+pub(in crate::sinks) struct AgedStreams(Option<Arc<Mutex<HashSet<Arc<str>>>>>);
+
+impl AgedStreams {
+    pub(in crate::sinks) fn of(pipeline: &Pipeline) -> Self {
+        let has_age = matches!(pipeline.sink.queue_target(), Some(QueueTarget::Redis(redis)) if has_max_age(redis));
+        Self(has_age.then(|| Arc::new(Mutex::new(pipeline.named_topics().into_iter().map(Arc::from).collect()))))
+    }
+
+    pub(super) fn note<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) {
+        if let Some(known) = &self.0 {
+            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+            if known.len() < MOST_TOPICS {
+                known.extend(topics.into_iter().cloned());
+            }
+        }
+    }
+
+    /// A failure is ignored, because the next write reports what is wrong.
+    pub(super) async fn trim(&self, nodes: &RedisNodes) {
+        let (Some(known), Some(trim)) = (&self.0, nodes.config.trim) else {
+            return;
+        };
+        let stream_of = |topic: &Arc<str>| entry::stream_of(&nodes.config, topic);
+        let mut streams: Vec<String> = known
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .map(stream_of)
+            .collect();
+        while let Some(first) = streams.first()
+            && let Ok((mut connection, slots)) = Box::pin(nodes.connect(first)).await
+        {
+            let mut commands = redis::Pipeline::new();
+            for stream in streams.extract_if(.., |stream| slots.iter().any(|slots| slots.contains(&slot_of(stream)))) {
+                commands.cmd("XTRIM").arg(stream).arg(entry::threshold_of(trim));
+            }
+            if let Err(failure) = connection.run(&commands).await {
+                tracing::debug!(error = %failure.error, "cannot trim the streams");
+            }
+        }
+    }
+}
+
+fn has_max_age(config: &RedisConfig) -> bool {
+    matches!(config.trim, Some(RedisTrim::MaxAge(_)))
+}
+
+/// Fails if the server says that it is too old for `max_age`.
+pub(super) async fn check_version(connection: &mut RedisConnection, config: &RedisConfig) -> Result<(), RedisFailure> {
+    if !has_max_age(config) {
+        return Ok(());
+    }
+    let info = connection.info("server").await?;
+    let version = info
+        .lines()
+        .find_map(|line| line.strip_prefix("redis_version:"))
+        .unwrap_or_default();
+    let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+    match numbers
+        .next()
+        .zip(numbers.next())
+        .is_some_and(|version| version < (6, 2))
+    {
+        true => Err(DeliveryError::refused(format!(
+            "Redis {} has version {version}, expected {NEEDS_MINID}",
+            connection.address
+        ))
+        .into()),
+        false => Ok(()),
+    }
+}
