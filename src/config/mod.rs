@@ -57,8 +57,9 @@ pub use pipeline::{
     KafkaLogin, KeyAs, Method, Mysql, MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced,
     OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs,
     Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
-    RedisEntry, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace, SinkConfig,
-    SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout, TopicRule, hash_tag,
+    RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace,
+    SinkConfig, SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout, TopicRule,
+    hash_tag,
 };
 pub use reload::PipelineFiles;
 pub use route::{Rewrite, Route};

@@ -11,6 +11,7 @@ use secrecy::{ExposeSecret, SecretString};
 use tokio::time::timeout;
 
 use super::failure::RedisFailure;
+use super::sentinels::{Sentinels, replaced};
 use super::socket::RedisSocket;
 use super::wire::{PackedAnswer, PackedCommands};
 use crate::config::{HostPort, RedisWait};
@@ -18,6 +19,8 @@ use crate::model::delivery::DeliveryError;
 
 /// How long the server waits for its replicas or its disk.
 const WAIT: Duration = Duration::from_secs(10);
+/// How long a write waits for replicas that `wait_for_replicas` does not demand.
+const CATCHING_UP_MS: u64 = 2000;
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
@@ -37,6 +40,8 @@ pub(super) struct RedisLogin<'a> {
 pub(crate) struct RedisConnection {
     pub(crate) address: HostPort,
     socket: RedisSocket,
+    /// The sentinels that have named this server as the primary.
+    pub(super) sentinels: Option<Arc<Sentinels>>,
 }
 
 impl RedisConnection {
@@ -51,6 +56,7 @@ impl RedisConnection {
             let socket = RedisSocket::connect(address, login.tls).await;
             let mut connection = Self {
                 address: address.clone(),
+                sentinels: None,
                 socket: socket.map_err(|error| unreached(error.to_string()))?,
             };
             connection.log_in(login).await?;
@@ -212,8 +218,28 @@ impl RedisConnection {
         .into()
     }
 
-    /// Waits until this connection's writes have arrived where `wait` asks.
+    /// Waits until this connection's writes have arrived where `wait` asks, and would outlast a planned fail-over.
     pub(crate) async fn wait(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
+        if let Some(sentinels) = self.sentinels.clone() {
+            // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
+            let following = self
+                .info("replication")
+                .await?
+                .lines()
+                .filter(|line| is_following(line))
+                .count();
+            if following > 0 {
+                self.ask_if_allowed(redis::cmd("WAIT").arg(following).arg(CATCHING_UP_MS))
+                    .await?;
+            }
+            if sentinels.successor(&self.address).await?.is_some() {
+                return Err(replaced(&self.address));
+            }
+        }
+        self.wait_for_copies(wait).await
+    }
+
+    async fn wait_for_copies(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         let (wanted, millis) = (i64::from(wait.replicas), WAIT.as_secs() * 1000);
         let answer = match (wait.fsync, wanted) {
             (false, 0) => return Ok(()),
@@ -247,6 +273,14 @@ impl RedisConnection {
             _ => None,
         }
     }
+}
+
+/// Whether this line of `INFO` describes a replica that has answered within the last five seconds.
+fn is_following(line: &str) -> bool {
+    let lag = line
+        .split(',')
+        .find_map(|field| field.strip_prefix("lag=")?.parse::<u64>().ok());
+    line.contains("state=online") && lag.is_some_and(|seconds| seconds <= 5)
 }
 
 /// The text of an answer; `None` for nil and for an answer of another type.

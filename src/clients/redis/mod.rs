@@ -6,6 +6,7 @@
 mod connection;
 mod failure;
 mod nodes;
+mod sentinels;
 mod socket;
 mod wire;
 

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::connection::{RedisConnection, RedisLogin, text_of};
 use super::failure::RedisFailure;
+use super::sentinels::Sentinels;
 use crate::clients::tls;
 use crate::config::{HostPort, RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::DeliveryError;
@@ -26,6 +27,7 @@ pub(crate) fn slot_of(key: &str) -> u16 {
 #[derive(Debug)]
 pub(crate) struct RedisNodes {
     pub(crate) config: RedisConfig,
+    sentinels: Option<Arc<Sentinels>>,
 }
 
 /// A primary, and the slots that it owns.
@@ -33,7 +35,11 @@ type Primary = (HostPort, Vec<RangeInclusive<u16>>);
 
 impl RedisNodes {
     pub(crate) fn new(config: RedisConfig) -> Self {
-        Self { config }
+        let sentinels = match &config.topology {
+            RedisTopology::Sentinel(settings) => Some(Sentinels::new(&config.servers, settings)),
+            RedisTopology::Single | RedisTopology::Cluster => None,
+        };
+        Self { config, sentinels }
     }
 
     /// Connects to the primary that has this key now. Also returns the slots of that primary.
@@ -57,8 +63,13 @@ impl RedisNodes {
             let text = format!("no server of Redis {servers} says which is the primary: start the servers");
             return Err(DeliveryError::unavailable(text).into());
         };
-        let ((address, slots), _) = answer?;
-        Ok((RedisConnection::connect(&address, login).await?, slots))
+        let ((mut address, slots), _) = answer?;
+        if let Some(sentinels) = &self.sentinels {
+            address = sentinels.successor(&address).await?.unwrap_or(address);
+        }
+        let mut connection = RedisConnection::connect(&address, login).await?;
+        connection.sentinels = self.sentinels.clone();
+        Ok((connection, slots))
     }
 
     /// Asks one server for the key's primary.
@@ -129,7 +140,7 @@ fn owner_of(slot: u16, ranges: &[SlotRange]) -> Option<Primary> {
 }
 
 /// Reads a host and a port. A node without a host is on the host that was asked.
-fn node_in(answer: &Value, asked: &HostPort) -> Option<HostPort> {
+pub(super) fn node_in(answer: &Value, asked: &HostPort) -> Option<HostPort> {
     let [host, port, ..] = answer.as_sequence()? else {
         return None;
     };
