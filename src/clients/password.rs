@@ -27,6 +27,9 @@ pub struct PasswordError(String);
 impl PasswordError {
     /// `answer` is the server's message.
     pub(crate) fn refused(source: &PasswordSource, answer: &str) -> Self {
+        if let PasswordSource::AwsIam(identity) = source {
+            aws::doubt(identity);
+        }
         Self(format!(
             "the server refuses the password from {source} ({answer}), expected a login: check `auth` and the user in \
              `dsn`; tailpost fetches a new password and tries again"

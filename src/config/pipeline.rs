@@ -629,6 +629,16 @@ pub struct Ssl {
     pub client_key: Option<PathBuf>,
 }
 
+impl Ssl {
+    /// Verifies a server by the system's certificates.
+    pub(crate) const SYSTEM: Self = Self {
+        mode: SslMode::VerifyFull,
+        root_cert: None,
+        client_cert: None,
+        client_key: None,
+    };
+}
+
 impl SslMode {
     /// Returns the TLS mode's name as written in a PostgreSQL DSN.
     pub fn as_str(self) -> &'static str {

@@ -1,7 +1,6 @@
 //! Gives the search for AWS credentials its access to files, commands and the network.
 
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,26 +8,17 @@ use reqsign_core::{CommandExecute, CommandOutput, Context, Error, FileRead, Http
 use reqwest::{Client, Url};
 
 use crate::clients::http as http_client;
-use crate::model::error_text::error_chain;
 
 /// The metadata service is on the machine's own link. Outside AWS, nothing answers there.
 const LOCAL_CONNECT: Duration = Duration::from_secs(1);
 const REQUEST: Duration = Duration::from_secs(10);
 
-pub(super) fn context(requests: CredentialRequests) -> Context {
-    let context = Context::new().with_env(OsEnv).with_http_send(requests);
-    context.with_file_read(ThisMachine).with_command_execute(ThisMachine)
-}
-
-/// The endpoint that the environment names for a service.
-pub(super) fn endpoint_of(service: &str) -> Option<Url> {
-    let names = [
-        format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()),
-        "AWS_ENDPOINT_URL".to_owned(),
-    ];
-    names
-        .iter()
-        .find_map(|name| Url::parse(&std::env::var(name).ok()?).ok())
+/// A context with the variables, files and commands of this machine, and no network.
+pub(super) fn local() -> Context {
+    Context::new()
+        .with_env(OsEnv)
+        .with_file_read(ThisMachine)
+        .with_command_execute(ThisMachine)
 }
 
 #[derive(Debug)]
@@ -60,31 +50,14 @@ impl CommandExecute for ThisMachine {
     }
 }
 
-/// The first request that failed in the last search for credentials. The library passes on to the next source of
-/// credentials, and does not return the reason.
-#[derive(Debug, Default)]
-pub(super) struct LastFailure(Mutex<Option<String>>);
-
-impl LastFailure {
-    pub(super) fn take(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-
-    fn note(&self, text: String) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert(text);
-    }
-}
-
 /// Sends the requests to the services that hand out credentials.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct CredentialRequests {
     remote: Client,
     /// For the container's and the instance's metadata services, which no proxy can reach.
     local: Client,
-    last_failure: Arc<LastFailure>,
+    /// `None` until the region is known.
+    pub(super) sts: Option<Url>,
 }
 
 impl CredentialRequests {
@@ -95,12 +68,8 @@ impl CredentialRequests {
                 .no_proxy()
                 .connect_timeout(LOCAL_CONNECT)
                 .build()?,
-            last_failure: Arc::default(),
+            sts: None,
         })
-    }
-
-    pub(super) fn last_failure(&self) -> Arc<LastFailure> {
-        Arc::clone(&self.last_failure)
     }
 
     async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, reqwest::Error> {
@@ -112,20 +81,13 @@ impl CredentialRequests {
         };
         // The library knows only the public endpoints of STS.
         if request.url().host_str().is_some_and(|host| host.starts_with("sts."))
-            && let Some(mut endpoint) = endpoint_of("sts")
+            && let Some(mut endpoint) = self.sts.clone()
         {
             endpoint.set_query(request.url().query());
             *request.url_mut() = endpoint;
         }
         *request.timeout_mut() = Some(REQUEST);
-        let origin = request.url().origin().ascii_serialization();
-        let answer = async { http_client::read_bounded(client.execute(request).await?).await };
-        let (status, body) = answer.await.map_err(reqwest::Error::without_url).inspect_err(|error| {
-            self.last_failure.note(format!("{origin}: {}", error_chain(error)));
-        })?;
-        if !status.is_success() {
-            self.last_failure.note(format!("{origin} answers {}", status.as_u16()));
-        }
+        let (status, body) = http_client::read_bounded(client.execute(request).await?).await?;
         let mut answer = http::Response::new(body);
         *answer.status_mut() = status;
         Ok(answer)
@@ -135,6 +97,6 @@ impl CredentialRequests {
 impl HttpSend for CredentialRequests {
     async fn http_send(&self, request: http::Request<Bytes>) -> reqsign_core::Result<http::Response<Bytes>> {
         let answer = self.send(request).await;
-        answer.map_err(|error| Error::unexpected("a request for credentials failed").with_source(error))
+        answer.map_err(|error| Error::unexpected("a request for credentials failed").with_source(error.without_url()))
     }
 }

@@ -1,31 +1,30 @@
 //! Signed requests to one AWS service.
 
+mod endpoint;
 mod environment;
 mod search;
+mod sources;
 pub(crate) mod tokens;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use reqsign_aws_v4::{Credential, RequestSigner};
-use reqsign_core::Signer;
-use reqwest::{Client, Url};
+use reqsign_aws_v4::RequestSigner;
+use reqsign_core::SignRequest;
+use reqwest::Url;
 
 use super::http as http_client;
 use crate::config::AwsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::error_text::error_chain;
-use environment::LastFailure;
-use search::{CredentialSearch, no_credentials};
+use search::CredentialSearch;
+
+pub(crate) use search::doubt;
 
 #[derive(Debug)]
 pub(crate) struct AwsClient {
     pub(crate) region: String,
     pub(crate) endpoint: Url,
-    http: Client,
-    /// Keeps the credentials, and renews them before they expire.
-    signer: Signer<Credential>,
-    last_failure: Arc<LastFailure>,
+    search: CredentialSearch,
+    signer: RequestSigner,
 }
 
 #[derive(Debug)]
@@ -42,44 +41,33 @@ impl AwsClient {
     /// # Errors
     /// There is no region, or a certificate file cannot be used.
     pub(crate) async fn connect(config: &AwsConfig, service: &str) -> Result<Self, DeliveryError> {
-        let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
-        let builder = http_client::builder_with(&config.tls).map_err(unusable)?;
-        let builder = builder
-            .retry(reqwest::retry::never())
-            .connect_timeout(config.connect_timeout);
-        let http = builder.build().map_err(|error| unusable(error.into()))?;
-        let CredentialSearch {
-            region,
-            context,
-            sources,
-            last_failure,
-        } = CredentialSearch::new(&config.identity, http.clone()).await?;
-        let endpoint = match config.endpoint.clone().or_else(|| environment::endpoint_of(service)) {
+        let search = Box::pin(CredentialSearch::new(
+            &config.identity,
+            config.tls.clone(),
+            config.connect_timeout,
+        ))
+        .await?;
+        let endpoint = match config.endpoint.clone() {
             Some(endpoint) => endpoint,
-            None => default_endpoint(service, &region)?,
+            None => endpoint::of(service, &search.region, |name| endpoint::setting(&search.profile, name))?,
         };
         Ok(Self {
-            signer: Signer::new(context, sources, RequestSigner::new(service, &region)),
-            region,
+            signer: RequestSigner::new(service, &search.region),
+            region: search.region.clone(),
             endpoint,
-            http,
-            last_failure,
+            search,
         })
     }
 
     /// The second part of an ARN in this region.
     pub(crate) fn partition(&self) -> &'static str {
-        match &self.region {
-            region if region.starts_with("cn-") => "aws-cn",
-            region if region.starts_with("us-gov-") => "aws-us-gov",
-            _ => "aws",
-        }
+        endpoint::partition(&self.region).0
     }
 
     /// Sends a signed POST to the endpoint, and returns the answer's status and body.
     pub(crate) async fn post(&self, headers: &[(&str, &str)], body: Vec<u8>) -> Result<(u16, Bytes), AwsFailure> {
         let request = self.signed(headers, &body).await.map_err(AwsFailure::Unsent)?;
-        let request = self.http.post(self.endpoint.clone()).headers(request.headers);
+        let request = self.search.http.post(self.endpoint.clone()).headers(request.headers);
         let answer = async { http_client::read_bounded(request.body(body).send().await?).await };
         let (status, body) = answer.await.map_err(|error| {
             let (origin, is_unsent) = (self.endpoint.origin().ascii_serialization(), error.is_connect());
@@ -107,18 +95,14 @@ impl AwsClient {
         let request =
             request.map_err(|error| DeliveryError::refused(format!("cannot build an AWS request: {error}")))?;
         let (mut request, ()) = request.into_parts();
-        match Box::pin(self.signer.sign(&mut request, None)).await {
-            Ok(()) => Ok(request),
-            Err(error) => Err(no_credentials(&self.last_failure, &error.to_string())),
-        }
+        let mut credential = self.search.credential().await?;
+        // The library would refuse credentials in their last seconds, although the service takes them.
+        credential.expires_in = None;
+        let signed = self
+            .signer
+            .sign_request(&self.search.context, &mut request, Some(&credential), None)
+            .await;
+        signed.map_err(|error| DeliveryError::unavailable(format!("cannot sign an AWS request: {error}")))?;
+        Ok(request)
     }
-}
-
-fn default_endpoint(service: &str, region: &str) -> Result<Url, DeliveryError> {
-    let country = if region.starts_with("cn-") { ".cn" } else { "" };
-    let is_plain = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    let url = Url::parse(&format!("https://{service}.{region}.amazonaws.com{country}/"));
-    url.ok().filter(|_| is_plain).ok_or_else(|| {
-        DeliveryError::refused("the AWS region is invalid: expected a name such as `eu-west-1`".to_owned())
-    })
 }

@@ -1,50 +1,163 @@
-//! Finds the region and the credentials where the AWS tools find them.
+//! Finds the profile and the region where the AWS tools find them, and keeps the credentials until they must be renewed.
 
-use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use reqsign_aws_v4::{DefaultCredentialProvider, IMDSv2RegionProvider, SharedConfig};
+use reqsign_aws_v4::{Credential, IMDSv2RegionProvider, Profile, SharedConfig};
 use reqsign_core::Context;
-use reqwest::Client;
+use reqwest::{Client, Url};
+use tokio::sync::Semaphore;
 
-use super::environment::{self, CredentialRequests, LastFailure};
-use crate::config::AwsIdentity;
+use super::endpoint::{self, setting};
+use super::environment::{self, CredentialRequests};
+use super::sources::CredentialSources;
+use crate::clients::http::{self as http_client, HttpClientError};
+use crate::config::{AwsIdentity, Ssl};
 use crate::model::delivery::DeliveryError;
 use crate::model::error_text::error_chain;
 
+/// Temporary credentials are renewed this long before their end, or when half of their life is over.
+const AHEAD: Duration = Duration::from_secs(600);
+/// Keys without an end are read again after this time, because their file may have changed.
+const REREAD: Duration = Duration::from_secs(300);
+
+#[derive(Debug)]
 pub(super) struct CredentialSearch {
     pub(super) region: String,
     pub(super) context: Context,
-    pub(super) sources: DefaultCredentialProvider,
-    pub(super) last_failure: Arc<LastFailure>,
+    pub(super) profile: Profile,
+    pub(super) http: Client,
+    sts: Url,
+    identity: AwsIdentity,
+    /// Lets one request at a time renew the credentials.
+    renewing: Semaphore,
 }
 
 impl CredentialSearch {
-    /// `http` sends the requests to STS. Fails if there is no region.
-    pub(super) async fn new(identity: &AwsIdentity, http: Client) -> Result<Self, DeliveryError> {
-        let requests = CredentialRequests::new(http).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        let last_failure = requests.last_failure();
-        let context = environment::context(requests);
-        let mut sources = DefaultCredentialProvider::builder();
-        if let Some(profile) = &identity.profile {
-            // As with `aws --profile`, a named profile wins over the keys in the environment.
-            sources = sources.with_profile(profile).no_env();
-        }
+    /// Fails if there is no region, the profile is unknown, or a certificate file cannot be used.
+    pub(super) async fn new(
+        identity: &AwsIdentity,
+        mut tls: Ssl,
+        connect_timeout: Duration,
+    ) -> Result<Self, DeliveryError> {
+        let local = environment::local();
+        let profile = profile(identity, &local).await?;
+        tls.root_cert = tls.root_cert.or(setting(&profile, "ca_bundle").map(Into::into));
+        let clients = || {
+            let http = http_client::builder_with(&tls)?.retry(reqwest::retry::never());
+            let http = http.connect_timeout(connect_timeout).build()?;
+            Ok::<_, HttpClientError>((CredentialRequests::new(http.clone())?, http))
+        };
+        let (mut requests, http) = clients().map_err(|error| DeliveryError::refused(error_chain(&error)))?;
+        let region = region(identity, &local.clone().with_http_send(requests.clone())).await?;
+        let sts = endpoint::of("sts", &region, |name| setting(&profile, name))?;
+        requests.sts = Some(sts.clone());
         Ok(Self {
-            region: region(identity, &context).await?,
-            context,
-            sources: sources.build(),
-            last_failure,
+            context: local.with_http_send(requests),
+            region,
+            profile,
+            http,
+            sts,
+            identity: identity.clone(),
+            renewing: Semaphore::new(1),
         })
+    }
+
+    /// Valid credentials. The last ones stay in use while their source fails.
+    pub(super) async fn credential(&self) -> Result<Credential, DeliveryError> {
+        if let Some(credential) = kept(&self.identity) {
+            return Ok(credential);
+        }
+        let _permit = self.renewing.acquire().await;
+        if let Some(credential) = kept(&self.identity) {
+            return Ok(credential);
+        }
+        let sources = CredentialSources {
+            context: &self.context,
+            region: &self.region,
+            sts: &self.sts,
+        };
+        let profile = profile(&self.identity, &self.context).await?;
+        let last = self.identity.credentials.value().map(|(credential, _)| credential);
+        let fetched = Box::pin(sources.fetch(&profile, self.identity.profile.is_some())).await;
+        let is_valid = |credential: &Credential| life(credential) != Some(Duration::ZERO);
+        let fetched = fetched.and_then(|new| Some(new).filter(is_valid).ok_or_else(|| "they have expired".to_owned()));
+        let credential = match (fetched, last.filter(is_valid)) {
+            (Ok(new), _) => new,
+            (Err(error), Some(last)) => {
+                tracing::warn!(error, "cannot renew the AWS credentials; the last ones are still valid");
+                last
+            }
+            // A service that hands out credentials may be away for a moment, so this is no reason to stop.
+            (Err(why), None) => {
+                return Err(DeliveryError::unavailable(format!(
+                    "found no valid AWS credentials ({why}). Remedy: mend that source, or give tailpost keys in the \
+                     environment, a profile, a web identity token, or the container's or instance's role"
+                )));
+            }
+        };
+        let keep = life(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
+        self.identity
+            .credentials
+            .set(Some((credential.clone(), SystemTime::now() + keep)));
+        Ok(credential)
     }
 }
 
-/// A service that hands out credentials may be away for a moment, so this is no reason to stop.
-pub(super) fn no_credentials(last_failure: &LastFailure, otherwise: &str) -> DeliveryError {
-    DeliveryError::unavailable(format!(
-        "found no valid AWS credentials ({}), expected them in the environment, a profile, a web identity token, or the \
-         container's or instance's role: give tailpost one of these",
-        last_failure.take().as_deref().unwrap_or(otherwise)
-    ))
+/// The last credentials, unless they must be renewed.
+fn kept(identity: &AwsIdentity) -> Option<Credential> {
+    let (credential, renewal) = identity.credentials.value()?;
+    (SystemTime::now() < renewal).then_some(credential)
+}
+
+/// Makes the next request renew the credentials, because a server has refused them.
+pub(crate) fn doubt(identity: &AwsIdentity) {
+    identity.credentials.set(
+        identity
+            .credentials
+            .value()
+            .map(|(credential, _)| (credential, UNIX_EPOCH)),
+    );
+}
+
+/// The time until the credentials end; `None` if they have no end.
+fn life(credential: &Credential) -> Option<Duration> {
+    let end = Duration::from_secs(credential.expires_in?.as_second().try_into().unwrap_or(0));
+    Some(end.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default()))
+}
+
+async fn profile(identity: &AwsIdentity, context: &Context) -> Result<Profile, DeliveryError> {
+    let given = identity
+        .profile
+        .clone()
+        .or_else(|| context.env_var("AWS_PROFILE"))
+        .filter(|name| !name.is_empty());
+    let name = given.as_deref().unwrap_or("default");
+    if name != "default" && !has_profile(context, name).await {
+        return Err(DeliveryError::refused(format!(
+            "the AWS configuration files have no profile `{name}`. Remedy: correct `profile` or AWS_PROFILE, or let \
+             tailpost's user read those files"
+        )));
+    }
+    let profile = SharedConfig::new().with_profile(name).load(context).await;
+    profile.map_err(|error| DeliveryError::refused(format!("{error}. Remedy: correct the AWS configuration files")))
+}
+
+/// The library takes an unknown profile for an empty one.
+async fn has_profile(context: &Context, name: &str) -> bool {
+    for (variable, path, heading) in [
+        ("AWS_CONFIG_FILE", "~/.aws/config", format!("[profile {name}]")),
+        ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials", format!("[{name}]")),
+    ] {
+        let path = context.expand_home_dir(context.env_var(variable).as_deref().unwrap_or(path));
+        let text = context
+            .file_read_as_string(&path.unwrap_or_default())
+            .await
+            .unwrap_or_default();
+        if text.lines().any(|line| line.trim_start().starts_with(&heading)) {
+            return true;
+        }
+    }
+    false
 }
 
 async fn region(identity: &AwsIdentity, context: &Context) -> Result<String, DeliveryError> {

@@ -8,18 +8,17 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::utf8_percent_encode;
 use reqsign_aws_v4::Credential;
-use reqsign_core::ProvideCredential;
 use reqsign_core::hash::{hex_hmac_sha256, hex_sha256, hmac_sha256};
 use reqsign_core::time::Timestamp;
 
-use super::search::{CredentialSearch, no_credentials};
-use crate::clients::http::{self as http_client, RESERVED};
-use crate::config::AwsIdentity;
+use super::search::CredentialSearch;
+use crate::clients::http::RESERVED;
+use crate::config::{AwsIdentity, Ssl};
 use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
 
 /// The longest life that both services allow, in seconds.
 const LIFE: i64 = 900;
+const CONNECT: Duration = Duration::from_secs(10);
 
 /// The password for a user of an RDS or Aurora server.
 pub(crate) async fn for_rds(identity: &AwsIdentity, address: &str, user: &str) -> Result<String, DeliveryError> {
@@ -44,28 +43,18 @@ struct UrlSigner {
 
 impl UrlSigner {
     async fn new(identity: &AwsIdentity) -> Result<Self, DeliveryError> {
-        let http = http_client::builder().build();
-        let http = http.map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        let search = Box::pin(CredentialSearch::new(identity, http)).await?;
-        let missing = |why: &str| no_credentials(&search.last_failure, why);
-        let found = Box::pin(search.sources.provide_credential(&search.context)).await;
-        let signer = Self {
-            credential: found
-                .map_err(|error| missing(&error.to_string()))?
-                .ok_or_else(|| missing("none is set"))?,
-            region: search.region.clone(),
+        let search = Box::pin(CredentialSearch::new(identity, Ssl::SYSTEM, CONNECT)).await?;
+        Ok(Self {
+            credential: search.credential().await?,
+            region: search.region,
             now: Timestamp::now(),
-        };
-        match signer.life() {
-            1.. => Ok(signer),
-            _ => Err(missing("they have expired")),
-        }
+        })
     }
 
     /// The seconds for which a token is valid. It ends with its credentials.
     fn life(&self) -> i64 {
         let end = self.credential.expires_in;
-        end.map_or(LIFE, |end| LIFE.min(end.as_second() - self.now.as_second()))
+        end.map_or(LIFE, |end| (end.as_second() - self.now.as_second()).clamp(1, LIFE))
     }
 
     /// Returns the URL without its scheme, signed by AWS Signature Version 4.

@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use super::{bad_credentials, first_that_answers, learn, refused_login, unreached};
 use crate::clients::tls;
 use crate::clients::transport::Transport;
-use crate::config::{HostPort, NatsConfig, NatsLogin, Ssl, SslMode};
+use crate::config::{HostPort, NatsConfig, NatsLogin, Ssl};
 use crate::model::delivery::DeliveryError;
 
 const LONGEST_LINE: u64 = 64 << 10;
@@ -68,12 +68,7 @@ impl CorePublisher {
         }
         let mut servers = config.servers.clone();
         if publisher.server.tls_required {
-            servers.tls.get_or_insert(Ssl {
-                mode: SslMode::VerifyFull,
-                root_cert: None,
-                client_cert: None,
-                client_key: None,
-            });
+            servers.tls.get_or_insert(Ssl::SYSTEM);
         }
         publisher.socket = BufReader::new(match (tls::for_servers(&servers)?, publisher.socket.into_inner()) {
             (Some(tls), Transport::Tcp(socket)) => {

@@ -15,7 +15,7 @@ use crate::config::key::{
 use crate::config::pipeline::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource, Ssl};
 
 keys! {
-    struct AwsIdentityKeys -> AwsIdentity {
+    struct AwsIdentityKeys {
         /// The AWS region.
         region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
         /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
@@ -24,7 +24,13 @@ keys! {
 }
 
 pub(super) fn aws_identity() -> Section<AwsIdentity> {
-    AwsIdentityKeys::section().build()
+    AwsIdentityKeys::section().then(|_, _, keys| {
+        Ok(AwsIdentity {
+            region: keys.region.value?,
+            profile: keys.profile.value?,
+            credentials: Default::default(),
+        })
+    })
 }
 
 fn region() -> ValueType<String> {

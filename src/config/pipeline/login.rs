@@ -14,6 +14,8 @@ use super::Ssl;
 pub struct AwsIdentity {
     pub region: Option<String>,
     pub profile: Option<String>,
+    /// The last temporary credentials, and the time from which they are renewed.
+    pub credentials: super::Remembered<Option<(reqsign_aws_v4::Credential, std::time::SystemTime)>>,
 }
 
 /// Where a database's password comes from. It is fetched again for each connection.

@@ -80,7 +80,12 @@ pub(crate) fn may_have_expired(brokers: &str) -> bool {
 
 /// Asks for new tokens, because these brokers have refused a login.
 pub(crate) fn refused(brokers: &str) {
-    feeds_of(brokers).iter().for_each(|feed| feed.state().is_refused = true);
+    for feed in feeds_of(brokers) {
+        feed.state().is_refused = true;
+        if let KafkaLogin::AwsIam(identity) = &feed.login {
+            aws::doubt(identity);
+        }
+    }
 }
 
 /// Whether a client logs in to these brokers with tokens.
