@@ -164,6 +164,20 @@ pub struct AwsConfig {
     pub id_prefix: String,
 }
 
+impl AwsConfig {
+    pub(crate) const NAME: &str = "a name of characters from a-z A-Z 0-9 _ -, with `.fifo` at the end for FIFO";
+
+    /// Whether a queue or topic can have this name.
+    pub(crate) fn is_name(name: &str) -> bool {
+        let stem = name.strip_suffix(".fifo").unwrap_or(name);
+        !stem.is_empty()
+            && name.len() <= 256
+            && stem
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct RedisConfig {
     pub servers: QueueServers,

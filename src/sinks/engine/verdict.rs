@@ -78,6 +78,16 @@ impl AnswerVerdict {
         }
     }
 
+    /// The reason; empty for a verdict that has none.
+    pub(in crate::sinks) fn why(&self) -> &str {
+        match self {
+            Self::Later { why, .. } | Self::Refused { why, .. } | Self::Forbidden { why, .. } | Self::Fatal { why } => {
+                why
+            }
+            Self::Accepted | Self::Repeat | Self::Suspect => "",
+        }
+    }
+
     /// Adds the target's own words, which only the dead letter shows.
     pub(in crate::sinks) fn with_words(mut self, words: &str) -> Self {
         if let Self::Later { said, .. } | Self::Refused { said, .. } = &mut self {

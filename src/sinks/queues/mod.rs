@@ -77,7 +77,7 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
         match &config.target {
             QueueTarget::Nats(nats) => nats::preflight(nats, pipeline).await,
             QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::preflight(rabbitmq, &topics).await,
-            QueueTarget::Aws(aws) => aws::preflight(aws, &topics).await,
+            QueueTarget::Aws(aws) => aws::preflight(aws, pipeline).await,
             QueueTarget::Redis(redis) => redis::preflight(redis, &topics).await,
         }
     };

@@ -11,8 +11,8 @@ use crate::config::file::http_client::tls;
 use crate::config::file::template::change_template;
 use crate::config::key::{Key, Section, ValueType, checked, filled, integer, keys, like, secret};
 use crate::config::pipeline::{
-    Envelope, HostPort, Ordering, QueueConfig, QueueSending, QueueServers, QueueTarget, Retry, SinkConfig, SinkPayload,
-    Ssl,
+    AwsConfig, Envelope, HostPort, Ordering, QueueConfig, QueueSending, QueueServers, QueueTarget, Retry, SinkConfig,
+    SinkPayload, Ssl,
 };
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::template::Template;
@@ -56,8 +56,21 @@ pub(super) fn section(target: Section<QueueTarget>, topic: &'static str, sizes: 
     );
     QueueKeys::section(target, topic, sizes)
         .check(check_exactly_once)
+        .check(check_aws_name)
         .build()
         .map(|queue| SinkConfig::Queue(Box::new(queue)))
+}
+
+/// Rejects a queue or topic to which no event could be sent.
+fn check_aws_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut QueueKeys) {
+    if let (Ok(QueueTarget::Aws(_)), Ok(Some(topic))) = (&keys.target.value, &keys.topic.value) {
+        let is_name = AwsConfig::is_name(&topic.with_fields_as("a"));
+        let message = format!(
+            "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and `account`",
+            AwsConfig::NAME
+        );
+        keys.topic.allow_if(is_name, reader, &message);
+    }
 }
 
 /// Rejects the keys of the delivery engine for a sink that does not use it.

@@ -1,4 +1,6 @@
-//! Decides from an error code of SQS or SNS whether to retry a message, reject it, or halt.
+//! The table of the errors of SQS and SNS, from botocore's models and the services' common errors.
+//!
+//! Only a listed error about one message rejects that message. An error that the table lacks is waited for.
 
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;
@@ -22,14 +24,18 @@ impl CallError {
     /// For an answer that is not in the service's format, such as a proxy's error page.
     pub(super) fn unreadable(status: u16) -> Self {
         Self::Service(AwsError {
-            code: if status == 429 {
-                "Throttling".to_owned()
-            } else {
-                format!("status {status} in an unknown format")
-            },
+            code: format!("status {status} in an unknown format"),
             message: String::new(),
-            is_sender_fault: false,
+            status: Some(status),
         })
+    }
+
+    /// `None` if the service has not answered.
+    pub(super) fn cause(&self) -> Option<AwsCause> {
+        match self {
+            Self::Transport(_) => None,
+            Self::Service(error) => Some(error.cause()),
+        }
     }
 
     pub(super) fn verdict(&self, subject: &str) -> AnswerVerdict {
@@ -47,80 +53,181 @@ pub(super) struct AwsError {
     pub(super) code: String,
     /// The service's own words, which can quote the message.
     pub(super) message: String,
-    pub(super) is_sender_fault: bool,
+    /// The status of a request that failed as a whole; `None` for one entry.
+    pub(super) status: Option<u16>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AwsCause {
+    // The event's fault.
+    TooLarge,
+    BadMessage,
+    Missing,
+    // A person must act.
+    NoPermission,
+    NoKeyPermission,
+    BadCredentials,
+    // Waited for.
+    Expired,
+    Throttled,
+    UnusableKey,
+    Unknown,
 }
 
 impl AwsError {
-    fn is_any(&self, words: &[&str]) -> bool {
-        words.iter().any(|word| self.code.contains(word))
-    }
-
-    pub(super) fn is_expired(&self) -> bool {
-        self.is_any(&["Expired"]) || self.message.contains("Signature expired")
-    }
-
-    pub(super) fn is_denied(&self) -> bool {
-        self.is_any(&["AccessDenied", "AuthorizationError"])
-    }
-
-    pub(super) fn is_missing(&self) -> bool {
-        self.is_any(&["QueueDoesNotExist", "NonExistentQueue"]) || self.code.starts_with("NotFound")
+    pub(super) fn cause(&self) -> AwsCause {
+        let (code, message) = (
+            self.code.rsplit('.').next().unwrap_or_default(),
+            self.message.to_lowercase(),
+        );
+        let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
+        let is_of_key = self.code.to_lowercase().starts_with("kms");
+        match (code.trim_end_matches("Exception"), self.status) {
+            (code, _) if code.contains("Throttl") => AwsCause::Throttled,
+            ("TooManyRequests" | "OverLimit" | "RequestLimitExceeded" | "LimitExceeded" | "SlowDown", _)
+            | (_, Some(429)) => AwsCause::Throttled,
+            (code, _) if code.ends_with("AccessDenied") && (is_of_key || says(&["perform: kms:"])) => {
+                AwsCause::NoKeyPermission
+            }
+            _ if is_of_key => AwsCause::UnusableKey,
+            ("BatchRequestTooLong", _) => AwsCause::TooLarge,
+            ("InvalidMessageContents", _) => AwsCause::BadMessage,
+            // For a whole request, these codes can also be about the queue or the topic.
+            (
+                "InvalidParameter"
+                | "InvalidParameterValue"
+                | "ParameterValueInvalid"
+                | "InvalidAttributeName"
+                | "InvalidAttributeValue",
+                status,
+            ) => {
+                if says(&["must be shorter than", "message too long"]) {
+                    AwsCause::TooLarge
+                } else if status.is_none()
+                    || says(&["message attribute", "messageattribute", "message body", "empty message"])
+                {
+                    AwsCause::BadMessage
+                } else {
+                    AwsCause::Unknown
+                }
+            }
+            ("QueueDoesNotExist" | "NonExistentQueue" | "NotFound", _) => AwsCause::Missing,
+            ("ExpiredToken" | "RequestExpired" | "RequestTimeTooSkewed" | "RequestInTheFuture", _) => AwsCause::Expired,
+            _ if says(&["signature expired", "signature not yet current"]) => AwsCause::Expired,
+            ("AccessDenied" | "AuthorizationError" | "NotAuthorized" | "OptInRequired", _) => AwsCause::NoPermission,
+            (
+                "InvalidClientTokenId"
+                | "UnrecognizedClient"
+                | "SignatureDoesNotMatch"
+                | "InvalidSignature"
+                | "IncompleteSignature"
+                | "AuthFailure"
+                | "InvalidSecurity"
+                | "MissingAuthenticationToken",
+                _,
+            )
+            | (_, Some(401 | 403)) => AwsCause::BadCredentials,
+            _ => AwsCause::Unknown,
+        }
     }
 
     pub(super) fn verdict(&self, subject: &str) -> AnswerVerdict {
-        let said = format!("{subject} answers {}", shown_text(self.code.as_bytes()));
-        let later = |how, advice: &str| AnswerVerdict::later(how, format!("{said}, expected {advice}"));
-        let forbidden = |advice: &str| AnswerVerdict::Forbidden {
-            why: format!("{said}, expected {advice}"),
+        let cause = self.cause();
+        // A sentence about a message may quote it. After its first line, a refused signature quotes the session's token.
+        let may_quote_event = matches!(cause, AwsCause::TooLarge | AwsCause::BadMessage)
+            || (cause == AwsCause::Unknown && self.status.is_none());
+        let sentence = self.message.lines().next().filter(|_| !may_quote_event);
+        let quoted = sentence
+            .map(|sentence| format!(" (`{}`)", shown_text(sentence.as_bytes())))
+            .unwrap_or_default();
+        let why = format!(
+            "{subject} answers {}{quoted}{}",
+            shown_text(self.code.as_bytes()),
+            cause.advice()
+        );
+        let verdict = match cause {
+            AwsCause::TooLarge => AnswerVerdict::refused(RecordFault::TooLarge, why),
+            AwsCause::BadMessage => AnswerVerdict::refused(RecordFault::Refused, why),
+            AwsCause::Missing => AnswerVerdict::later(Failed::Missing, why),
+            AwsCause::NoPermission | AwsCause::NoKeyPermission | AwsCause::BadCredentials => {
+                AnswerVerdict::forbidden(why)
+            }
+            AwsCause::Throttled => AnswerVerdict::later(Failed::Overloaded, why),
+            AwsCause::Expired | AwsCause::UnusableKey | AwsCause::Unknown => AnswerVerdict::later(Failed::Busy, why),
         };
-        let verdict = if self.is_any(&["Throttl", "OverLimit", "LimitExceeded"]) {
-            later(
-                Failed::Overloaded,
-                "a result: the service limits the rate; tailpost waits",
-            )
-        } else if self.is_expired() {
-            later(
-                Failed::Busy,
-                "valid credentials: renew them, and check this machine's clock",
-            )
-        } else if self.is_missing() {
-            later(
-                Failed::Missing,
-                "that it exists: create it, or correct `region` and `account` of the sink",
-            )
-        } else if self.is_denied() {
-            forbidden("a permission: allow `sqs:SendMessage` and `sqs:GetQueueUrl`, or `sns:Publish`")
-        } else if self.is_any(&[
-            "ClientTokenId",
-            "UnrecognizedClient",
-            "Signature",
-            "AuthFailure",
-            "Security",
-            "Authentication",
-            "status 401",
-            "status 403",
-        ]) {
-            forbidden("valid credentials: correct the access key, or `profile` of the sink")
-        } else if self.code.to_lowercase().starts_with("kms") {
-            later(Failed::Busy, "a usable encryption key: check the key and its policy")
-        } else if !self.is_sender_fault {
-            later(
-                Failed::Busy,
-                "a result: the service has a problem; tailpost tries again",
-            )
-        } else if self.is_any(&["TooLong"])
-            || ["shorter than", "too long"]
-                .iter()
-                .any(|words| self.message.contains(words))
-        {
-            let why = format!("{said}, expected a smaller message: raise its maximum message size");
-            AnswerVerdict::refused(RecordFault::TooLarge, why)
-        } else {
-            AnswerVerdict::refused(
-                RecordFault::Refused,
-                format!("{said}: the service refuses this message"),
-            )
-        };
-        verdict.with_words(&self.message)
+        verdict.with_words(if may_quote_event { &self.message } else { "" })
+    }
+}
+
+impl AwsCause {
+    /// The end of the message.
+    fn advice(self) -> &'static str {
+        match self {
+            Self::TooLarge => ", expected a smaller message. Remedy: raise its maximum message size",
+            Self::BadMessage => ": the service refuses this message",
+            Self::Missing => {
+                ", expected that it exists. Remedy: create it, or correct `region` and `account` of the sink. SQS gives \
+                 the same answer without the permission `sqs:GetQueueUrl`: allow that action, or set `account`"
+            }
+            Self::NoPermission => ". Remedy: allow `sqs:SendMessage` and `sqs:GetQueueUrl`, or `sns:Publish`",
+            Self::NoKeyPermission => ". Remedy: allow `kms:GenerateDataKey` and `kms:Decrypt` on its encryption key",
+            Self::BadCredentials => ". Remedy: correct the access key, or `profile` of the sink",
+            Self::Expired => ". Remedy: renew the credentials, and check this machine's clock",
+            Self::Throttled => ": the service limits the rate; tailpost waits",
+            Self::UnusableKey => ". Remedy: check its encryption key in KMS",
+            Self::Unknown => "; tailpost tries again. Remedy: if this lasts, check `endpoint`, `region` and `account`",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_about_a_message_is_the_fault_of_its_event() {
+        for (status, code, message, cause) in [
+            (Some(408), "RequestTimeoutException", "", AwsCause::Unknown),
+            (Some(429), "TooManyRequestsException", "", AwsCause::Throttled),
+            (Some(403), "OptInRequired", "", AwsCause::NoPermission),
+            (Some(400), "NotAuthorized", "", AwsCause::NoPermission),
+            (Some(404), "InvalidAddress", "", AwsCause::Unknown),
+            (Some(400), "UnknownOperationException", "", AwsCause::Unknown),
+            (
+                Some(400),
+                "InvalidParameter",
+                "Invalid parameter: TopicArn",
+                AwsCause::Unknown,
+            ),
+            (
+                Some(400),
+                "InvalidParameter",
+                "Invalid parameter: Message too long",
+                AwsCause::TooLarge,
+            ),
+            (Some(400), "KmsAccessDenied", "", AwsCause::NoKeyPermission),
+            (Some(400), "KMS.NotFoundException", "", AwsCause::UnusableKey),
+            (
+                Some(403),
+                "SignatureDoesNotMatch",
+                "Signature not yet current",
+                AwsCause::Expired,
+            ),
+            (
+                Some(400),
+                "AWS.SimpleQueueService.NonExistentQueue",
+                "",
+                AwsCause::Missing,
+            ),
+            (None, "InvalidParameterValue", "", AwsCause::BadMessage),
+            (None, "SomethingNew", "", AwsCause::Unknown),
+        ] {
+            let error = AwsError {
+                code: code.to_owned(),
+                message: message.to_owned(),
+                status,
+            };
+            assert_eq!(error.cause(), cause, "{code}");
+        }
     }
 }

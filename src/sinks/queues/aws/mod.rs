@@ -2,21 +2,23 @@
 
 mod entry;
 mod errors;
+mod preflight;
 mod sns;
 mod sqs;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::link::SharedConnection;
-use crate::clients::aws::AwsClient;
+use crate::clients::aws::{self, AwsClient};
 use crate::config::{AwsConfig, AwsService};
 use crate::model::delivery::{DeliveryError, RecordFault};
-use crate::model::finding::Finding;
 use crate::model::record::Record;
 use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
 use entry::AwsEntry;
-use errors::{AwsError, CallError};
+use errors::{AwsCause, AwsError, CallError};
+
+pub(super) use preflight::preflight;
 
 /// The most queue URLs to remember.
 const MOST_URLS: usize = 10_000;
@@ -61,22 +63,20 @@ impl TargetClient for AwsSender {
             }
             None => self.send(&client, topic, &entries).await,
         };
-        // A new client searches for credentials again.
-        if !matches!(&sent, Err(CallError::Service(error)) if error.is_expired()) {
-            client.keep();
+        match sent.as_ref().map_err(CallError::cause) {
+            Err(Some(AwsCause::Expired | AwsCause::BadCredentials | AwsCause::NoPermission)) => {
+                aws::doubt(&self.config.identity)
+            }
+            // A new client reads the certificate files again.
+            Err(None) => {}
+            _ => client.keep(),
         }
         match sent {
             Ok(answer) => Verdicts::Each((0..count).map(|id| answer.verdict(id, &subject)).collect()),
             Err(error) => match error.verdict(&subject) {
                 missing @ AnswerVerdict::Later {
                     how: Failed::Missing, ..
-                } => {
-                    self.queue_urls
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .remove(topic);
-                    Verdicts::Each(vec![missing; count])
-                }
+                } => Verdicts::Each(vec![missing; count]),
                 verdict => Verdicts::All(verdict),
             },
         }
@@ -110,12 +110,12 @@ impl AwsSender {
 
     /// Refuses a name or a size that the service would refuse. A record that is too large is alone in its batch.
     fn refusal(&self, topic: &str, entries: &[AwsEntry<'_>]) -> Option<AnswerVerdict> {
-        let name = topic.strip_suffix(".fifo").unwrap_or(topic);
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-        if name.is_empty() || topic.len() > 256 || !name.bytes().all(is_allowed) {
-            let why = "the name of the event's queue or topic is not valid in AWS: expected characters from a-z A-Z 0-9 _ -, \
-                       and `.fifo` at the end for FIFO";
-            return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why.to_owned()));
+        if !AwsConfig::is_name(topic) {
+            let why = format!(
+                "the name of the event's queue or topic is not valid in AWS: expected {}",
+                AwsConfig::NAME
+            );
+            return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why));
         }
         let (bytes, limit): (u64, _) = (entries.iter().map(AwsEntry::bytes).sum(), self.config.max_message_bytes);
         (bytes > limit).then(|| {
@@ -152,8 +152,15 @@ impl AwsSender {
         if let Some(url) = known {
             return Ok(url);
         }
-        let url = sqs::look_up(client, queue, None).await?;
+        let found = sqs::look_up(client, queue, None).await;
         let mut urls = self.queue_urls.lock().unwrap_or_else(PoisonError::into_inner);
+        let url = match (found, urls.values().next().and_then(|url| url.rsplit_once('/'))) {
+            // Without a permission, the look-up says that the queue is missing. Sending tells the two cases apart.
+            (Err(error), Some((account, _))) if error.cause() == Some(AwsCause::Missing) => {
+                return Ok(format!("{account}/{queue}"));
+            }
+            (found, _) => found?,
+        };
         if urls.len() >= MOST_URLS {
             urls.clear();
         }
@@ -185,49 +192,4 @@ async fn connect(config: &AwsConfig) -> Result<AwsClient, DeliveryError> {
         AwsService::Sns => "sns",
     };
     AwsClient::connect(config, service).await
-}
-
-pub(super) async fn preflight(config: &AwsConfig, topics: &BTreeSet<String>) -> Result<Vec<Finding>, DeliveryError> {
-    let (client, sender) = (connect(config).await?, AwsSender::new(config));
-    let account = config.account.as_deref();
-    let look_up = async |topic: &str| match config.service {
-        AwsService::Sqs => sqs::look_up(&client, topic, account).await.map(drop),
-        AwsService::Sns => sns::look_up(&client, &sns::arn(&client, account.unwrap_or_default(), topic)).await,
-    };
-    let endpoint = format!("AWS {}", client.endpoint.origin().ascii_serialization());
-    let finding = |about: String, subject: &str, error: CallError| match (&error, error.verdict(subject)) {
-        // Sending needs another permission than asking.
-        (CallError::Service(error), _) if error.is_denied() => Finding::warning(
-            about,
-            format!("the credentials are valid, but may not look it up ({})", error.code),
-        ),
-        (
-            _,
-            AnswerVerdict::Later { why, .. } | AnswerVerdict::Refused { why, .. } | AnswerVerdict::Forbidden { why },
-        ) => Finding::bad(about, why),
-        (_, AnswerVerdict::Accepted | AnswerVerdict::Repeat | AnswerVerdict::Suspect) => Finding::good(about, "exists"),
-    };
-    if topics.is_empty() {
-        // The answer that a queue or topic is missing proves the endpoint and the credentials.
-        return Ok(vec![match look_up("tailpost-check").await {
-            Err(error) if !matches!(&error, CallError::Service(error) if error.is_missing()) => {
-                finding(endpoint, "the service", error)
-            }
-            _ => Finding::good(endpoint, format!("accepts the credentials in region {}", client.region)),
-        }]);
-    }
-    let mut findings = Vec::new();
-    for topic in topics {
-        let subject = sender.subject(topic);
-        let about = subject.replace('`', "");
-        findings.push(match look_up(topic).await {
-            Ok(()) if entry::is_fifo(topic) => Finding::good(about, "exists; FIFO keeps the order of each key"),
-            Ok(()) => Finding::warning(
-                about,
-                "exists, and is not FIFO: consumers get messages in any order, and some twice",
-            ),
-            Err(error) => finding(about, &subject, error),
-        });
-    }
-    Ok(findings)
 }

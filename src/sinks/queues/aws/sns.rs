@@ -2,7 +2,7 @@
 
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 
 use super::BatchAnswer;
 use super::entry::AwsEntry;
@@ -35,13 +35,37 @@ struct SnsResult {
     id: String,
     code: String,
     message: String,
-    sender_fault: bool,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ErrorResponse {
     error: SnsResult,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AttributesResponse {
+    get_topic_attributes_result: AttributesResult,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AttributesResult {
+    attributes: AttributeList,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct AttributeList {
+    entry: Vec<TopicAttribute>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct TopicAttribute {
+    key: String,
+    value: String,
 }
 
 /// The body of a request.
@@ -64,10 +88,13 @@ pub(super) fn arn(client: &AwsClient, account: &str, topic: &str) -> String {
     format!("arn:{}:sns:{}:{account}:{topic}", client.partition(), client.region)
 }
 
-pub(super) async fn look_up(client: &AwsClient, arn: &str) -> Result<(), CallError> {
-    call::<IgnoredAny>(client, SnsForm::new("GetTopicAttributes", arn))
-        .await
-        .map(drop)
+/// Returns false if the topic says that it has no subscription.
+pub(super) async fn has_subscribers(client: &AwsClient, arn: &str) -> Result<bool, CallError> {
+    let answer: AttributesResponse = call(client, SnsForm::new("GetTopicAttributes", arn)).await?;
+    let attributes = answer.get_topic_attributes_result.attributes.entry;
+    Ok(!attributes
+        .iter()
+        .any(|entry| entry.key == "SubscriptionsConfirmed" && entry.value == "0"))
 }
 
 pub(super) async fn publish(client: &AwsClient, arn: &str, entries: &[AwsEntry<'_>]) -> Result<BatchAnswer, CallError> {
@@ -92,7 +119,7 @@ pub(super) async fn publish(client: &AwsClient, arn: &str, entries: &[AwsEntry<'
         let error = AwsError {
             code: result.code,
             message: result.message,
-            is_sender_fault: result.sender_fault,
+            status: None,
         };
         (result.id, error)
     });
@@ -112,6 +139,6 @@ async fn call<T: DeserializeOwned>(client: &AwsClient, form: SnsForm) -> Result<
     Err(CallError::Service(AwsError {
         code: error.code,
         message: error.message,
-        is_sender_fault: (400..500).contains(&status),
+        status: Some(status),
     }))
 }

@@ -50,7 +50,6 @@ struct SqsResult {
     id: String,
     code: String,
     message: Option<String>,
-    sender_fault: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -120,7 +119,7 @@ pub(super) async fn send(
         let error = AwsError {
             code: result.code,
             message: result.message.unwrap_or_default(),
-            is_sender_fault: result.sender_fault,
+            status: None,
         };
         (result.id, error)
     });
@@ -148,6 +147,6 @@ async fn call<T: DeserializeOwned>(client: &AwsClient, action: &str, request: &i
     Err(CallError::Service(AwsError {
         code: error.kind.rsplit('#').next().unwrap_or_default().to_owned(),
         message: error.message,
-        is_sender_fault: (400..500).contains(&status),
+        status: Some(status),
     }))
 }

@@ -1,0 +1,75 @@
+//! The checks of `tailpost check` for SQS and SNS.
+
+use super::errors::{AwsCause, CallError};
+use super::{AwsSender, connect, entry, sns, sqs};
+use crate::clients::aws::AwsClient;
+use crate::config::{AwsConfig, AwsService, Pipeline};
+use crate::model::delivery::DeliveryError;
+use crate::model::finding::Finding;
+
+pub(in crate::sinks::queues) async fn preflight(
+    config: &AwsConfig,
+    pipeline: &Pipeline,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let (client, sender, topics) = (connect(config).await?, AwsSender::new(config), pipeline.named_topics());
+    let mut findings = Vec::new();
+    for name in pipeline
+        .topic_patterns("FIELD")
+        .union(&topics)
+        .filter(|name| !AwsConfig::is_name(name))
+    {
+        let text = format!("is not valid in AWS. Remedy: give the processor {}", AwsConfig::NAME);
+        findings.push(Finding::bad(sender.subject(name).replace('`', ""), text));
+    }
+    if topics.is_empty() {
+        let endpoint = format!("AWS {}", client.endpoint.origin().ascii_serialization());
+        // The answer that a queue or topic is missing proves the endpoint and the credentials.
+        findings.push(match keeps_messages(&client, config, "tailpost-check").await {
+            Err(error) if error.cause() != Some(AwsCause::Missing) => failed(config, endpoint, "the service", &error),
+            _ => Finding::good(endpoint, format!("accepts the credentials in region {}", client.region)),
+        });
+    }
+    for topic in &topics {
+        if !AwsConfig::is_name(topic) {
+            continue;
+        }
+        let subject = sender.subject(topic);
+        let about = subject.replace('`', "");
+        let found = keeps_messages(&client, config, topic).await;
+        if let Ok(false) = found {
+            let text =
+                "has no confirmed subscription, so it acknowledges and drops each message. Remedy: subscribe first";
+            findings.push(Finding::warning(&about, text));
+        }
+        findings.push(match found {
+            Ok(_) if entry::is_fifo(topic) => Finding::good(about, "exists; FIFO keeps the order of each key"),
+            Ok(_) => Finding::warning(
+                about,
+                "exists, and is not FIFO: consumers get messages in any order, and some twice",
+            ),
+            Err(error) => failed(config, about, &subject, &error),
+        });
+    }
+    Ok(findings)
+}
+
+async fn keeps_messages(client: &AwsClient, config: &AwsConfig, topic: &str) -> Result<bool, CallError> {
+    let account = config.account.as_deref();
+    match config.service {
+        AwsService::Sqs => sqs::look_up(client, topic, account).await.map(|_| true),
+        AwsService::Sns => sns::has_subscribers(client, &sns::arn(client, account.unwrap_or_default(), topic)).await,
+    }
+}
+
+/// With `account`, sending needs no permission to look a queue or topic up.
+fn failed(config: &AwsConfig, about: String, subject: &str, error: &CallError) -> Finding {
+    match error.cause() {
+        Some(AwsCause::NoPermission) => Finding::warning(about, "the credentials are valid, but may not look it up"),
+        Some(AwsCause::Missing) if config.service == AwsService::Sqs && config.account.is_some() => Finding::warning(
+            about,
+            "does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need. Remedy: make sure that \
+             the queue exists",
+        ),
+        _ => Finding::bad(about, error.verdict(subject).why()),
+    }
+}
