@@ -15,7 +15,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has failed"
-          description: "The pipeline has stopped and does not restart by itself. Run tailpost status, or read tailpost's log, for the cause and the remedy."
+          description: "The pipeline has stopped. tailpost status has the cause and the remedy, and shows whether the pipeline will start again by itself."
       - alert: TailpostDown
         expr: max by (pipeline) (tailpost_state{state=~"starting|waiting"}) == 1
         for: 10m

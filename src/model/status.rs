@@ -390,6 +390,12 @@ impl PipelineStatus {
         });
     }
 
+    /// Notes that the failed pipeline will start again after `wait`.
+    pub(crate) fn starts_again(&self, attempt: u32, wait: Duration) {
+        let (part, at) = (PipelinePart::Pipeline, SystemTime::now() + wait);
+        self.inner().retry = Some(RestartWait { part, attempt, at });
+    }
+
     /// Records how long the sink waits before it retries a delivery.
     pub fn delivery_delayed(&self, wait: Duration) {
         self.inner().retry_delays.observe(wait);
@@ -407,6 +413,9 @@ impl PipelineStatus {
         // Keep the state's start time if only the reason changes.
         if mem::discriminant(&inner.state) != mem::discriminant(&state) {
             inner.since = SystemTime::now();
+        }
+        if state.is_end() {
+            inner.retry = None;
         }
         inner.state = state;
     }

@@ -31,6 +31,20 @@ pub enum PipelineError {
     Task(#[from] JoinError),
 }
 
+impl PipelineError {
+    /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign
+    /// checkpoint and a fence, about which a person must decide.
+    pub(crate) fn allows_new_start(&self) -> bool {
+        match self {
+            Self::Source(error) => error.is_of_setup(),
+            Self::Sink(error) => error.is_of_setup(),
+            Self::Checkpoint(error) => error.is_of_setup(),
+            Self::Halted(error) => error.is_of_setup(),
+            Self::Suspended { .. } | Self::NoQuorum { .. } | Self::Task(_) => true,
+        }
+    }
+}
+
 /// An error that ends a session. A new session may recover from it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionError {

@@ -31,3 +31,13 @@ pub enum HaltError {
     #[error("sink `{id}`")]
     Of { id: String, source: Box<Self> },
 }
+
+impl HaltError {
+    /// Whether the cause is the schema registry, and not the event.
+    pub(super) fn is_of_setup(&self) -> bool {
+        match self {
+            Self::Of { source, .. } => source.is_of_setup(),
+            _ => matches!(self, Self::Schemas { .. } | Self::Schema { .. }),
+        }
+    }
+}

@@ -71,6 +71,15 @@ impl SinkError {
         }
     }
 
+    /// Whether the cause is a server, a right or a setting.
+    pub(crate) fn is_of_setup(&self) -> bool {
+        match self {
+            Self::Of { source, .. } => source.is_of_setup(),
+            Self::Delivery(error) if error.kind == DeliveryErrorKind::Fatal => false,
+            _ => !self.is_fenced(),
+        }
+    }
+
     /// Whether recreating the sink can fix the error without an operator.
     pub fn can_heal(&self) -> bool {
         match self {

@@ -281,6 +281,17 @@ impl SourceError {
         }
     }
 
+    /// Whether the cause is a server, a right or a setting, and not the log or the checkpoint.
+    pub(crate) fn is_of_setup(&self) -> bool {
+        match self {
+            Self::Postgres(error) => error.is_of_setup(),
+            Self::Mysql(error) => error.is_of_setup(),
+            Self::Table(error) => !matches!(error, TableError::OtherOrder { .. } | TableError::OtherChoice),
+            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => false,
+            Self::TakenOver(_) | Self::LockLost | Self::Ended => true,
+        }
+    }
+
     /// Whether this error may mean that another instance has taken over.
     pub fn may_be_overtaken(&self) -> bool {
         match self {

@@ -2,6 +2,7 @@
 
 mod changes;
 mod pipelines;
+mod restarts;
 mod signals;
 mod systemd;
 

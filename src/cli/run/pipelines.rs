@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::changes::Reloaded;
+use super::restarts::RestartPlan;
 use crate::cli::group;
 use crate::clients::kafka::group::GroupLink;
 use crate::clients::otlp::{DispatchExporters, Exporter, OtlpError};
 use crate::config::Loaded;
 use crate::model::error_text::error_chain;
 use crate::model::status::{PipelineStatus, State};
+use crate::model::timer::until;
 use crate::observe::ready::MaxDeadLetters;
 use crate::observe::roster::{InvalidFile, Roster};
 use crate::relay::supervise::{self, PipelineError, RunOptions};
@@ -63,6 +66,29 @@ struct RunningPipeline {
     /// `None` before the start and after the end.
     task: Option<task::Id>,
     has_failed: bool,
+    restart: RestartPlan,
+}
+
+impl RunningPipeline {
+    /// Shows a failure that the pipeline's own task cannot show.
+    fn fail(&mut self, reason: String) {
+        tracing::error!(
+            name = self.status.name,
+            error = reason,
+            "pipeline failed and has stopped"
+        );
+        self.status.enter(State::Failed { reason });
+        self.has_failed = true;
+    }
+
+    /// Takes over what outlasts a run: a pause and, if the file's text is the same, what has worked and failed.
+    fn follow(&mut self, earlier: &Self) {
+        self.status.pause(*earlier.status.pauses().borrow());
+        if self.file.digest == earlier.file.digest {
+            self.status.inherit_access(&earlier.status);
+            self.restart = RestartPlan::new(Some(&earlier.restart));
+        }
+    }
 }
 
 pub(super) struct RunningPipelines {
@@ -127,8 +153,10 @@ impl RunningPipelines {
         self.options.word = OperatorWord::Nothing;
         let stays = watches || self.group.is_some();
         while !self.tasks.is_empty() || (stays && !self.stop.is_cancelled()) {
+            let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
-                Some(ended) = self.tasks.join_next_with_id() => self.note_end(ended),
+                Some(ended) = self.tasks.join_next_with_id() => self.note_end(ended, stays),
+                () = until(restart) => self.release_due(),
                 Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated(reloaded),
                 Some(()) = share_changed(&mut self.group) => self.stop_moved(),
                 () = self.stop.cancelled(), if self.tasks.is_empty() => {}
@@ -152,6 +180,7 @@ impl RunningPipelines {
             is_outdated: false,
             task: None,
             has_failed: false,
+            restart: RestartPlan::new(None),
         }
     }
 
@@ -167,16 +196,32 @@ impl RunningPipelines {
         pipeline.task = Some(self.tasks.spawn(running).id());
     }
 
-    fn note_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {
-        let (task, has_failed) = match ended {
-            Ok((task, result)) => (task, result.is_err()),
+    /// With `restarts`, plans a new start of a failed pipeline.
+    fn note_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>, restarts: bool) {
+        let task = ended.as_ref().map_or_else(JoinError::id, |(task, _)| *task);
+        let Some(pipeline) = self.pipelines.iter_mut().find(|pipeline| pipeline.task == Some(task)) else {
+            return;
+        };
+        let failure = match ended {
+            Ok((_, result)) => result.err(),
             Err(error) => {
-                tracing::error!(error = %error, "a pipeline's task failed; this is a bug in tailpost");
-                (error.id(), true)
+                let error = PipelineError::Task(error);
+                pipeline.fail(error_chain(&error));
+                Some(error)
             }
         };
-        if let Some(pipeline) = self.pipelines.iter_mut().find(|pipeline| pipeline.task == Some(task)) {
-            (pipeline.task, pipeline.has_failed) = (None, has_failed);
+        (pipeline.task, pipeline.has_failed) = (None, failure.is_some());
+        if restarts && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_new_start()) {
+            pipeline.restart.schedule(&pipeline.status);
+        }
+    }
+
+    /// Marks the failed pipelines whose wait is over as stopped, so that they are replaced.
+    fn release_due(&mut self) {
+        for pipeline in &mut self.pipelines {
+            if pipeline.restart.due.take_if(|due| *due <= Instant::now()).is_some() {
+                pipeline.stop.cancel();
+            }
         }
     }
 
@@ -265,7 +310,7 @@ impl RunningPipelines {
             let pipeline = match old.map(|index| before.swap_remove(index)) {
                 Some(old) if !old.stop.is_cancelled() || old.task.is_some() => old,
                 _ if !self.is_own(&file.pipeline.name) => continue,
-                old => self.start_new(file.clone(), old.is_some_and(|old| *old.status.pauses().borrow())),
+                old => self.start_new(file.clone(), old.as_ref()),
             };
             self.pipelines.push(pipeline);
         }
@@ -273,22 +318,19 @@ impl RunningPipelines {
         self.show();
     }
 
-    fn start_new(&mut self, file: Loaded, is_paused: bool) -> RunningPipeline {
+    fn start_new(&mut self, file: Loaded, earlier: Option<&RunningPipeline>) -> RunningPipeline {
         let mut pipeline = self.prepare(file);
         let (name, file) = (pipeline.status.name.clone(), pipeline.file.path.display().to_string());
         tracing::info!(name, file, "starting a pipeline from its file");
         for note in &pipeline.file.notes {
             tracing::warn!(name, "{note}");
         }
-        pipeline.status.pause(is_paused);
+        if let Some(earlier) = earlier {
+            pipeline.follow(earlier);
+        }
         match self.settings.apply(&pipeline.file, &pipeline.status) {
             Ok(()) => self.start(&mut pipeline),
-            Err(error) => {
-                let reason = error_chain(&error);
-                tracing::error!(name, error = reason, "pipeline failed and has stopped");
-                pipeline.status.enter(State::Failed { reason });
-                pipeline.has_failed = true;
-            }
+            Err(error) => pipeline.fail(error_chain(&error)),
         }
         pipeline
     }

@@ -242,7 +242,7 @@ impl PipelineStatus {
         };
         let is_paused = state == State::Paused;
         let not_ready = state::not_ready(&inner.state, is_paused, inner.retry.as_ref(), &troubles);
-        let is_waiting = matches!(inner.state, State::Waiting { .. });
+        let is_waiting = matches!(inner.state, State::Waiting { .. } | State::Failed { .. });
         Snapshot {
             ready: state::ready(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),

@@ -345,6 +345,26 @@ impl MysqlError {
         }
     }
 
+    /// Whether the cause is a server, a right or a setting.
+    pub(in crate::sources) fn is_of_setup(&self) -> bool {
+        match self {
+            Self::NoServer { tried } => tried.iter().all(|tried| tried.error.is_of_setup()),
+            Self::Client(_)
+            | Self::Answer { .. }
+            | Self::Version { .. }
+            | Self::MayNotReplicate { .. }
+            | Self::BinlogOff { .. }
+            | Self::BinlogInEngine { .. }
+            | Self::BinlogFormat { .. }
+            | Self::RowImage { .. }
+            | Self::LockDenied { .. }
+            | Self::DuplicateServerId { .. }
+            | Self::ColumnsHidden { .. }
+            | Self::Galera { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Whether another instance may have taken over the pipeline. See
     /// [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
     pub(in crate::sources) fn may_be_overtaken(&self) -> bool {

@@ -352,6 +352,27 @@ impl PostgresError {
         }
     }
 
+    /// Whether the cause is a server, a right or a setting.
+    pub(in crate::sources) fn is_of_setup(&self) -> bool {
+        matches!(
+            self,
+            Self::Client(_)
+                | Self::SharedSession { .. }
+                | Self::Control { .. }
+                | Self::Version { .. }
+                | Self::WalLevel { .. }
+                | Self::PublicationMissing { .. }
+                | Self::PublicationLacksTables { .. }
+                | Self::PublicationLacksInserts { .. }
+                | Self::ListedTableMissing { .. }
+                | Self::NotLogged { .. }
+                | Self::MayNotPublish { .. }
+                | Self::NoReplicaIdentity { .. }
+                | Self::SlotMissing { .. }
+                | Self::SlotKind { .. }
+        )
+    }
+
     /// Whether the server has refused a stream because another process reads the slot.
     pub(super) fn is_slot_in_use(&self) -> bool {
         self.answer().is_some_and(|answer| answer.code == "55006")

@@ -160,6 +160,15 @@ impl CheckpointError {
         !is_refused_start && !self.is_of_content()
     }
 
+    /// Whether the cause is a server, a right or a setting.
+    pub(crate) fn is_of_setup(&self) -> bool {
+        let has_vanished = matches!(
+            self,
+            Self::Shared(SharedStoreError::Vanished { .. }) | Self::Kafka(KafkaStoreError::Vanished { .. })
+        );
+        self.is_of_access() && !self.is_fenced() && !has_vanished
+    }
+
     /// Whether the store is reachable but holds an unusable checkpoint. A new position can then be saved over it.
     pub fn is_of_content(&self) -> bool {
         match self {

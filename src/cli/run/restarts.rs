@@ -1,0 +1,50 @@
+//! Decides when a failed pipeline starts again, in a process that no service manager restarts for it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::clients::backoff::delay;
+use crate::config::Restart;
+use crate::model::status::PipelineStatus;
+
+const WAITS: Restart = Restart {
+    base_delay: Duration::from_secs(1),
+    max_delay: Duration::from_secs(60),
+    multiplier: 2.0,
+    jitter: (0.8, 1.0),
+};
+/// After a run of this length, the next wait is the shortest again.
+const GOOD_RUN: Duration = Duration::from_secs(300);
+
+#[derive(Debug)]
+pub(super) struct RestartPlan {
+    started: Instant,
+    /// Failures in a row.
+    failures: u32,
+    /// `None` unless the pipeline has failed and will start again.
+    pub(super) due: Option<Instant>,
+}
+
+impl RestartPlan {
+    /// For a pipeline that starts now, perhaps after an `earlier` run of the same file.
+    pub(super) fn new(earlier: Option<&Self>) -> Self {
+        Self {
+            started: Instant::now(),
+            failures: earlier.map_or(0, |earlier| earlier.failures),
+            due: None,
+        }
+    }
+
+    pub(super) fn schedule(&mut self, status: &PipelineStatus) {
+        self.failures = match self.started.elapsed() < GOOD_RUN {
+            true => self.failures.saturating_add(1),
+            false => 1,
+        };
+        let wait = delay(&WAITS, self.failures);
+        self.due = Some(Instant::now() + wait);
+        status.starts_again(self.failures, wait);
+        let (name, wait_ms) = (&status.name, wait.as_millis());
+        tracing::warn!(name, wait_ms, "the failed pipeline will start again");
+    }
+}
