@@ -14,6 +14,7 @@ use crate::clients::http;
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::observe::http::{Paused, REQUEST_HEADER};
 use crate::observe::report::Report;
+use crate::observe::roster::ReloadReport;
 
 /// The timeout of an HTTP request to a running tailpost process.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -147,6 +148,11 @@ impl ProcessClient {
     ) -> Result<Vec<GivenUp>, ClientError> {
         let url = self.server.endpoint(&["pipelines", pipeline, "give-up"]);
         read(url.clone(), self.post(url, token).json(request).send().await).await
+    }
+
+    pub(super) async fn reload(&self, token: Option<&SecretString>) -> Result<ReloadReport, ClientError> {
+        let url = self.server.endpoint(&["reload"]);
+        read(url.clone(), self.post(url, token).send().await).await
     }
 
     fn post(&self, url: Url, token: Option<&SecretString>) -> RequestBuilder {

@@ -24,6 +24,7 @@ mod manual;
 mod output;
 mod pause;
 mod position;
+mod reload;
 mod replay;
 mod run;
 mod schema;
@@ -93,6 +94,12 @@ enum Command {
     Pause(pause::PauseArguments),
     /// Resume paused pipelines.
     Resume(pause::PauseArguments),
+    /// Make a running process read its pipeline files again and start its failed pipelines, as SIGHUP does.
+    #[command(
+        after_help = "Example:\n  kubectl exec tailpost-0 -- tailpost reload\n\nExit codes: 0 all files are valid; 1 the \
+         process does not answer, or refuses; 2 a file is invalid, so its change has no effect."
+    )]
+    Reload(reload::ReloadArguments),
     /// Turn one waiting event of a running pipeline into a dead letter, so that the events after it can continue.
     #[command(
         after_help = "Example:\n  tailpost give-up order-events 7f3a9c\n\n`tailpost status` shows the oldest waiting event. \
@@ -176,6 +183,7 @@ pub fn main() -> ExitCode {
         Command::Status(arguments) => status::run(arguments),
         Command::Pause(arguments) => pause::run(&arguments, PauseAction::Pause),
         Command::Resume(arguments) => pause::run(&arguments, PauseAction::Resume),
+        Command::Reload(arguments) => reload::run(arguments),
         Command::GiveUp(arguments) => give_up::run(arguments),
         Command::Tail(arguments) => tail::run(&arguments),
         Command::Cleanup(arguments) => cleanup::run(&arguments),

@@ -70,6 +70,24 @@ impl PipelineFiles {
         errors
     }
 
+    /// Reads one pipeline again if a file that it refers to has changed, and its own text has not. Returns true if so.
+    pub fn renew_secrets(&mut self, name: &str, environment: &dyn Environment) -> bool {
+        let is_named = |file: &&mut Loaded| file.pipeline.name == name && file.path.is_file();
+        let Some(file) = self.accepted.iter_mut().find(is_named) else {
+            return false;
+        };
+        let mut now = InputFiles::default();
+        file.inputs.paths().for_each(|path| now.add(path));
+        if now == file.inputs {
+            return false;
+        }
+        match load_noting(&file.path, environment).0 {
+            Ok(renewed) if renewed.digest == file.digest => *file = renewed,
+            _ => return false,
+        }
+        true
+    }
+
     fn read(&mut self, environment: &dyn Environment) -> (Vec<Loaded>, Vec<ConfigError>) {
         let (mut loaded, mut errors, mut files) = (Vec::new(), Vec::new(), Vec::new());
         for path in &self.paths {

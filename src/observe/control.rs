@@ -56,7 +56,7 @@ impl Access {
             return Err(match self.token {
                 Some(_) => unauthorized(
                     "this request needs the header `Authorization: Bearer TOKEN`: give the token to `tailpost \
-                     pause`, `resume` or `give-up` with --http-token or TAILPOST_HTTP_TOKEN\n",
+                     pause`, `resume`, `give-up` or `reload` with --http-token or TAILPOST_HTTP_TOKEN\n",
                 ),
                 None => forbidden(
                     "a request from another machine or through a proxy needs a token: start `tailpost run` with \

@@ -1,4 +1,4 @@
-//! The HTTP endpoints: the page at `/`, `/status`, `/metrics`, `/healthz`, `/readyz`, and pause, resume and give-up.
+//! The HTTP endpoints: the page at `/`, `/status`, `/metrics`, `/healthz`, `/readyz`, and the operator's requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::give_up::{self, GiveUp};
@@ -20,7 +20,7 @@ use super::metrics::{self, MetricPrefix};
 use super::page::{self, PageQuery};
 use super::ready::ReadyBounds;
 use super::report::Report;
-use super::roster::Roster;
+use super::roster::{ReloadAnswer, Roster};
 
 pub use super::control::{Access, REQUEST_HEADER};
 
@@ -28,6 +28,8 @@ pub use super::control::{Access, REQUEST_HEADER};
 #[derive(Debug)]
 pub struct Endpoints {
     pub roster: watch::Receiver<Roster>,
+    /// `None` with `--once`.
+    pub reload: Option<mpsc::Sender<ReloadAnswer>>,
     pub metrics_prefix: MetricPrefix,
     pub bounds: ReadyBounds,
     pub access: Access,
@@ -62,6 +64,7 @@ pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: Cancellati
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/status", get(status))
+        .route("/reload", post(reload))
         .route("/pipelines/pause", post(pause_all))
         .route("/pipelines/resume", post(resume_all))
         .route("/pipelines/{name}/pause", post(pause))
@@ -143,6 +146,25 @@ async fn ready(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
 
 async fn status(Shared(endpoints): SharedEndpoints) -> Json<Report> {
     Json(endpoints.report(&endpoints.roster()))
+}
+
+async fn reload(
+    Shared(endpoints): SharedEndpoints,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+) -> Response {
+    if let Err(denied) = endpoints.access.admit(peer, &headers) {
+        return (denied.code, denied.text).into_response();
+    }
+    let (answer, answered) = oneshot::channel();
+    if let Some(requests) = &endpoints.reload
+        && requests.send(answer).await.is_ok()
+        && let Ok(report) = answered.await
+    {
+        return Json(report).into_response();
+    }
+    let text = "the process runs with --once or is ending, so it does not read its files again\n";
+    (StatusCode::CONFLICT, text).into_response()
 }
 
 /// The response to a pause or resume request.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::model::group::GroupView;
 use crate::model::status::PipelineStatus;
@@ -29,3 +29,14 @@ pub struct InvalidFile {
     /// One line for each violation.
     pub errors: Vec<String>,
 }
+
+/// The answer to `POST /reload`.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReloadReport {
+    /// The names of the pipelines that the process has files for.
+    pub pipelines: Vec<String>,
+    pub invalid_files: Vec<InvalidFile>,
+}
+
+/// A request to read the pipeline files again, which takes the result.
+pub type ReloadAnswer = oneshot::Sender<ReloadReport>;

@@ -1,16 +1,18 @@
-//! Reads the pipeline files again on SIGHUP, and with `--watch` whenever they change.
+//! Reads the pipeline files again: on SIGHUP, for `tailpost reload`, and with `--watch` whenever they change.
+//!
+//! Without `--watch`, a pipeline whose access is denied still gets its changed secret files.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::config::{InputFiles, Loaded, PipelineFiles, ProcessEnvironment};
-use crate::observe::roster::InvalidFile;
+use crate::observe::roster::{InvalidFile, ReloadAnswer, Roster};
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes
 /// exchanges.
@@ -23,14 +25,23 @@ pub(super) struct Reloaded {
     pub(super) invalid: Vec<InvalidFile>,
     /// Whether an operator asked for it, who also wants the failed pipelines to start again.
     pub(super) is_asked_for: bool,
+    /// Set if `tailpost reload` waits for the result.
+    pub(super) answer: Option<ReloadAnswer>,
 }
 
 /// Starts a task that reports each reload until the receiver is dropped.
-pub(super) fn listen(files: PipelineFiles, watches: bool) -> io::Result<mpsc::Receiver<Reloaded>> {
+pub(super) fn listen(
+    files: PipelineFiles,
+    watches: bool,
+    requests: mpsc::Receiver<ReloadAnswer>,
+    roster: watch::Receiver<Roster>,
+) -> io::Result<mpsc::Receiver<Reloaded>> {
     let (sender, receiver) = mpsc::channel(1);
     let mut reader = FileWatcher {
         files: Arc::new(Mutex::new(files)),
         hangups: signal(SignalKind::hangup())?,
+        requests,
+        roster,
         watches,
     };
     tokio::spawn(async move {
@@ -44,21 +55,30 @@ pub(super) fn listen(files: PipelineFiles, watches: bool) -> io::Result<mpsc::Re
 struct FileWatcher {
     files: Arc<Mutex<PipelineFiles>>,
     hangups: Signal,
+    requests: mpsc::Receiver<ReloadAnswer>,
+    roster: watch::Receiver<Roster>,
     watches: bool,
 }
 
 impl FileWatcher {
     async fn next(&mut self) -> Option<Reloaded> {
         let mut earlier: Option<InputFiles> = None;
-        let is_asked_for = loop {
+        let (is_asked_for, answer) = loop {
             tokio::select! {
-                _ = self.hangups.recv() => break true,
-                () = sleep(LOOK), if self.watches => {}
+                _ = self.hangups.recv() => break (true, None),
+                Some(answer) = self.requests.recv() => break (true, Some(answer)),
+                () = sleep(LOOK) => {}
+            }
+            if !self.watches {
+                match self.with_new_secrets().await {
+                    None => continue,
+                    reloaded => return reloaded,
+                }
             }
             // A change counts when two looks agree, so that a file is not read while it is being written.
             let change = self.with_files(|files| files.change()).await?;
             if change.is_some() && change == earlier {
-                break false;
+                break (false, None);
             }
             earlier = change;
         };
@@ -72,11 +92,35 @@ impl FileWatcher {
             wanted,
             invalid: invalid.collect(),
             is_asked_for,
+            answer,
+        })
+    }
+
+    /// Returns `None` unless a secret file of a denied pipeline has changed.
+    async fn with_new_secrets(&self) -> Option<Reloaded> {
+        let mut roster = self.roster.borrow().clone();
+        roster.pipelines.retain(|status| status.has_denial());
+        if roster.pipelines.is_empty() {
+            return None;
+        }
+        let renew = move |files: &mut PipelineFiles| {
+            let mut denied = roster.pipelines.iter();
+            let has_changed = denied.any(|status| files.renew_secrets(&status.name, &ProcessEnvironment));
+            has_changed.then(|| files.accepted().to_vec())
+        };
+        Some(Reloaded {
+            wanted: self.with_files(renew).await??,
+            invalid: roster.invalid_files,
+            is_asked_for: false,
+            answer: None,
         })
     }
 
     /// Works with the files on a thread that may block. Returns `None` if the runtime is shutting down.
-    async fn with_files<T: Send + 'static>(&self, work: fn(&mut PipelineFiles) -> T) -> Option<T> {
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut PipelineFiles) -> T + Send + 'static,
+    ) -> Option<T> {
         let files = Arc::clone(&self.files);
         let work = move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner));
         spawn_blocking(work).await.ok()

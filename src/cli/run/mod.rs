@@ -46,8 +46,8 @@ pub(super) struct RunArguments {
     /// Address on which to serve the status page, /status, /metrics, /healthz and /readyz, or `off`.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
     http: HttpAddress,
-    /// Token that pause, resume and give-up requests must send, from any machine. Without a token, these requests are
-    /// accepted only from this machine.
+    /// Token that pause, resume, give-up and reload requests must send, from any machine. Without a token, these requests
+    /// are accepted only from this machine.
     #[arg(long, value_name = "TOKEN", env = "TAILPOST_HTTP_TOKEN", hide_env_values = true, value_parser = parse_token)]
     http_token: Option<SecretString>,
     /// Prefix of all metric names.
@@ -68,7 +68,8 @@ pub(super) struct RunArguments {
     /// Read the database's log up to the end that it had at startup, then exit.
     #[arg(long, conflicts_with = "group")]
     once: bool,
-    /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP does that.
+    /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP and `tailpost reload`
+    /// do that.
     #[arg(long, conflicts_with = "once")]
     watch: bool,
     #[command(flatten)]
@@ -172,14 +173,6 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
 async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupPlace>) -> ExitCode {
     let stop = CancellationToken::new();
     let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
-    let listening = stop_on_signals(stop.clone()).and_then(|task| Ok((task, changes::listen(files, arguments.watch)?)));
-    let (signals, reloads) = match listening {
-        Ok(listening) => listening,
-        Err(error) => {
-            tracing::error!(error = %error, "cannot listen for signals");
-            return ExitCode::from(super::FAILURE);
-        }
-    };
     let exporter = match exporter(arguments.otlp.as_deref()) {
         Ok(exporter) => exporter,
         Err(error) => {
@@ -210,11 +203,22 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<Gro
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
+    let (reload, requests) = tokio::sync::mpsc::channel(1);
+    let listen = || changes::listen(files, arguments.watch, requests, pipelines.roster());
+    let listening = stop_on_signals(stop.clone()).and_then(|task| Ok((task, listen()?)));
+    let (signals, reloads) = match listening {
+        Ok(listening) => listening,
+        Err(error) => {
+            tracing::error!(error = %error, "cannot listen for signals");
+            return ExitCode::from(super::FAILURE);
+        }
+    };
     if let HttpAddress(Some(address)) = arguments.http {
         match http::listen(address).await {
             Ok(listener) => {
                 let shown = Endpoints {
                     roster: pipelines.roster(),
+                    reload: (!arguments.once).then_some(reload),
                     metrics_prefix: arguments.metrics_prefix,
                     bounds: ReadyBounds {
                         max_lag: arguments.ready_max_lag,

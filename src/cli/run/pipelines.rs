@@ -18,7 +18,7 @@ use crate::model::error_text::error_chain;
 use crate::model::status::{PipelineStatus, State};
 use crate::model::timer::until;
 use crate::observe::ready::MaxDeadLetters;
-use crate::observe::roster::{InvalidFile, Roster};
+use crate::observe::roster::{InvalidFile, ReloadReport, Roster};
 use crate::relay::supervise::{self, PipelineError, RunOptions};
 use crate::sources::OperatorWord;
 
@@ -230,6 +230,7 @@ impl RunningPipelines {
             mut wanted,
             mut invalid,
             is_asked_for,
+            answer,
         } = reloaded;
         if self.group.is_some() {
             wanted = wanted
@@ -249,7 +250,15 @@ impl RunningPipelines {
                 "the pipeline file is invalid, so its change has no effect"
             );
         }
-        self.roster.send_modify(|roster| roster.invalid_files = invalid);
+        self.roster
+            .send_modify(|roster| roster.invalid_files.clone_from(&invalid));
+        if let Some(answer) = answer {
+            // The operator may have stopped waiting.
+            let _ = answer.send(ReloadReport {
+                pipelines: wanted.iter().map(|file| file.pipeline.name.clone()).collect(),
+                invalid_files: invalid,
+            });
+        }
         for pipeline in self.pipelines.iter_mut().filter(|pipeline| !pipeline.is_outdated) {
             if wanted.iter().all(|file| file.inputs != pipeline.file.inputs) {
                 let name = &pipeline.status.name;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::PipelineStatus;
+use super::{PipelineStatus, StatusFields};
 
 /// A login or a right that a pipeline needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +36,13 @@ impl AccessHistory {
             // The first dead letter may come after years, and that is no refusal at the start.
             self.worked.insert(Access::DeadLetters);
         }
+    }
+}
+
+impl StatusFields {
+    pub(super) fn denials(&self) -> impl Iterator<Item = &String> {
+        let retried = self.sink_retry.iter().filter(|(retry, _)| retry.is_denied);
+        self.access.denied.values().chain(retried.map(|(_, reason)| reason))
     }
 }
 
@@ -74,6 +81,11 @@ impl PipelineStatus {
     /// For a refusal that comes again if it still holds.
     pub(crate) fn forget_denial(&self, access: Access) {
         self.inner().access.denied.remove(&access);
+    }
+
+    /// Whether the pipeline waits for any login or right.
+    pub(crate) fn has_denial(&self) -> bool {
+        self.all().any(|status| status.inner().denials().next().is_some())
     }
 
     pub(crate) fn is_denied(&self, access: Access) -> bool {

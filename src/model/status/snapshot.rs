@@ -307,14 +307,7 @@ impl SumOfSinks {
     fn of<'a>(sinks: impl Iterator<Item = &'a StatusFields>) -> Self {
         let mut sum = Self::default();
         for sink in sinks {
-            let retried = sink.sink_retry.iter().filter(|(retry, _)| retry.is_denied);
-            sum.denied.extend(
-                sink.access
-                    .denied
-                    .values()
-                    .chain(retried.map(|(_, reason)| reason))
-                    .cloned(),
-            );
+            sum.denied.extend(sink.denials().cloned());
             sum.retry_delays.merge(&sink.retry_delays);
             let recent = sink.recent_dead_letters.as_ref();
             sum.dead_letters_of_late += recent.map_or(0, |rate| rate.of_late(Instant::now()));
