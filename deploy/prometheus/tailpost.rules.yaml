@@ -4,7 +4,8 @@ groups:
   - name: tailpost
     rules:
       - alert: TailpostUnreachable
-        expr: absent(tailpost_up)
+        # The second part finds one dead job among several.
+        expr: absent(tailpost_up) or (count by (job) (last_over_time(tailpost_up[6h])) unless count by (job) (tailpost_up))
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -55,6 +56,12 @@ groups:
         annotations:
           summary: A machine is not in its group, or a pipeline has no machine
           description: "/readyz of that machine shows the cause. Events of a pipeline without a machine stay in the database's log."
+      - alert: TailpostInvalidFile
+        expr: tailpost_invalid_pipeline_file == 1
+        labels: {severity: warning}
+        annotations:
+          summary: A changed pipeline file is invalid
+          description: "The change has no effect, and the next start of the process would fail. tailpost status names the file and its errors."
       - alert: TailpostDeadLetters
         expr: sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m])) >= 1
         labels: {severity: warning}

@@ -77,6 +77,8 @@ pub enum AlertKind {
     KeptRows,
     /// The machine's group does not work, so a pipeline may be running nowhere.
     Group,
+    /// A changed pipeline file is invalid, so the next start of the process would fail.
+    InvalidFile,
     DeadLetters,
     /// An error policy has skipped events.
     Skipped,
@@ -88,7 +90,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
@@ -97,6 +99,7 @@ impl AlertKind {
         Self::LeftOut,
         Self::KeptRows,
         Self::Group,
+        Self::InvalidFile,
         Self::DeadLetters,
         Self::Skipped,
         Self::Restarts,
@@ -116,6 +119,7 @@ impl AlertKind {
             Self::LeftOut => "left_out",
             Self::KeptRows => "kept_rows",
             Self::Group => "group",
+            Self::InvalidFile => "invalid_file",
             Self::DeadLetters => "dead_letters",
             Self::Skipped => "skipped",
             Self::Restarts => "restarts",
@@ -144,7 +148,7 @@ impl Alert {
     }
 }
 
-/// Returns all alerts for a report, in the order of its pipelines. An alert about the group comes last.
+/// Returns all alerts for a report, in the order of its pipelines. Alerts about the whole process come last.
 pub fn check(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
     let group = report.group.as_ref().and_then(|group| group.not_ready_because.clone());
     let group = group.map(|text| Alert {
@@ -152,9 +156,18 @@ pub fn check(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
         pipeline: None,
         text,
     });
+    let invalid = report.invalid_files.iter().map(|file| Alert {
+        alert: AlertKind::InvalidFile,
+        pipeline: None,
+        text: format!(
+            "the change has no effect, and the next start would fail: {}",
+            file.errors.join("; ")
+        ),
+    });
     let pipelines = report.pipelines.iter();
     pipelines
         .flat_map(|pipeline| check_pipeline(pipeline, report.now, thresholds))
+        .chain(invalid)
         .chain(group)
         .collect()
 }

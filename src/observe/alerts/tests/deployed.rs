@@ -91,7 +91,8 @@ fn every_expression_reads_metrics_and_labels_that_there_are() {
     for text in expressions {
         let expr = parsed(&text);
         let reads = Reads::of(&expr);
-        let mut labels: BTreeSet<&str> = BTreeSet::new();
+        // Prometheus adds this label to each metric.
+        let mut labels = BTreeSet::from(["job"]);
         for selector in &reads.selectors {
             let name = selector.name.as_deref().unwrap_or_else(|| panic!("no name in {text}"));
             let known = rendered
