@@ -1,6 +1,5 @@
 //! The HTTP endpoints: the page at `/`, `/status`, `/metrics`, `/healthz`, `/readyz`, and the operator's requests.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -23,6 +22,7 @@ use super::report::Report;
 use super::roster::{ReloadAnswer, Roster};
 
 pub use super::control::{Access, REQUEST_HEADER};
+pub use super::port::{HttpError, listen};
 
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]
@@ -36,24 +36,6 @@ pub struct Endpoints {
 }
 
 type SharedEndpoints = Shared<Arc<Endpoints>>;
-
-/// The HTTP server cannot listen on its address.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot listen for HTTP on {address}: choose another address with --http, or pass --http off")]
-pub struct HttpError {
-    address: SocketAddr,
-    source: io::Error,
-}
-
-/// Binds the address, for [`serve`] to answer requests on.
-///
-/// # Errors
-/// The address cannot be bound.
-pub async fn listen(address: SocketAddr) -> Result<TcpListener, HttpError> {
-    TcpListener::bind(address)
-        .await
-        .map_err(|source| HttpError { address, source })
-}
 
 /// Answers until cancelled, and records the history that the page shows.
 pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: CancellationToken) {
@@ -71,12 +53,8 @@ pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: Cancellati
         .route("/pipelines/{name}/resume", post(resume))
         .route("/pipelines/{name}/give-up", post(give_up_event))
         .with_state(Arc::new(endpoints));
-    let service = router.into_make_service_with_connect_info::<SocketAddr>();
-    let serving = axum::serve(listener, service).with_graceful_shutdown(stop.clone().cancelled_owned());
-    let (served, _) = tokio::join!(serving, stop.run_until_cancelled(history.record(&roster)));
-    if let Err(error) = served {
-        tracing::error!(error = %error, "the HTTP server for status and metrics stopped with an error");
-    }
+    let serving = super::port::serve(listener, router, &stop);
+    tokio::join!(serving, stop.run_until_cancelled(history.record(&roster)));
 }
 
 impl Endpoints {

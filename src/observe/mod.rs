@@ -9,6 +9,7 @@ pub mod http;
 pub mod logs;
 pub mod metrics;
 mod page;
+mod port;
 pub mod ready;
 pub mod report;
 pub mod roster;
