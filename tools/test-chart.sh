@@ -22,6 +22,7 @@ helm lint --quiet --strict $chart "${most[@]}"
 helm template shop $chart "${least[@]}" >"$out/least.yaml"
 helm template shop $chart "${most[@]}" >"$out/most.yaml"
 helm template shop $chart "${most[@]}" --set standby=false,group.name=shop >"$out/group.yaml"
+helm template shop $chart "${most[@]}" --set pipelines.more.spec.checkpoint.type=kafka,pipelines.more.spec.dead_letter.type=sqlite >"$out/sqlite.yaml"
 
 # refuses TEXT ARGUMENT...: rendering must fail, with this text in its message.
 refuses() {
@@ -52,7 +53,13 @@ least, most, group = rendered("least"), rendered("most"), rendered("group")
 assert least["ConfigMap", ""]["data"] == {"orders.yaml": open("pipelines/orders-postgres.yaml").read()}
 assert [objects["StatefulSet", ""]["spec"]["replicas"] for objects in (least, most, group)] == [1, 2, 3]
 assert "--group shop" in " ".join(group["StatefulSet", ""]["spec"]["template"]["spec"]["containers"][0]["args"])
-assert most["PrometheusRule", ""]["spec"] == yaml.safe_load(open("deploy/prometheus/tailpost.rules.yaml"))
+assert "--http [::]:9095" in " ".join(least["StatefulSet", ""]["spec"]["template"]["spec"]["containers"][0]["args"])
+rules = yaml.safe_load(open("deploy/prometheus/tailpost.rules.yaml"))
+up = 'up{job="default/shop-tailpost"}'
+rules["groups"][0]["rules"][0]["expr"] = f"{up} == 0 or absent({up})"
+assert most["PrometheusRule", ""]["spec"] == rules
+warned = [name for name in ("least", "most", "sqlite") if "# WARNING" in open(f"{sys.argv[1]}/{name}.yaml").read()]
+assert warned == ["sqlite"] and rendered("sqlite"), warned
 assert most["ConfigMap", "-dashboard"]["data"]["tailpost.json"] == open("deploy/grafana/tailpost.json").read()
 labels = most["StatefulSet", ""]["spec"]["template"]["metadata"]["labels"]
 assert most["PodMonitor", ""]["spec"]["selector"]["matchLabels"].items() <= labels.items()

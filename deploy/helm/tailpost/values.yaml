@@ -17,6 +17,8 @@ secretFiles: []
 env: []
 # More arguments of `tailpost run`.
 args: []
+# The address of the HTTP port 9095. The default serves IPv6 and IPv4, whichever the pod has.
+listenAddress: "[::]"
 
 # With true, a second pod takes over each pipeline that the first loses. Each pipeline then needs a checkpoint that is not a file.
 standby: false

@@ -30,3 +30,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true`, `standby: false` and no group: set spec.checkpoint to Kafka or to a shared store" .name) -}}
 {{- end -}}
 {{- end -}}
+
+{{- /* One line for each pipeline whose dead letters would end with the pod. */ -}}
+{{- define "tailpost.warnings" -}}
+{{- range $name, $pipeline := .Values.pipelines -}}
+{{- $spec := (kindIs "string" $pipeline | ternary $pipeline (toYaml $pipeline) | fromYaml).spec | default dict -}}
+{{- if and (not $.Values.persistence.enabled) (eq (dig "type" "" ($spec.dead_letter | default dict)) "sqlite") }}
+# WARNING: pipelines.{{ $name }} keeps its dead letters in SQLite, so those events are lost when the pod ends. Remedy: set `persistence.enabled: true`, or set spec.dead_letter to Kafka or to a shared store.
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -18,7 +18,13 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   labels: {{ merge (include "tailpost.labels" . | fromYaml) .Values.rules.labels | toJson }}
-spec: {{- .Files.Get "files/rules.yaml" | nindent 2 }}
+{{- $rules := .Files.Get "files/rules.yaml" }}
+{{- if .Values.podMonitor.enabled }}
+{{- /* The PodMonitor gives the job its name, so this release can watch its own pods. */}}
+{{- $up := printf `up{job="%s/%s"}` .Release.Namespace $name }}
+{{- $rules = regexReplaceAllLiteral `#.*\s+expr: absent\(tailpost_up\).*` $rules (printf "expr: %s == 0 or absent(%s)" $up $up) }}
+{{- end }}
+spec: {{- $rules | nindent 2 }}
 {{- end }}
 {{- if .Values.dashboard.enabled }}
 ---

@@ -1,6 +1,7 @@
 {{- if not .Values.pipelines }}
 {{- fail "`pipelines` is empty: add one, for example with --set-file pipelines.orders=orders.yaml" }}
 {{- end }}
+{{- include "tailpost.warnings" . }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

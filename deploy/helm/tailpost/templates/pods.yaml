@@ -62,7 +62,7 @@ spec:
         - name: tailpost
           image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" "0.0.0.0:9095") $args | toStrings | toJson }}
+          args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" (printf "%s:9095" .Values.listenAddress)) $args | toStrings | toJson }}
           env: {{ toJson .Values.env }}
           {{- with .Values.secretVariables }}
           envFrom:
