@@ -98,7 +98,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} is stalled"
-          description: "Nothing was acknowledged for {{ $value | humanizeDuration }} although events are pending or in flight."
+          description: "The position has not moved for {{ $value | humanizeDuration }} although events are pending or in flight."
       - alert: TailpostLag
         expr: tailpost_source_lag_bytes >= 1073741824
         for: 5m

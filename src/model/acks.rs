@@ -50,6 +50,8 @@ pub struct Tried {
 pub(crate) struct AckBoard {
     /// One acknowledgement bit per sequence number, in a ring that is at least as large as the in-flight window.
     pub(crate) done: Box<[AtomicU64]>,
+    /// Records that were acknowledged in any order, and that the figures do not count yet.
+    pub(crate) arrived: Mutex<Vec<Seq>>,
     pub(crate) failures: Mutex<Vec<Failure>>,
     pub(crate) refused: Mutex<Vec<Refused>>,
     /// Whether to collect failed attempts. Only the audit log and the dispatch records need them.
@@ -69,6 +71,7 @@ impl AckBoard {
     pub(crate) fn new(records: usize, commits: bool) -> Self {
         Self {
             done: (0..records.div_ceil(64)).map(|_| AtomicU64::new(0)).collect(),
+            arrived: Mutex::default(),
             failures: Mutex::default(),
             refused: Mutex::default(),
             keeps_tried: AtomicBool::new(false),
@@ -101,6 +104,16 @@ impl Acks {
         let (word, bit) = self.0.slot(seq);
         word.fetch_or(bit, Ordering::Release);
         self.0.wake_once();
+    }
+
+    /// Like [`Self::acked`], for records that may be far ahead of earlier ones. The figures count them at once.
+    pub(crate) fn acked_in_any_order(&self, seqs: impl Iterator<Item = Seq> + Clone) {
+        self.0
+            .arrived
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .extend(seqs.clone());
+        seqs.for_each(|seq| self.acked(seq));
     }
 
     /// Reports that every record up to `last` is committed. The sink must also acknowledge each record, before or after

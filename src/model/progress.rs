@@ -54,6 +54,8 @@ pub enum Fate {
 #[derive(Debug, Default)]
 pub struct Progress {
     pub settled: Settled,
+    /// Events that the target has acknowledged in any order. `settled` counts them too, now or later.
+    pub arrived: u64,
     /// Position of the last boundary that the watermark reached.
     pub position: Option<Position>,
     pub delivery: Histogram,
@@ -66,6 +68,7 @@ impl Progress {
     /// Adds later progress to this progress.
     pub fn merge(&mut self, next: Self) {
         self.settled.merge(next.settled);
+        self.arrived += next.arrived;
         self.position = next.position.or(self.position.take());
         self.delivery.merge(&next.delivery);
         self.end_to_end.merge(&next.end_to_end);

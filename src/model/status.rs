@@ -290,6 +290,7 @@ impl PipelineStatus {
         self.count(|totals| {
             lost = totals.in_flight();
             totals.lost += lost;
+            (totals.published_early, totals.early_in_session) = (0, 0);
         });
         lost
     }
@@ -538,8 +539,8 @@ impl PipelineStatus {
         // A binlog position does not count the changes that the source skips, so the source may read such a change more
         // or less often than the events around it. Counted as received any earlier, it could stay in flight for ever.
         inner.totals.received += settled.skipped.by_source();
-        inner.totals.published += settled.published;
-        inner.published.add(Instant::now(), settled.published);
+        let published = inner.totals.add_published(progress.arrived, settled.published);
+        inner.published.add(Instant::now(), published);
         for (reason, count) in &settled.dead_lettered {
             *inner.totals.dead_lettered.entry(reason.label()).or_default() += count;
         }

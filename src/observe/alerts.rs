@@ -248,7 +248,7 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         let because = p.not_ready_because.as_deref();
         let because = because.map(|because| format!(": {because}")).unwrap_or_default();
         let text = format!(
-            "nothing was acknowledged for {age} although events are pending or in flight, limit {limit}{because}"
+            "the position has not moved for {age} although events are pending or in flight, limit {limit}{because}"
         );
         alert(AlertKind::Stalled, text);
     }

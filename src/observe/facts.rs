@@ -110,8 +110,9 @@ fn oldest_event(event: &OldestEvent) -> String {
         .map(|id| format!("id {}, ", id.replace(char::is_control, "\u{fffd}")));
     let target = event.target.as_ref().map(|target| format!(" to {target}"));
     let error = event.last_error.as_ref().map(|error| format!("; last error: {error}"));
-    let [id, target, error] = [id, target, error].map(Option::unwrap_or_default);
-    format!("{id}at {position}, for sink {sink}{target}, attempts {attempts}{error}")
+    let key = event.key.as_ref().map(|key| format!("key {key}, "));
+    let [id, key, target, error] = [id, key, target, error].map(Option::unwrap_or_default);
+    format!("{id}{key}at {position}, for sink {sink}{target}, attempts {attempts}{error}")
 }
 
 /// The status line for one sink of a pipeline with several sinks.

@@ -489,6 +489,7 @@ pub(super) mod tests {
             target: Some("orders".to_owned()),
         }));
         status.earliest_retried(Some(FailedAttempts {
+            key: None,
             seq: Seq(7),
             count: 4,
             last_error: Arc::from("answers 500"),

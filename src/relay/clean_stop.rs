@@ -29,7 +29,7 @@ impl CleanStop {
     /// Leaves the note, unless an event is still in flight. Call this after the last save.
     pub(super) fn end(self, status: &PipelineStatus) {
         let status = status.snapshot();
-        if let (0, Some(saved)) = (status.totals.in_flight(), &status.saved) {
+        if let (0, Some(saved)) = (status.totals.after_position(), &status.saved) {
             self.0.write(&saved.to_string());
         }
     }

@@ -106,6 +106,22 @@ struct WindowEntry {
     /// The record's size. No sink accepts a record whose size overflows a `u32`.
     bytes: u32,
     fate: Fate,
+    /// Whether its latencies are counted.
+    is_timed: bool,
+}
+
+impl WindowEntry {
+    /// Counts the latencies once. `window_us` has the base of `sent_us`, and `now_us` counts from 1970.
+    #[inline]
+    fn time(&mut self, window_us: u64, now_us: i64, progress: &mut Progress) {
+        if mem::replace(&mut self.is_timed, true) || matches!(self.fate, Fate::Position | Fate::Skipped(_)) {
+            return;
+        }
+        let delivery = window_us.saturating_sub(self.sent_us);
+        progress.delivery.observe(Duration::from_micros(delivery));
+        let age = u64::try_from(now_us.saturating_sub(self.commit_time_us)).unwrap_or(0);
+        progress.end_to_end.observe(Duration::from_micros(age));
+    }
 }
 
 #[derive(Debug)]
@@ -165,6 +181,7 @@ impl InFlightWindow {
             sent_us: u64::try_from(sent_us).unwrap_or(u64::MAX),
             bytes,
             fate,
+            is_timed: false,
         });
         self.next += 1;
         self.bytes += u64::from(bytes);
@@ -198,20 +215,22 @@ impl InFlightWindow {
         let settled = committed.map_or(self.unacked, |committed| committed.min(self.unacked));
         let now_us = unix_us();
         let now = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+        // A sink lists a record before it sets its bit, so this list has each record that is about to leave the window.
+        let arrived = mem::take(&mut *self.shared.arrived.lock().unwrap_or_else(PoisonError::into_inner));
+        for seq in arrived {
+            if let Some(entry) = self.entry_mut(seq) {
+                progress.arrived += u64::from(entry.fate == Fate::Published);
+                entry.time(now, now_us, progress);
+            }
+        }
         self.reach_boundaries(progress);
         while self.low < settled {
-            let Some(entry) = self.entries.pop_front() else { break };
+            let Some(mut entry) = self.entries.pop_front() else {
+                break;
+            };
             self.low += 1;
             self.uncounted.add(entry.fate);
-            match entry.fate {
-                Fate::Position | Fate::Skipped(_) => {}
-                Fate::Published | Fate::DeadLettered(_) => {
-                    let delivery = now.saturating_sub(entry.sent_us);
-                    progress.delivery.observe(Duration::from_micros(delivery));
-                    let age = u64::try_from(now_us.saturating_sub(entry.commit_time_us)).unwrap_or(0);
-                    progress.end_to_end.observe(Duration::from_micros(age));
-                }
-            }
+            entry.time(now, now_us, progress);
             self.reach_boundaries(progress);
         }
     }
@@ -282,13 +301,14 @@ impl InFlightWindow {
 
     /// Changes the outcome under which a record in flight will be counted.
     pub fn set_fate(&mut self, seq: Seq, fate: Fate) {
-        let index = seq
-            .0
-            .checked_sub(self.low)
-            .and_then(|index| usize::try_from(index).ok());
-        if let Some(entry) = index.and_then(|index| self.entries.get_mut(index)) {
+        if let Some(entry) = self.entry_mut(seq) {
             entry.fate = fate;
         }
+    }
+
+    fn entry_mut(&mut self, seq: Seq) -> Option<&mut WindowEntry> {
+        self.entries
+            .get_mut(usize::try_from(seq.0.checked_sub(self.low)?).ok()?)
     }
 
     /// The first sequence number that is not settled.

@@ -11,6 +11,10 @@ use crate::model::skip::SkipCounts;
 pub struct Totals {
     pub received: u64,
     pub published: u64,
+    /// The part of `published` that the position has not passed. A new session sends it again, and does not count it again.
+    pub published_early: u64,
+    /// The part of `published_early` that the present session has delivered.
+    pub early_in_session: u64,
     pub skipped: SkipCounts,
     pub dead_lettered: BTreeMap<&'static str, u64>,
     /// Published events that the target says it dropped, because it had seen their ids.
@@ -46,8 +50,43 @@ impl Totals {
         self.published + self.skipped.total() + self.dead_lettered.values().sum::<u64>()
     }
 
+    /// Counts events that have `arrived` in any order, and published events that the position has `passed`. Returns how
+    /// many of them are new.
+    pub(super) fn add_published(&mut self, arrived: u64, passed: u64) -> u64 {
+        let all_passed = self.published - self.published_early + passed;
+        self.early_in_session = (self.early_in_session + arrived).saturating_sub(passed);
+        let new = (all_passed + self.early_in_session).saturating_sub(self.published);
+        self.published += new;
+        self.published_early = self.published - all_passed;
+        new
+    }
+
+    /// Number of received events that a new session would get again.
+    pub fn after_position(&self) -> u64 {
+        (self.received + self.published_early).saturating_sub(self.settled() + self.lost)
+    }
+
     /// Number of received events that are neither settled nor lost.
     pub fn in_flight(&self) -> u64 {
         self.received.saturating_sub(self.settled() + self.lost)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_that_overtakes_counts_at_once_and_not_again_in_the_next_session() {
+        let mut totals = Totals {
+            received: 101,
+            ..Totals::default()
+        };
+        assert_eq!(totals.add_published(100, 0), 100);
+        assert_eq!((totals.in_flight(), totals.after_position()), (1, 101));
+        totals.early_in_session = 0;
+        assert_eq!(totals.add_published(60, 0), 0);
+        assert_eq!(totals.add_published(41, 101), 1);
+        assert_eq!((totals.published, totals.after_position()), (101, 0));
     }
 }

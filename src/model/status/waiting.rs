@@ -26,6 +26,8 @@ pub struct WaitingEvent {
 pub struct FailedAttempts {
     pub seq: Seq,
     pub count: u32,
+    /// The record's key, shortened.
+    pub key: Option<String>,
     pub last_error: Arc<str>,
 }
 
@@ -37,6 +39,9 @@ pub struct OldestEvent {
     pub sink: String,
     pub target: Option<String>,
     pub attempts: u32,
+    /// The key of an event that is being retried. Older versions omit this field.
+    #[serde(default)]
+    pub key: Option<String>,
     pub last_error: Option<String>,
 }
 
@@ -99,6 +104,7 @@ impl PipelineStatus {
             position: event.position.clone(),
             sink: self.sink.clone(),
             target: event.target.clone(),
+            key: failed.and_then(|failed| failed.key.clone()),
             attempts: failed.map_or(u32::from(event.seq.is_some()), |failed| failed.count),
             last_error: failed.map(|failed| &*failed.last_error).or(trouble).map(str::to_owned),
         })

@@ -19,6 +19,7 @@ pub(super) struct StatusUpdater {
 
 impl StatusUpdater {
     pub(super) fn new(status: &Arc<PipelineStatus>, settings: ListenerSettings) -> Self {
+        status.count(|totals| totals.early_in_session = 0);
         Self {
             status: Arc::clone(status),
             counted: settings.counted,

@@ -14,6 +14,7 @@ use crate::config::Retry;
 use crate::config::quantity::show_duration;
 use crate::model::acks::{Acks, Refused, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::error_text::shown_text;
 use crate::model::status::{Access, PipelineStatus};
 use crate::model::timer::until;
 
@@ -298,8 +299,8 @@ impl<C: TargetClient> Dispatcher<C> {
                 self.status.access_works(Access::SinkWrite);
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);
-                    self.acks.acked(item.seq);
                 }
+                self.acks.acked_in_any_order(job.items.iter().map(|item| item.seq));
                 self.queues.done(job);
             }
             AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.split(job),
@@ -362,6 +363,7 @@ impl<C: TargetClient> Dispatcher<C> {
             Some(remedy) => Arc::from(format!("{why}; {remedy}")),
             None => Arc::from(why),
         };
+        let first = job.items.iter().min_by_key(|item| item.seq);
         let trouble = RetriedJob {
             is_denied: Reverse(matches!(how, Failed::Denied | Failed::Certificate)),
             attempts: Reverse(attempts),
@@ -370,7 +372,8 @@ impl<C: TargetClient> Dispatcher<C> {
             keys: job.key_count(),
             is_reached: how != Failed::Unreached,
             why: Arc::clone(&why),
-            first: job.items.iter().map(|item| item.seq).min().unwrap_or(Seq(0)),
+            first: first.map_or(Seq(0), |item| item.seq),
+            key: first.and_then(|item| item.record.key.as_deref()).map(shown_text),
         };
         let is_news = !self.troubled.is_known(&why);
         if let Some(before) = job.trouble.replace(trouble.clone()) {

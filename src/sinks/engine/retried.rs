@@ -23,6 +23,8 @@ pub(super) struct RetriedJob {
     pub(super) why: Arc<str>,
     /// Sequence number of the job's earliest event.
     pub(super) first: Seq,
+    /// That event's key, shortened.
+    pub(super) key: Option<String>,
 }
 
 /// All jobs that are being retried. The sink counts as unhealthy while there are any.
@@ -41,6 +43,7 @@ impl RetriedJobs {
         let (keys, is_reached, why) = (trouble.keys, trouble.is_reached, Arc::clone(&trouble.why));
         let attempts = FailedAttempts {
             seq: trouble.first,
+            key: trouble.key.clone(),
             count: trouble.attempts.0,
             last_error: Arc::clone(&why),
         };
@@ -99,6 +102,7 @@ mod tests {
 
     fn trouble(attempts: u32, seconds: u64, keys: usize, is_reached: bool) -> RetriedJob {
         RetriedJob {
+            key: None,
             is_denied: Reverse(false),
             attempts: Reverse(attempts),
             at: UNIX_EPOCH + Duration::from_secs(seconds),
