@@ -7,6 +7,7 @@ mod access;
 mod log_reach;
 mod overlap;
 mod rate;
+mod refusals;
 mod snapshot;
 mod source_view;
 mod state;
@@ -103,6 +104,7 @@ pub(crate) struct StatusFields {
     /// Whether the checkpoint says that such events were skipped.
     has_left_out: bool,
     access: access::AccessHistory,
+    refusals: refusals::RefusalStreak,
     last_error: Option<(String, SystemTime)>,
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
@@ -227,6 +229,7 @@ impl PipelineStatus {
                 left_out: None,
                 has_left_out: false,
                 access: access::AccessHistory::default(),
+                refusals: refusals::RefusalStreak::default(),
                 last_error: None,
                 retry: None,
                 attempts: 0,
@@ -554,6 +557,12 @@ impl PipelineStatus {
             inner.access.works(Access::SinkWrite);
         } else if inner.totals.in_flight() == 0 {
             inner.access.denied.remove(&Access::SinkWrite);
+        }
+        if published > 0 {
+            inner.refusals = refusals::RefusalStreak::default();
+        } else if let Some(warning) = inner.refusals.news() {
+            drop(inner);
+            tracing::warn!("{warning}");
         }
     }
 

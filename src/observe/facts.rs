@@ -36,6 +36,7 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     say("at rest", p.paused.then(|| at_rest.to_owned()));
     say("next retry", next_retry(p));
     say("last error", last_error(p));
+    p.suspect_targets().for_each(|line| say("likely cause", Some(line)));
     let per_second = p.published_per_second;
     say(
         "published",

@@ -111,6 +111,8 @@ pub struct SinkReport {
     pub required: bool,
     /// Why the sink is not accepting records at the moment.
     pub trouble: Option<String>,
+    /// Set while the target refuses every event in the same way.
+    pub refuses_all: Option<String>,
     pub retry: Option<SinkRetryReport>,
     pub published: u64,
     /// Number of published events that the target says it dropped as repeats.
@@ -130,6 +132,7 @@ impl From<SinkSnapshot> for SinkReport {
             id: sink.id,
             required: sink.required,
             trouble: sink.trouble,
+            refuses_all: sink.refuses_all,
             retry: sink.retry.map(SinkRetryReport::from),
             published: sink.published,
             dropped_repeats: sink.dropped_repeats,
@@ -291,6 +294,12 @@ impl PipelineReport {
     /// Number of events that an error policy skipped, summed over all sinks.
     pub(super) fn skipped_by_policy(&self) -> u64 {
         self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
+    }
+
+    /// One line for each sink whose target refuses every event in the same way.
+    pub(super) fn suspect_targets(&self) -> impl Iterator<Item = String> {
+        let line = |sink: &SinkReport| Some(format!("sink `{}`: {}", sink.id, sink.refuses_all.as_ref()?));
+        self.sinks.iter().filter_map(line)
     }
 
     /// Says which rows the clean-up keeps, with the remedy; `None` if it keeps none.

@@ -72,9 +72,10 @@ impl Policy {
         }
     }
 
-    /// The policy for a refused record. An event that an operator gave up becomes a dead letter, whatever
-    /// `errors.rejected` says.
+    /// Notes a refused record in the status, and returns its policy. An event that an operator gave up becomes a dead
+    /// letter, whatever `errors.rejected` says.
     pub(super) fn for_refusal(&self, error: &DeliveryError) -> ErrorPolicy {
+        self.status.refused(error);
         match error.is_given_up() {
             true => ErrorPolicy::DeadLetter,
             false => self.errors.rejected,

@@ -89,6 +89,8 @@ pub struct SinkSnapshot {
     pub required: bool,
     /// Why the sink is not accepting records at the moment; `None` if it is healthy.
     pub trouble: Option<String>,
+    /// Set while the target refuses every event in the same way.
+    pub refuses_all: Option<String>,
     /// Summary of the deliveries that the sink is retrying.
     pub retry: Option<SinkRetry>,
     /// Whether the sink has no problem other than retries.
@@ -140,6 +142,7 @@ impl PipelineStatus {
             required: self.required,
             only_retries: other_trouble.is_none(),
             trouble: trouble.cloned(),
+            refuses_all: inner.refusals.warning(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
             dead_lettered: totals.dead_lettered.values().sum(),

@@ -26,7 +26,10 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let roster = Roster {
         pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
-        ..Roster::default()
+        invalid_files: vec![crate::observe::roster::InvalidFile {
+            path: "a.yaml".to_owned(),
+            errors: Vec::new(),
+        }],
     };
     let text = super::render(&roster, &MetricPrefix::default());
     let samples = text.lines().filter(|line| !line.starts_with('#'));

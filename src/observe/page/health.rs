@@ -76,7 +76,7 @@ impl Health {
     }
 
     fn of_ready(pipeline: &PipelineReport, trend: &Trend) -> Self {
-        let mut warnings = Vec::new();
+        let mut warnings: Vec<_> = pipeline.suspect_targets().map(|line| ("sink fails", line)).collect();
         for sink in &pipeline.sinks {
             let cause = sink.trouble.as_ref().map(|why| format!("sink `{}`: {why}", sink.id));
             warnings.extend(cause.map(|cause| ("sink fails", cause)));
