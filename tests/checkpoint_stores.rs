@@ -358,7 +358,7 @@ fn a_checkpoint_topic_is_made_compacted_and_another_one_is_refused() {
         error.can_heal()
             && error
                 .to_string()
-                .contains("does not exist: create it with cleanup.policy=compact"),
+                .contains("does not exist. Remedy: create it with cleanup.policy=compact"),
         "{error}"
     );
     load(&runtime, &mut shelf.open("p").unwrap());

@@ -374,7 +374,10 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
     fs::remove_dir_all(&state).unwrap();
     fs::write(&state, "").unwrap();
     let said = check(1);
-    let none = format!("`{}` is not a folder, expected a folder: correct ", state.display());
+    let none = format!(
+        "`{}` is not a folder, expected a folder. Remedy: correct ",
+        state.display()
+    );
     for (subject, key) in &places[2..] {
         assert_eq!(line_of(&said, subject), format!("FAIL  {subject}: {none}{key}"));
     }

@@ -41,7 +41,7 @@ fn check_asks_whether_the_checkpoint_topic_can_be_created_and_creates_nothing() 
     for (keys, code, text) in [
         ("replication_factor: 1", 0, "answers"),
         ("replication_factor: 3", 1, "lower replication_factor"),
-        ("create: false", 1, "does not exist: create it with"),
+        ("create: false", 1, "does not exist. Remedy: create it with"),
     ] {
         bed.relay(&format!(
             "{ANY_OUTBOX}  checkpoint: {{type: kafka, config: {{topic: <name>.positions, {keys}}}}}\n"
@@ -56,8 +56,9 @@ fn an_advertised_address_that_cannot_be_reached_is_named() {
     let mut broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{nobody}"));
     let bed = TestBed::new();
     let mut relay = bed.relay(&ANY_OUTBOX.replace("<brokers>", &broker.brokers()));
-    let cause =
-        format!("sends its clients to {nobody}, which cannot be reached from here: correct advertised.listeners");
+    let cause = format!(
+        "sends its clients to {nobody}, which cannot be reached from here. Remedy: correct advertised.listeners"
+    );
     relay.checked(1, &[&cause]);
     // librdkafka asks for the brokers by itself, and then drops the connection with tailpost's own request.
     let proxy = BrokerProxy::new();

@@ -48,7 +48,7 @@ fn a_policy_gets_a_plainer_checkpoint_topic_or_is_quoted() {
     );
     let mut relay = bed.relay(&creating.replace("<topic>", "<name>.reserved"));
     let line = format!(
-        "create topic `{}`: {SENTENCE}; change create_topics",
+        "create topic `{}`: {SENTENCE}. Remedy: change create_topics",
         bed.topic("reserved")
     );
     relay.checked(1, &[&line]);

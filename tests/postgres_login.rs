@@ -21,7 +21,7 @@ fn a_password_of_600000_iterations_logs_in_and_an_absurd_count_is_named() {
     administer(&format!(
         "UPDATE pg_authid SET rolpassword = 'SCRAM-SHA-256$2000000000:c2FsdA==${key}:{key}' WHERE rolname = 'repl'"
     ));
-    let named = "2000000000 iterations, expected at most 10000000: lower scram_iterations";
+    let named = "2000000000 iterations, expected at most 10000000. Remedy: lower scram_iterations";
     for said in [relay.checked(1, &[]), relay.fails()] {
         assert!(said.contains(named) && !said.contains("check the password"), "{said}");
     }

@@ -87,7 +87,7 @@ fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_nam
     let mut relay = bed.outboxes("public.o_a");
     relay.checked(
         1,
-        &[r#"arrive under the name of "public"."o": list that table in the pipeline file instead"#],
+        &[r#"arrive under the name of "public"."o". Remedy: list that table in the pipeline file instead"#],
     );
     relay.start();
     relay.wait_halted(&[

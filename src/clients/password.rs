@@ -31,7 +31,7 @@ impl PasswordError {
             aws::doubt(identity);
         }
         Self(format!(
-            "the server refuses the password from {source} ({answer}), expected a login: check `auth` and the user in \
+            "the server refuses the password from {source} ({answer}), expected a login. Remedy: check `auth` and the user in \
              `dsn`; tailpost fetches a new password and tries again"
         ))
     }
@@ -83,7 +83,7 @@ async fn fetch(source: &PasswordSource, address: &str, user: &str) -> Result<Str
 
 async fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let reading = async { read_bounded(Some(tokio::fs::File::open(path).await?)).await };
-    let unreadable = |error| format!("{error}; correct `auth.path`, or let tailpost's user read the file");
+    let unreadable = |error| format!("{error}. Remedy: correct `auth.path`, or let tailpost's user read the file");
     reading.await.map_err(unreadable)
 }
 
@@ -109,12 +109,12 @@ async fn output_of(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
         Ok(Ok((status, (_, errors)))) => {
             let errors = shown_text(&errors);
             Err(format!(
-                "it ended with {status} (`{errors}`), expected 0: run it by hand as tailpost's user"
+                "it ended with {status} (`{errors}`), expected 0. Remedy: run it by hand as tailpost's user"
             ))
         }
-        Ok(Err(error)) => Err(format!("{error}; correct `auth.run`")),
+        Ok(Err(error)) => Err(format!("{error}. Remedy: correct `auth.run`")),
         Err(_) => Err(format!(
-            "it did not end within {limit:?}: find out why, or raise `auth.timeout`"
+            "it did not end within {limit:?}. Remedy: find out why, or raise `auth.timeout`"
         )),
     }
 }

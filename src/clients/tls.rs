@@ -44,7 +44,7 @@ pub enum TlsSetupError {
     },
     #[error("the {what} file `{}` contains no certificate: expected PEM format", path.display())]
     Empty { what: &'static str, path: PathBuf },
-    #[error("this system has no root certificates: set {option} to the file with the server's CA certificate")]
+    #[error("this system has no root certificates. Remedy: set {option} to the file with the server's CA certificate")]
     NoSystemRoots { option: &'static str },
     #[error("cannot set up TLS")]
     Rustls(#[from] rustls::Error),

@@ -1,22 +1,23 @@
 //! Writes an error with its causes, or the words of another program, as one line.
 
 use std::error::Error;
-use std::fmt::Write;
 
-/// Formats an error and its causes on one line, without repeating a cause.
+use super::diagnosis::Diagnosis;
+
+/// Formats an error and its causes on one line, without repeating a cause. The remedy comes last.
 pub fn error_chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
+    let mut text = Diagnosis::of(error);
     let mut cause = error.source();
     while let Some(error) = cause {
-        let next = error.to_string();
+        let next = Diagnosis::of(error);
         // Some libraries' errors repeat their cause in their own text.
-        if !text.ends_with(&next) {
-            let _ = write!(text, ": {next}");
+        if !text.cause.ends_with(&next.cause) {
+            text = text.and(": ", next);
         }
         cause = error.source();
     }
     // An error text from a server can span several lines, so join them.
-    text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
+    text.to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
 /// Maximum number of bytes of another program's answer to show in an error.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::diagnosis::Diagnosis;
+
 /// One line in the output of `tailpost check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
@@ -9,7 +11,7 @@ pub struct Finding {
     /// The item that was checked, such as `wal_level`.
     pub subject: String,
     /// The result of the check, with the remedy if there is a problem.
-    pub text: String,
+    pub diagnosis: Diagnosis,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,14 +26,14 @@ pub enum Verdict {
 impl Finding {
     /// Writes the finding as a warning into the log of a running pipeline.
     pub(crate) fn log(&self) {
-        tracing::warn!("{}: {}", self.subject, self.text);
+        tracing::warn!("{}: {}", self.subject, self.diagnosis);
     }
 
     pub fn good(subject: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             verdict: Verdict::Good,
             subject: subject.into(),
-            text: text.into(),
+            diagnosis: Diagnosis::of(text.into()),
         }
     }
 
@@ -39,7 +41,7 @@ impl Finding {
         Self {
             verdict: Verdict::Warning,
             subject: subject.into(),
-            text: text.into(),
+            diagnosis: Diagnosis::of(text.into()),
         }
     }
 
@@ -47,7 +49,7 @@ impl Finding {
         Self {
             verdict: Verdict::Bad,
             subject: subject.into(),
-            text: text.into(),
+            diagnosis: Diagnosis::of(text.into()),
         }
     }
 }
@@ -59,6 +61,6 @@ impl fmt::Display for Finding {
             Verdict::Warning => "warn",
             Verdict::Bad => "FAIL",
         };
-        write!(f, "{verdict:4}  {}: {}", self.subject, self.text)
+        write!(f, "{verdict:4}  {}: {}", self.subject, self.diagnosis)
     }
 }

@@ -7,6 +7,7 @@ pub mod batch;
 pub mod calendar;
 pub mod dead_letter;
 pub mod delivery;
+pub mod diagnosis;
 pub mod error_text;
 pub mod event;
 pub mod failpoint;

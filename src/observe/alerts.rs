@@ -216,7 +216,10 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     if let Some(limit) = t.skipped.reached_by(p.skipped_by_policy()) {
         let what = "events were skipped by an error policy since the process started";
         let text = counted(p.skipped_by_policy(), what, limit);
-        alert(AlertKind::Skipped, format!("{text}: {}", SkipReason::POLICY_REMEDY));
+        alert(
+            AlertKind::Skipped,
+            format!("{text}. Remedy: {}", SkipReason::POLICY_REMEDY),
+        );
     }
     if let Some(limit) = t.restarts.reached_by(p.restarts) {
         let text = counted(p.restarts, "restarts since the process started", limit);

@@ -22,15 +22,9 @@ pub struct ReadyBounds {
 impl ReadyBounds {
     /// Returns a reason for each limit that the pipeline has exceeded.
     pub(super) fn exceeded_by(&self, snapshot: &Snapshot) -> Vec<NotReady> {
-        let of_pipeline = |reason| NotReady {
-            part: PipelinePart::Pipeline,
-            reason,
-        };
+        let of_pipeline = |reason| NotReady::new(PipelinePart::Pipeline, reason);
         let of_sinks = self.max_attempts.into_iter().flat_map(|max| too_often(max, snapshot));
-        let of_sinks = of_sinks.map(|reason| NotReady {
-            part: PipelinePart::Sink,
-            reason,
-        });
+        let of_sinks = of_sinks.map(|reason| NotReady::new(PipelinePart::Sink, reason));
         let lag = self.max_lag.and_then(|max| max.exceeded_by(snapshot));
         let letters = self.max_dead_letters.and_then(|max| max.exceeded_by(snapshot));
         of_sinks

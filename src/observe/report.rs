@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::ready::ReadyBounds;
+use crate::model::diagnosis::Diagnosis;
 use crate::model::group::GroupView;
 use crate::model::position::Position;
 use crate::model::skip::SkipReason;
@@ -67,6 +68,8 @@ pub struct PipelineReport {
     /// Whether the pipeline is paused and all sent records are settled, so that nothing more is delivered.
     pub at_rest: bool,
     pub last_error: Option<String>,
+    /// The remedy for `last_error`. Older versions omit this field.
+    pub last_error_remedy: Option<String>,
     pub last_error_at: Option<u64>,
     pub retry: Option<RetryReport>,
     pub states: States,
@@ -398,6 +401,7 @@ impl PipelineReport {
             restarts: s.totals.restarts,
             accepted_gaps: s.totals.accepted_gaps,
             source: s.state,
+            last_error_remedy: s.last_error.as_ref().and_then(|error| Diagnosis::of(error).remedy),
             last_error: s.last_error,
         }
     }

@@ -64,18 +64,18 @@ pub struct DeadLetters {
 pub enum DeadLetterError {
     #[error(
         "the event is too large, and its bytes were discarded while it was read, so only a stub without the payload \
-         can be dead-lettered: set `dead_letter.config.oversized: stub` to allow that"
+         can be dead-lettered. Remedy: set `dead_letter.config.oversized: stub` to allow that"
     )]
     Discarded,
     #[error(
-        "the event's dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`: raise \
+        "the event's dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`. Remedy: raise \
          max.message.bytes of that topic (and message.max.bytes, if client_conf sets it), or set \
          `dead_letter.config.oversized: stub`"
     )]
     TooLarge { topic: Arc<str>, bytes: usize },
     #[error(
         "the dead-letter topic `{topic}` does not even take a stub of {bytes} bytes (a dead letter without the \
-         payload): raise its max.message.bytes"
+         payload). Remedy: raise its max.message.bytes"
     )]
     StubTooLarge { topic: Arc<str>, bytes: usize },
 }

@@ -174,7 +174,7 @@ pub enum Problem {
     )]
     NoPayload { field: String },
     #[error(
-        "there is no field `{field}` for {place}: add this JSON member or column (its value may be null), or set \
+        "there is no field `{field}` for {place}. Remedy: add this JSON member or column (its value may be null), or set \
          `on_missing: skip`"
     )]
     NoAdditionalField { place: String, field: String },
@@ -184,11 +184,13 @@ pub enum Problem {
     )]
     NoTimestamp { field: String },
     #[error(
-        "its library has scheduled the message for later, and tailpost sends every event at once: keep it as a dead \
+        "its library has scheduled the message for later, and tailpost sends every event at once. Remedy: keep it as a dead \
          letter, and run `tailpost dlq replay` when it is due"
     )]
     Scheduled,
-    #[error("the event lacks the field `{field}`, which the sink's `{key}` needs: add the field, or correct `{key}`")]
+    #[error(
+        "the event lacks the field `{field}`, which the sink's `{key}` needs. Remedy: add the field, or correct `{key}`"
+    )]
     NoSinkPayload { key: &'static str, field: String },
     #[error("`{field}` holds no headers: expected a JSON object or an hstore")]
     NoHeaders { field: String },
@@ -203,7 +205,7 @@ pub enum Problem {
     )]
     StrictFields { fields: String },
     #[error(
-        "`strict` found no topic: {tried}; {remedy}; `strict: false` would send all such events to {later}, where their \
+        "`strict` found no topic: {tried}. Remedy: {remedy}; `strict: false` would send all such events to {later}, where their \
          consumers may miss them"
     )]
     StrictTopic {
@@ -214,7 +216,7 @@ pub enum Problem {
     #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
     NotText { field: String, fault: TextFault },
     #[error(
-        "the payload is not UTF-8, but the envelope requires UTF-8: set `raw_payload: true` to publish the bytes \
+        "the payload is not UTF-8, but the envelope requires UTF-8. Remedy: set `raw_payload: true` to publish the bytes \
          unchanged"
     )]
     PayloadNotText,
@@ -240,7 +242,9 @@ pub enum Problem {
     #[error("`{path}` cannot be masked: {place} is not JSON; expected JSON, or no mask rule for a path inside it")]
     MaskedNotJson { path: String, place: &'static str },
 
-    #[error("there is no schema of version `{version}` for {event}: add the schema, or set `on_missing_schema: allow`")]
+    #[error(
+        "there is no schema of version `{version}` for {event}. Remedy: add the schema, or set `on_missing_schema: allow`"
+    )]
     NoSchema { event: String, version: String },
     #[error("the event's schema `{schema}` in the registry cannot be used: it {fault}")]
     SchemaUnusable { schema: String, fault: String },
@@ -276,7 +280,7 @@ pub enum Problem {
     KeyConflict { fields: String, action: OnFault },
 
     #[error(
-        "the outbox row was updated, but only an INSERT is an event, so the update is not published; insert a new row \
+        "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a new row \
          for each event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
     )]
     Updated { on_update: OnUpdate },
@@ -287,7 +291,7 @@ pub enum Problem {
     )]
     NotTaken,
     #[error(
-        "the event has no topic: {tried}; {remedy}; `default_topic` would send all such events to one topic, where \
+        "the event has no topic: {tried}. Remedy: {remedy}; `default_topic` would send all such events to one topic, where \
          their consumers may miss them"
     )]
     NoTopic { tried: String, remedy: TopicRemedy },
@@ -296,11 +300,11 @@ pub enum Problem {
          slash, a number or a boolean in that field"
     )]
     NoExchange { field: String },
-    #[error("the event has no topic: {tried}; {remedy}")]
+    #[error("the event has no topic: {tried}. Remedy: {remedy}")]
     NoTableTopic { tried: String, remedy: Remedy },
-    #[error("the event has no URL: the sink's `url` finds no text in `{field}`; {remedy}")]
+    #[error("the event has no URL: the sink's `url` finds no text in `{field}`. Remedy: {remedy}")]
     NoTableUrl { field: String, remedy: Remedy },
-    #[error("the event has no key: the sink's `{key}` needs the field `{field}`; {remedy}")]
+    #[error("the event has no key: the sink's `{key}` needs the field `{field}`. Remedy: {remedy}")]
     KeyNotLogged {
         key: &'static str,
         field: String,
@@ -322,7 +326,7 @@ pub enum Problem {
     IllegalTopic { origin: String, fault: TopicFault },
 
     #[error(
-        "`{name}` sent {bytes} bytes, over the limit of {limit}: raise `max_message_bytes` of the source to accept \
+        "`{name}` sent {bytes} bytes, over the limit of {limit}. Remedy: raise `max_message_bytes` of the source to accept \
          events of this size"
     )]
     Oversized { name: String, bytes: u64, limit: u64 },

@@ -348,7 +348,7 @@ impl Chain {
             AnyProcessor::Outbox(outbox) => {
                 let (id, columns) = outbox.take_missing_keys();
                 let text = "an event lacks the field for its key, so its record has no key and is not ordered per \
-                     aggregate; name the field in `columns.aggregate_id` or `key` of the outbox processor";
+                     aggregate. Remedy: name the field in `columns.aggregate_id` or `key` of the outbox processor";
                 Some((id, text, columns))
             }
             AnyProcessor::Validate(_) => None,

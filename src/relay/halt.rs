@@ -2,16 +2,17 @@
 
 use crate::clients::schema_registry::RegistryError;
 use crate::model::delivery::DeliveryError;
+use crate::model::diagnosis::Diagnosis;
 use crate::processors::{DeadLetterError, ProcessError};
 
 /// An event that stops the pipeline because it must not be skipped.
 #[derive(Debug, thiserror::Error)]
 pub enum HaltError {
-    #[error("{error}; policy {}: halt", error.policy_key())]
+    #[error("{}", Diagnosis::of(error).and("; ", format!("policy {}: halt", error.policy_key())))]
     Process { error: ProcessError },
-    #[error("event at {at}: {error}; policy errors.rejected: halt")]
+    #[error("event at {at}: {}", Diagnosis::of(error).and("; ", "policy errors.rejected: halt"))]
     Rejected { at: String, error: DeliveryError },
-    #[error("{error}; it cannot be dead-lettered: {reason}")]
+    #[error("{}", Diagnosis::of(error).and("; it cannot be dead-lettered: ", reason))]
     ProcessWithoutDeadLetter {
         error: ProcessError,
         reason: DeadLetterError,
@@ -23,8 +24,8 @@ pub enum HaltError {
     #[error("cannot fetch the schema for the event at {at}: {error}")]
     Schema { at: String, error: RegistryError },
     #[error(
-        "cannot store the dead letter of the event at {at}: {error}; the pipeline stops, because the event would be \
-         lost"
+        "cannot store the dead letter of the event at {at}: {}",
+        Diagnosis::of(error).and("; ", "the pipeline stops, because the event would be lost")
     )]
     DeadLetter { at: String, error: DeliveryError },
     /// Adds the sink's id to the error, in a pipeline with several sinks.

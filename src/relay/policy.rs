@@ -14,6 +14,7 @@ use crate::config::{ErrorPolicies, ErrorPolicy};
 use crate::model::acks::Seq;
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::diagnosis::Diagnosis;
 use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
@@ -93,11 +94,11 @@ impl Policy {
     ) {
         let (reason, remedy) = (reason.label(), reason.remedy());
         tracing::warn!(%at, reason, attempts, %error, remedy, "event dead-lettered");
-        let (error, at) = (error.to_string(), at.to_string());
+        let (error, at) = (Diagnosis::of(error).and_remedy(Some(remedy.to_owned())), at.to_string());
         // A processing error already contains the event's position, so do not repeat it.
-        self.status.dead_lettered(&match error.contains(&at) {
-            true => format!("event dead-lettered: {error}; {remedy}"),
-            false => format!("event at {at} dead-lettered: {error}; {remedy}"),
+        self.status.dead_lettered(&match error.cause.contains(&at) {
+            true => format!("event dead-lettered: {error}"),
+            false => format!("event at {at} dead-lettered: {error}"),
         });
     }
 

@@ -11,6 +11,7 @@ use crate::config::ErrorPolicy;
 use crate::model::acks::{Failure, Refused, Seq};
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::diagnosis::Diagnosis;
 use crate::model::failpoint;
 use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{Fate, Progress};
@@ -102,7 +103,7 @@ impl<S: Sink> Relay<S> {
                 // The target's answer may contain event data, so only the dead letter gets it.
                 let mut with_answer = error.clone();
                 if !said.is_empty() {
-                    with_answer.text = format!("{error} ({said})");
+                    with_answer.text = Diagnosis::of(&error).and(" ", format!("({said})")).to_string();
                 }
                 let dead_letter = dead_letters.of_record(record, &with_answer, &at, attempts, SystemTime::now());
                 self.change_fate(RefusedRecord {

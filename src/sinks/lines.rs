@@ -60,7 +60,7 @@ pub(super) struct FileLines {
 }
 
 const LOCKED: &str =
-    "another process writes to it: stop the pipeline first, or use a copy of the file with another `path`";
+    "another process writes to it. Remedy: stop the pipeline first, or use a copy of the file with another `path`";
 
 /// The sink's file cannot be opened for appending.
 #[derive(Debug, thiserror::Error)]
@@ -151,8 +151,10 @@ impl Medium for FileLines {
 /// The advice to show to the operator while a failed write is retried.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "expected room for the lines: make room on its disk",
-        _ => "expected a writable file: check its disk and the permissions of the process",
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            "expected room for the lines. Remedy: make room on its disk"
+        }
+        _ => "expected a writable file. Remedy: check its disk and the permissions of the process",
     }
 }
 

@@ -58,13 +58,13 @@ impl DiskPlace {
             }
             (_, true) => {
                 return Err(format!(
-                    "is a folder, expected a file that can be written: correct {key}"
+                    "is a folder, expected a file that can be written. Remedy: correct {key}"
                 ));
             }
             (needs, false) => {
                 OpenOptions::new().append(true).open(&self.path).map_err(|error| {
                     format!(
-                        "{error}, expected a file that this user can write: grant the user write permission, or \
+                        "{error}, expected a file that this user can write. Remedy: grant the user write permission, or \
                          correct {key}"
                     )
                 })?;
@@ -76,7 +76,7 @@ impl DiskPlace {
         for path in self.opened_with.iter().filter(|path| path.exists()) {
             OpenOptions::new().append(true).open(path).map_err(|error| {
                 format!(
-                    "cannot open the related file `{}`: {error}, expected a file that this user can write: grant the \
+                    "cannot open the related file `{}`: {error}, expected a file that this user can write. Remedy: grant the \
                      user write permission, or correct {key}",
                     path.display()
                 )
@@ -106,18 +106,20 @@ impl DiskPlace {
         let there = nearest(folder);
         let shown = there.display();
         if !there.is_dir() {
-            return Err(format!("`{shown}` is not a folder, expected a folder: correct {key}"));
+            return Err(format!(
+                "`{shown}` is not a folder, expected a folder. Remedy: correct {key}"
+            ));
         }
         if there != folder && self.needs == Needs::File {
             let missing = folder.display();
             return Err(format!(
-                "there is no folder `{missing}`, expected a folder that this user can write: create it, or correct \
+                "there is no folder `{missing}`, expected a folder that this user can write. Remedy: create it, or correct \
                  {key}"
             ));
         }
         access(there, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
             format!(
-                "cannot create files in `{shown}` ({}), expected a folder that this user can write: grant the user \
+                "cannot create files in `{shown}` ({}), expected a folder that this user can write. Remedy: grant the user \
                  write permission, or correct {key}",
                 io::Error::from(error)
             )
@@ -160,7 +162,10 @@ fn of_room(subject: String, found: &str, free: u64) -> Finding {
     match free < LITTLE_ROOM {
         true => Finding::warning(
             subject,
-            format!("{left}, expected at least {}: free up disk space", LITTLE_ROOM >> 20),
+            format!(
+                "{left}, expected at least {}. Remedy: free up disk space",
+                LITTLE_ROOM >> 20
+            ),
         ),
         false => Finding::good(subject, left),
     }
@@ -241,13 +246,13 @@ mod tests {
             (
                 ".",
                 Needs::FileAndFolder,
-                "is a folder, expected a file that can be written: correct `path`".to_owned(),
+                "is a folder, expected a file that can be written. Remedy: correct `path`".to_owned(),
             ),
             (
                 "file/x",
                 Needs::FilesBeside,
                 format!(
-                    "`{}` is not a folder, expected a folder: correct `path`",
+                    "`{}` is not a folder, expected a folder. Remedy: correct `path`",
                     file.display()
                 ),
             ),
@@ -255,7 +260,7 @@ mod tests {
                 "file",
                 Needs::Folder,
                 format!(
-                    "`{}` is not a folder, expected a folder: correct `path`",
+                    "`{}` is not a folder, expected a folder. Remedy: correct `path`",
                     file.display()
                 ),
             ),
@@ -263,7 +268,7 @@ mod tests {
                 "a/x",
                 Needs::File,
                 format!(
-                    "there is no folder `{}`, expected a folder that this user can write: create it, or correct `path`",
+                    "there is no folder `{}`, expected a folder that this user can write. Remedy: create it, or correct `path`",
                     missing.display()
                 ),
             ),
@@ -283,11 +288,12 @@ mod tests {
         right(folder.path(), 0o555);
         let root = folder.path().display();
         let denied = "Permission denied (os error 13)";
-        let remedy = "expected a folder that this user can write: grant the user write permission, or correct `path`";
+        let remedy =
+            "expected a folder that this user can write. Remedy: grant the user write permission, or correct `path`";
         assert_eq!(
             told_to_a_user(&file, Needs::File),
             format!(
-                "FAIL  audit log {root}/file: {denied}, expected a file that this user can write: grant the user write permission, or \
+                "FAIL  audit log {root}/file: {denied}, expected a file that this user can write. Remedy: grant the user write permission, or \
                  correct `path`"
             )
         );
@@ -320,7 +326,7 @@ mod tests {
         );
         assert_eq!(
             told(9 << 20),
-            "warn  file f: can be written; free on its disk: 9 MiB, expected at least 64: free up disk space"
+            "warn  file f: can be written; free on its disk: 9 MiB, expected at least 64. Remedy: free up disk space"
         );
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn check(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Delive
 
 fn missing(name: &str) -> DeliveryError {
     unavailable(format!(
-        "checkpoint topic `{name}` does not exist: create it with cleanup.policy=compact, or let tailpost create it \
+        "checkpoint topic `{name}` does not exist. Remedy: create it with cleanup.policy=compact, or let tailpost create it \
          (`create: true` in the checkpoint settings)"
     ))
 }
@@ -83,7 +83,7 @@ fn check_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
     let policy = settings.text("cleanup.policy").unwrap_or_default();
     Err(format!(
         "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}`, Kafka deletes old \
-         checkpoints, and events are then sent again; set cleanup.policy=compact on the topic, or name another topic"
+         checkpoints, and events are then sent again. Remedy: set cleanup.policy=compact on the topic, or name another topic"
     ))
 }
 
@@ -102,7 +102,7 @@ fn settings_if_there(admin: &Admin, name: &str) -> Result<Option<KafkaSettings>,
     };
     let error = match code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused(format!(
-            "the Kafka user may not read the settings of checkpoint topic `{name}`: grant ACL DESCRIBE_CONFIGS on \
+            "the Kafka user may not read the settings of checkpoint topic `{name}`. Remedy: grant ACL DESCRIBE_CONFIGS on \
              the topic. tailpost must check that the topic is compacted, because checkpoints are lost otherwise"
         )),
         code => unavailable(format!(
@@ -138,13 +138,13 @@ fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<
     match error.code {
         // Another instance or pipeline has created the topic meanwhile.
         Code::TopicAlreadyExists => Ok(()),
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
-            Err(refused(format!("{text}; allow the user to create it, or {by_hand}")))
-        }
-        _ if error.is_by_rule() => Err(refused(format!("{text}; {by_hand}"))),
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Err(refused(format!(
+            "{text}. Remedy: allow the user to create it, or {by_hand}"
+        ))),
+        _ if error.is_by_rule() => Err(refused(format!("{text}. Remedy: {by_hand}"))),
         // A retry can succeed: the missing brokers may come back.
         Code::InvalidReplicationFactor => Err(unavailable(format!(
-            "{text}; start more brokers, or lower replication_factor in the checkpoint settings"
+            "{text}. Remedy: start more brokers, or lower replication_factor in the checkpoint settings"
         ))),
         _ => Err(unavailable(text)),
     }

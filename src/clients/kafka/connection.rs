@@ -86,7 +86,7 @@ impl Trouble {
         };
         let reason = without_addresses(reason);
         Some(Self::Refused(format!(
-            "Kafka at {brokers} refuses the connection: {reason}; {remedy}"
+            "Kafka at {brokers} refuses the connection: {reason}. Remedy: {remedy}"
         )))
     }
 }
@@ -98,7 +98,7 @@ pub(crate) fn no_answer(brokers: &str) -> String {
         return error.text;
     }
     format!(
-        "no Kafka broker answers at {brokers}, expected at least one: start the brokers, or check `brokers` in the \
+        "no Kafka broker answers at {brokers}, expected at least one. Remedy: start the brokers, or check `brokers` in the \
          pipeline file"
     )
 }

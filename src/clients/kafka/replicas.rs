@@ -82,11 +82,11 @@ fn judge(topic: &str, count: ReplicaCount, required: Option<usize>, service: Kaf
     );
     let (state, is_certain) = match required {
         _ if !count.has_leader => (
-            "no leader: start a broker that has a replica of this partition".to_owned(),
+            "no leader. Remedy: start a broker that has a replica of this partition".to_owned(),
             true,
         ),
         Some(required) if in_sync < required.min(assigned) => (
-            format!("{found}, expected {required} (min.insync.replicas): {remedy}"),
+            format!("{found}, expected {required} (min.insync.replicas). Remedy: {remedy}"),
             true,
         ),
         // A managed Kafka service may hide its replicas.
@@ -94,14 +94,14 @@ fn judge(topic: &str, count: ReplicaCount, required: Option<usize>, service: Kaf
         // Not certain: newer brokers never require more in-sync replicas than the partition has replicas.
         Some(required) if in_sync < required => (
             format!(
-                "{found}, and older brokers require {required} (min.insync.replicas): add replicas, or lower \
+                "{found}, and older brokers require {required} (min.insync.replicas). Remedy: add replicas, or lower \
                  min.insync.replicas of the topic"
             ),
             false,
         ),
         // The minimum is unknown. Two in-sync replicas satisfy all usual values of `min.insync.replicas`.
         None if in_sync < assigned.min(2) => (
-            format!("{found}, which may be fewer than the topic's min.insync.replicas: {remedy}"),
+            format!("{found}, which may be fewer than the topic's min.insync.replicas. Remedy: {remedy}"),
             false,
         ),
         Some(_) | None => return None,
@@ -158,7 +158,8 @@ mod tests {
     #[test]
     fn a_shortage_names_the_partition_the_numbers_and_the_remedy_of_the_service() {
         let text = judge("orders", count(1, 3), Some(2), KafkaService::Msk).unwrap().text;
-        let cause = "partition 4 of topic `orders` has 1 of 3 replicas in sync, expected 2 (min.insync.replicas): ";
+        let cause =
+            "partition 4 of topic `orders` has 1 of 3 replicas in sync, expected 2 (min.insync.replicas). Remedy: ";
         assert!(
             text.starts_with(cause) && text.ends_with("in the MSK configuration"),
             "{text}"

@@ -79,7 +79,7 @@ impl fmt::Display for MysqlServerError {
         }
         write!(f, ": {}", self.message.trim_end_matches('.'))?;
         if let Some(remedy) = self.remedy() {
-            write!(f, "; {remedy}")?;
+            write!(f, ". Remedy: {remedy}")?;
             if remedy.starts_with("GRANT") {
                 f.write_str(OR_BY_ROLE)?;
             }
@@ -93,9 +93,7 @@ impl std::error::Error for MysqlServerError {}
 impl MysqlServerError {
     fn remedy(&self) -> Option<&'static str> {
         match self.code {
-            1045 | 1698 => Some(
-                "expected the password that the server has for that user and host: check the user and password in the DSN, and from which hosts the user may connect",
-            ),
+            1045 | 1698 => Some("check the user and password in the DSN, and from which hosts the user may connect"),
             1044 | 1049 => Some("check the database's name in the DSN, and the user's privileges"),
             1130 => Some("allow the DSN's user to connect from this host"),
             1142 | 1143 => Some("GRANT SELECT on the pipeline's tables to the DSN's user, and DELETE for a clean-up"),

@@ -50,7 +50,7 @@ pub enum OtlpError {
     )]
     Url { url: String },
     #[error(
-        "no OTLP collector is configured for the dispatch records of pipeline `{pipeline}`: set \
+        "no OTLP collector is configured for the dispatch records of pipeline `{pipeline}`. Remedy: set \
          `spec.dispatches.config.endpoint`, --otlp URL or OTEL_EXPORTER_OTLP_ENDPOINT"
     )]
     NoCollector { pipeline: String },
@@ -92,7 +92,7 @@ impl Collector {
         if let Some(protocol) = protocol.filter(|protocol| protocol != "http/protobuf") {
             tracing::warn!(
                 protocol,
-                "this OTLP protocol is not supported, so tailpost sends http/protobuf instead: use the collector's \
+                "this OTLP protocol is not supported, so tailpost sends http/protobuf instead. Remedy: use the collector's \
                  HTTP port, which is usually 4318"
             );
         }

@@ -16,28 +16,28 @@ pub enum PostgresClientError {
     #[error("cannot connect to PostgreSQL at {address}")]
     Connect { address: String, source: io::Error },
     #[error(
-        "PostgreSQL could not start a process for the connection: check the server's error log, and its limits on \
+        "PostgreSQL could not start a process for the connection. Remedy: check the server's error log, and its limits on \
          processes and memory"
     )]
     NoProcess,
     #[error("cannot set up TLS for the connection to PostgreSQL")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
-        "the server at {address} does not support TLS, but sslmode={mode} requires it: set ssl = on for the server, \
+        "the server at {address} does not support TLS, but sslmode={mode} requires it. Remedy: set ssl = on for the server, \
          or sslmode=prefer in the DSN"
     )]
     TlsRefused { address: String, mode: &'static str },
     #[error(
-        "the TLS connection to the server at {address} failed; check sslmode, sslrootcert, sslcert and the server's \
+        "the TLS connection to the server at {address} failed. Remedy: check sslmode, sslrootcert, sslcert and the server's \
          certificate"
     )]
     Tls { address: String, source: io::Error },
     #[error(
-        "the server asks for authentication by {method}, which tailpost does not support: use scram-sha-256 in \
+        "the server asks for authentication by {method}, which tailpost does not support. Remedy: use scram-sha-256 in \
          pg_hba.conf"
     )]
     AuthenticationMethod { method: &'static str },
-    #[error("the server asks for a password and the DSN has none: add one to the DSN, or set `auth`")]
+    #[error("the server asks for a password and the DSN has none. Remedy: add one to the DSN, or set `auth`")]
     PasswordMissing,
     #[error(transparent)]
     Password(#[from] crate::clients::password::PasswordError),
@@ -46,7 +46,7 @@ pub enum PostgresClientError {
     #[error("SCRAM authentication with PostgreSQL failed")]
     Scram(#[from] ScramError),
     #[error(
-        "the pooler at {address} does not forward replication connections ({}): point the DSN at the server itself, \
+        "the pooler at {address} does not forward replication connections ({}). Remedy: point the DSN at the server itself, \
          or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
         answer.message
     )]
@@ -143,7 +143,7 @@ impl fmt::Display for PostgresServerError {
             write!(f, " ({})", more.trim_end_matches('.'))?;
         }
         if let Some(remedy) = self.remedy() {
-            write!(f, "; {remedy}")?;
+            write!(f, ". Remedy: {remedy}")?;
         }
         Ok(())
     }
@@ -174,9 +174,7 @@ impl PostgresServerError {
 
     fn remedy(&self) -> Option<&'static str> {
         match self.code.as_str() {
-            "28P01" => {
-                Some("expected the password that the server has for that user: check the user and password in the DSN")
-            }
+            "28P01" => Some("check the user and password in the DSN"),
             "28000" => Some("check the user in the DSN and the server's pg_hba.conf"),
             "3D000" => Some("check the database's name in the DSN"),
             "42501"

@@ -38,14 +38,16 @@ type SaltedPassword = OnceCell<[u8; 32]>;
 #[derive(Debug, thiserror::Error)]
 pub enum ScramError {
     #[error(
-        "the server's SCRAM challenge asks for {found} iterations, expected at most {MAX_ITERATIONS}: lower \
+        "the server's SCRAM challenge asks for {found} iterations, expected at most {MAX_ITERATIONS}. Remedy: lower \
          scram_iterations, then set the role's password again"
     )]
     TooManyIterations { found: u64 },
-    #[error("the server's SCRAM challenge has no valid {field}: check that the DSN points to a PostgreSQL server")]
+    #[error(
+        "the server's SCRAM challenge has no valid {field}. Remedy: check that the DSN points to a PostgreSQL server"
+    )]
     Challenge { field: &'static str },
     #[error(
-        "the server did not prove that it knows the role's credentials: check that the DSN points to the right server"
+        "the server did not prove that it knows the role's credentials. Remedy: check that the DSN points to the right server"
     )]
     NoProof,
     #[error("the server ended the SCRAM exchange with the error `{reason}`: see the server's error log")]

@@ -42,14 +42,17 @@ impl RedisFailure {
         // The server repeats the arguments of an unknown command, which can be a payload or a password.
         let details = details.split(", with args").next().unwrap_or_default();
         let (kind, advice) = match code {
-            "NOAUTH" | "WRONGPASS" => (Refused, "a login: correct `username` and `password` of the sink"),
+            "NOAUTH" | "WRONGPASS" => (
+                Refused,
+                "a login. Remedy: correct `username` and `password` of the sink",
+            ),
             "NOPERM" => (
                 Refused,
-                "a permission: allow the user that command or key with ACL SETUSER",
+                "a permission. Remedy: allow the user that command or key with ACL SETUSER",
             ),
             "WRONGTYPE" => (
                 Record(RecordFault::Refused),
-                "a key of tailpost's own type: delete or rename the key",
+                "a key of tailpost's own type. Remedy: delete or rename the key",
             ),
             "OOM" => (
                 Unavailable,
@@ -57,16 +60,16 @@ impl RedisFailure {
             ),
             "NOREPLICAS" => (
                 Unavailable,
-                "enough replicas: start them, or lower `min-replicas-to-write`",
+                "enough replicas. Remedy: start them, or lower `min-replicas-to-write`",
             ),
-            "MISCONF" => (Unavailable, "a working disk: make room on the server's disk"),
+            "MISCONF" => (Unavailable, "a working disk. Remedy: make room on the server's disk"),
             "READONLY" => (
                 Unavailable,
-                "the primary: wait for the fail-over, or correct `url` of the sink",
+                "the primary. Remedy: wait for the fail-over, or correct `url` of the sink",
             ),
             "MOVED" | "ASK" | "CROSSSLOT" => (
                 Unavailable,
-                "the key's own node: wait until the slot has moved, and make sure that the sink has `cluster: true`",
+                "the key's own node. Remedy: wait until the slot has moved, and make sure that the sink has `cluster: true`",
             ),
             "ERR" if details.contains("too large to be stored") => (
                 Record(RecordFault::TooLarge),
@@ -77,7 +80,7 @@ impl RedisFailure {
                 Unavailable,
                 "a free connection. Remedy: close other clients, or raise `maxclients`",
             ),
-            _ => (Unavailable, "no error: check the server; tailpost tries again"),
+            _ => (Unavailable, "no error. Remedy: check the server; tailpost tries again"),
         };
         let answer = format!("Redis {address} answers `{code} {details}`");
         let text = format!("{answer}, expected {advice}");
@@ -108,8 +111,9 @@ impl RedisFailure {
             && !self.is_of_full_server()
         {
             let answer = &self.answer;
-            let text =
-                format!("{answer}, expected settings that fit the server: correct the sink's `url` or other keys");
+            let text = format!(
+                "{answer}, expected settings that fit the server. Remedy: correct the sink's `url` or other keys"
+            );
             self.error = DeliveryError::refused(text);
             self.code = Some("SETTINGS".to_owned());
         }

@@ -60,7 +60,7 @@ impl RedisNodes {
         // Ask all at once and take the first answer, so that a frozen server delays nothing.
         let questions = addresses.iter().map(|address| Box::pin(self.ask(address, login, key)));
         let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
-            let text = format!("no server of Redis {servers} says which is the primary: start the servers");
+            let text = format!("no server of Redis {servers} says which is the primary. Remedy: start the servers");
             return Err(DeliveryError::unavailable(text).into());
         };
         let ((mut address, slots), _) = answer?;
@@ -89,7 +89,7 @@ impl RedisNodes {
                 let answer = RedisConnection::connect(address, login).await?.ask(&question).await?;
                 let primary = node_in(&answer, address).ok_or_else(|| {
                     DeliveryError::unavailable(format!(
-                        "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` line: \
+                        "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` line. Remedy: \
                          correct `sentinel.master` of the sink",
                         sentinel.master
                     ))
@@ -105,7 +105,7 @@ impl RedisNodes {
                 let slot = slot_of(key);
                 owner_of(slot, &ranges).ok_or_else(|| {
                     let text = format!(
-                        "no node of the cluster at {address} has slot {slot}: start its nodes, or assign the slot"
+                        "no node of the cluster at {address} has slot {slot}. Remedy: start its nodes, or assign the slot"
                     );
                     DeliveryError::unavailable(text).into()
                 })

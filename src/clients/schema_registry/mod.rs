@@ -25,20 +25,22 @@ pub(crate) use lookups::SchemaLookups;
 /// Why a schema could not be fetched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    #[error("schema registry {url} cannot be reached: {cause}; start the registry, or correct `schemas.registry.url`")]
+    #[error(
+        "schema registry {url} cannot be reached: {cause}. Remedy: start the registry, or correct `schemas.registry.url`"
+    )]
     Unreachable { url: String, cause: String },
     #[error(
         "schema registry {url} gave an invalid answer (HTTP status {code}), expected an answer of Confluent's Schema \
-         Registry API: check that `schemas.registry.url` points to a schema registry"
+         Registry API. Remedy: check that `schemas.registry.url` points to a schema registry"
     )]
     Foreign { url: String, code: u16 },
     #[error(
-        "schema registry {url} denies read access (HTTP status {code}): correct `schemas.registry.auth`, or give \
+        "schema registry {url} denies read access (HTTP status {code}). Remedy: correct `schemas.registry.auth`, or give \
          that user the right to read"
     )]
     Refused { url: String, code: u16 },
     #[error(
-        "schema registry {url} does not support JSON Schema (its schema types are {types}): use a registry that \
+        "schema registry {url} does not support JSON Schema (its schema types are {types}). Remedy: use a registry that \
          supports JSON Schema"
     )]
     NoJson { url: String, types: String },

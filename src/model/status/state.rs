@@ -1,5 +1,7 @@
 //! The states of a pipeline, and the reasons why a pipeline is not ready.
 
+use crate::model::diagnosis::Diagnosis;
+
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -91,7 +93,18 @@ impl PipelinePart {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotReady {
     pub part: PipelinePart,
+    /// The whole line, with the remedy.
     pub reason: String,
+    /// Older versions omit this field.
+    #[serde(default)]
+    pub remedy: Option<String>,
+}
+
+impl NotReady {
+    pub(crate) fn new(part: PipelinePart, reason: String) -> Self {
+        let remedy = Diagnosis::of(&reason).remedy;
+        Self { part, reason, remedy }
+    }
 }
 
 /// A scheduled restart of a part of the pipeline.
@@ -172,7 +185,7 @@ pub(crate) fn not_ready(
     let of_parts = not_captured.chain(of_parts).filter(|_| is_at_work);
     let of_parts = of_parts.filter_map(|(part, trouble)| Some((part, trouble?.to_owned())));
     let all = paused.into_iter().chain(of_state).chain(of_parts);
-    all.map(|(part, reason)| NotReady { part, reason }).collect()
+    all.map(|(part, reason)| NotReady::new(part, reason)).collect()
 }
 
 /// Returns `Ok` if the pipeline is ready, and otherwise all reasons joined into one text.

@@ -58,7 +58,7 @@ pub struct GiveUpRequest {
 pub enum NotGivenUp {
     #[error("no event with this id or position waits for the sink: `tailpost status` shows the oldest waiting event")]
     NotWaiting,
-    #[error("the pipeline stores no dead letters, so the event would be lost: set `spec.dead_letter`")]
+    #[error("the pipeline stores no dead letters, so the event would be lost. Remedy: set `spec.dead_letter`")]
     NoDeadLetters,
     #[error(
         "cannot give up the event: this sink must restart to drop one record, and because the sink is not required, \

@@ -91,7 +91,7 @@ impl Health {
         }
         if pipeline.skipped_by_policy() > trend.older_skipped_by_policy {
             let cause = format!(
-                "an error policy skipped events in the last hour: {}",
+                "an error policy skipped events in the last hour. Remedy: {}",
                 SkipReason::POLICY_REMEDY
             );
             warnings.push(("skips", cause));

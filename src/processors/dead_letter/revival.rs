@@ -35,7 +35,7 @@ pub(crate) enum RevivalError {
     OldMaskFailure,
     #[error(
         "an earlier version of tailpost stored this dead letter, and did not record whether the mask rule `{rule}` \
-         was applied: inspect it with `tailpost dlq show`, then pass `--masked yes` or `--masked no`"
+         was applied. Remedy: inspect it with `tailpost dlq show`, then pass `--masked yes` or `--masked no`"
     )]
     UnknownMasking { rule: String },
 }

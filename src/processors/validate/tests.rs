@@ -182,7 +182,9 @@ fn an_event_without_a_schema_is_refused_or_passes() {
         .map(|event| refusal(&with_schemas(OnMissingSchema::Reject), event).expect("a refusal"))
         .collect();
     let expected = |version: &str, of: &str| {
-        format!("there is no schema of version `{version}` for {of}: add the schema, or set `on_missing_schema: allow`")
+        format!(
+            "there is no schema of version `{version}` for {of}. Remedy: add the schema, or set `on_missing_schema: allow`"
+        )
     };
     assert_eq!(
         refusals,

@@ -14,6 +14,7 @@ use crate::config::Retry;
 use crate::config::quantity::show_duration;
 use crate::model::acks::{Acks, Refused, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::diagnosis::Diagnosis;
 use crate::model::error_text::shown_text;
 use crate::model::status::{Access, PipelineStatus};
 use crate::model::timer::until;
@@ -347,9 +348,10 @@ impl<C: TargetClient> Dispatcher<C> {
             .is_some_and(|most| job.reached >= most);
         if is_enough {
             self.calm_down(&mut job);
+            let why = Diagnosis::of(why).and("; ", format!("it was tried {attempts} times"));
             return match is_batch {
                 true => self.queues.split(job),
-                false => self.refuse(job, format!("{why}; it was tried {attempts} times"), said, how.fault()),
+                false => self.refuse(job, why.to_string(), said, how.fault()),
             };
         }
         job.items
@@ -360,7 +362,7 @@ impl<C: TargetClient> Dispatcher<C> {
         let (events, wait_ms) = (job.items.len(), wait.as_millis());
         self.number += 1;
         let why: Arc<str> = match C::remedy(how) {
-            Some(remedy) => Arc::from(format!("{why}; {remedy}")),
+            Some(remedy) => Arc::from(Diagnosis::of(why).and("; ", remedy).to_string()),
             None => Arc::from(why),
         };
         let first = job.items.iter().min_by_key(|item| item.seq);

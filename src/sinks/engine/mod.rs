@@ -66,7 +66,7 @@ pub(super) trait TargetClient: Send + Sync + 'static {
 }
 
 pub(super) const SLOW_TARGET: &str =
-    "expected an answer in that time: find out why the target is slow, or raise `retry.attempt_timeout`";
+    "expected an answer in that time. Remedy: find out why the target is slow, or raise `retry.attempt_timeout`";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EngineSettings {

@@ -86,8 +86,9 @@ impl Rules {
         }
         if let (300..=399, Some(location)) = (status, headers.get(LOCATION)) {
             let said = format!("location: {}", shown_text(location.as_bytes()));
-            let why =
-                format!("{answer}: redirects are not followed; set `url` to the address that the redirect points to");
+            let why = format!(
+                "{answer}: redirects are not followed. Remedy: set `url` to the address that the redirect points to"
+            );
             return AnswerVerdict::Refused {
                 why,
                 said,

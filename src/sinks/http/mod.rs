@@ -83,10 +83,13 @@ pub async fn preflight(config: &config::Http) -> Vec<Finding> {
     let address = (host.trim_matches(['[', ']']), port);
     vec![match timeout(CHECK, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Finding::good(subject, "accepts connections; no request was sent"),
-        Ok(Err(error)) => Finding::bad(subject, format!("{error}: start the server, or correct {setting}")),
+        Ok(Err(error)) => Finding::bad(
+            subject,
+            format!("{error}. Remedy: start the server, or correct {setting}"),
+        ),
         Err(_) => Finding::bad(
             subject,
-            format!("no connection within {CHECK:?}: start the server, or correct {setting}"),
+            format!("no connection within {CHECK:?}. Remedy: start the server, or correct {setting}"),
         ),
     }]
 }

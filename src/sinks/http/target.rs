@@ -52,15 +52,17 @@ impl TargetClient for HttpTarget {
 
     fn remedy(how: Failed) -> Option<&'static str> {
         Some(match how {
-            Failed::Unreached => "expected a connection: start the target, or correct `url` of the sink",
+            Failed::Unreached => "expected a connection. Remedy: start the target, or correct `url` of the sink",
             Failed::Away | Failed::Busy | Failed::Overloaded => {
                 "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
             }
             Failed::TimedOut => SLOW_TARGET,
             Failed::Denied => return None,
-            Failed::Certificate => "expected a connection: renew the certificates, or correct `tls` of the sink",
+            Failed::Certificate => {
+                "expected a connection. Remedy: renew the certificates, or correct `tls` of the sink"
+            }
             Failed::Cut | Failed::Answered | Failed::Missing => {
-                "expected a complete answer with a status in `success`: check the target; the request is retried"
+                "expected a complete answer with a status in `success`. Remedy: check the target; the request is retried"
             }
         })
     }
@@ -79,8 +81,7 @@ impl HttpTarget {
         let body = match self.requests.body(&job.items) {
             Ok(body) => body,
             Err(NotBatchable { .. }) => {
-                let why =
-                    "the event's value is not JSON, which `batch` requires: remove `batch`, or set `body: envelope`";
+                let why = "the event's value is not JSON, which `batch` requires. Remedy: remove `batch`, or set `body: envelope`";
                 return refused(why.to_owned());
             }
         };

@@ -12,7 +12,7 @@ use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind,
 /// Why the sink ended.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaSinkError {
-    #[error("cannot create the Kafka producer: {reason}; check client_conf")]
+    #[error("cannot create the Kafka producer: {reason}. Remedy: check client_conf")]
     Client { reason: String },
     #[error("the Kafka producer failed ({reason}) and is replaced by a new one")]
     Fatal { reason: String },
@@ -92,7 +92,7 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
     };
     DeliveryError {
         kind,
-        text: format!("cannot deliver to topic `{topic}`: {code}; {remedy}"),
+        text: format!("cannot deliver to topic `{topic}`: {code}. Remedy: {remedy}"),
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn no_partition(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Record(RecordFault::Refused),
         text: format!(
-            "cannot deliver to topic `{topic}`: the partition that the event names does not exist; add partitions to \
+            "cannot deliver to topic `{topic}`: the partition that the event names does not exist. Remedy: add partitions to \
              the topic, or remove `columns.partition` from the outbox processor"
         ),
     }
@@ -140,7 +140,7 @@ pub(super) fn transaction_error(
     let TransactionError { kind, code, reason } = error;
     if let Some(remedy) = refusal_remedy(code, transactional_id, service) {
         return KafkaSinkError::Refused {
-            text: format!("cannot {action}: {reason}; {remedy}"),
+            text: format!("cannot {action}: {reason}. Remedy: {remedy}"),
         };
     }
     match kind {

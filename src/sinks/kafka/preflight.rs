@@ -96,7 +96,7 @@ fn missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str) -> Finding {
     let Some(wanted) = kafka.create_topics else {
         return Finding::warning(
             subject,
-            format!("does not exist: {}", admin.service().missing_topic_remedy()),
+            format!("does not exist. Remedy: {}", admin.service().missing_topic_remedy()),
         );
     };
     match topics::create(admin, name, wanted, Creation::Trial) {
@@ -150,7 +150,7 @@ fn transaction_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Optio
     (wanted > limit).then(|| {
         Finding::bad(
             "transactions",
-            format!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms; {remedy}"),
+            format!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms. Remedy: {remedy}"),
         )
     })
 }

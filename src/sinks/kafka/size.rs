@@ -34,7 +34,7 @@ impl KafkaSink {
         // record fails alone, because batches of several records stay below the limit.
         let text = if self.codec.is_none() && !topic.is_limit_assumed && plain > topic.limit {
             format!(
-                "a record of {plain} bytes for topic `{}` is over its max.message.bytes of {}: {}, or make the payload smaller",
+                "a record of {plain} bytes for topic `{}` is over its max.message.bytes of {}. Remedy: {}, or make the payload smaller",
                 record.topic,
                 topic.limit,
                 service.topic_limit_remedy()
@@ -47,7 +47,7 @@ impl KafkaSink {
                 (Some(_), Some(size)) => format!("{plain} bytes (up to {size} when compressed)"),
             };
             format!(
-                "a record of {size} for topic `{}` is over the brokers' request limit of {limit} bytes: {}",
+                "a record of {size} for topic `{}` is over the brokers' request limit of {limit} bytes. Remedy: {}",
                 record.topic,
                 service.request_limit_remedy()
             )

@@ -112,7 +112,7 @@ pub(super) fn prepare(
                             },
                             text: format!(
                                 "topic `{name}` does not exist and the broker does not create it ({code}), expected \
-                                 an existing topic: create it, or set create_topics"
+                                 an existing topic. Remedy: create it, or set create_topics"
                             ),
                         }
                         .into());
@@ -241,7 +241,9 @@ fn existence(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>
     match code {
         Some(RDKafkaErrorCode::TopicAuthorizationFailed) => Err(DeliveryError {
             kind: DeliveryErrorKind::Refused,
-            text: format!("the Kafka user may not describe topic `{name}`: allow the user to describe and write to it"),
+            text: format!(
+                "the Kafka user may not describe topic `{name}`. Remedy: allow the user to describe and write to it"
+            ),
         }
         .into()),
         Some(RDKafkaErrorCode::InvalidTopic) => Err(DeliveryError {
@@ -278,7 +280,7 @@ pub(super) fn creation_failure(name: &str, error: &CreationError) -> DeliveryErr
     match error.code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => DeliveryError {
             kind: DeliveryErrorKind::Refused,
-            text: format!("{text}; allow the user to create it, or create it by hand"),
+            text: format!("{text}. Remedy: allow the user to create it, or create it by hand"),
         },
         Code::InvalidTopic => DeliveryError {
             kind: DeliveryErrorKind::Record(RecordFault::UnknownTopic),
@@ -287,7 +289,7 @@ pub(super) fn creation_failure(name: &str, error: &CreationError) -> DeliveryErr
             ),
         },
         code if error.is_by_rule() || code == Code::InvalidReplicationFactor => {
-            unavailable(format!("{text}; change create_topics, or create it by hand"))
+            unavailable(format!("{text}. Remedy: change create_topics, or create it by hand"))
         }
         _ => unavailable(text),
     }

@@ -84,7 +84,7 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
     let text = match timeout(CHECK, Box::pin(looking)).await {
         Ok(Ok(findings)) => return findings,
         Ok(Err(error)) => error.text,
-        Err(_) => format!("the target does not answer within {CHECK:?}: check the server and the network"),
+        Err(_) => format!("the target does not answer within {CHECK:?}. Remedy: check the server and the network"),
     };
     vec![Finding::bad(format!("sink {}", config.id), text)]
 }

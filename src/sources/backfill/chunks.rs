@@ -121,7 +121,10 @@ impl<'a> Chunks<'a> {
                 _ => continue,
             };
             flaws.push(Flaw {
-                reason: format!("column `{}` {fault}: fix the application that writes it", column.name),
+                reason: format!(
+                    "column `{}` {fault}. Remedy: fix the application that writes it",
+                    column.name
+                ),
                 columns: Some(vec![column.name.clone()]),
             });
         }

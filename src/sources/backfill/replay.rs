@@ -94,7 +94,7 @@ impl RowReplay {
         time: &TimeColumn,
     ) -> Result<String, SourceError> {
         if let Some(id) = fields.id {
-            let remedy = "without an id of their own, the replayed events would get other ids; name the column in \
+            let remedy = "without an id of their own, the replayed events would get other ids. Remedy: name the column in \
                           `columns.event_id`, or replay from the log";
             let id = id.name().ok_or_else(|| TableError::DerivedIds {
                 table: table.name.to_string(),

@@ -42,7 +42,7 @@ pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
 /// A checkpoint on a server suggests a machine whose files do not last.
 fn local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
     let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterPlace::File(_));
-    let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy: keep that file on storage \
+    let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy. Remedy: keep that file on storage \
                 that lasts, or keep the dead letters on a server too";
     (is_in_file && !matches!(pipeline.checkpoint, Checkpoint::File)).then(|| Finding::warning(SUBJECT, text))
 }

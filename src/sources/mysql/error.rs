@@ -47,27 +47,27 @@ pub enum MysqlError {
     #[error("the database server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
     Version { found: String },
     #[error(
-        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}): GRANT REPLICATION \
+        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}). Remedy: GRANT REPLICATION \
          SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
     )]
     MayNotReplicate { code: u16, message: String },
-    #[error("log_bin is off, so the server writes no binlog: {}", managed::switch_binlog_on(*hosting))]
+    #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::switch_binlog_on(*hosting))]
     BinlogOff { hosting: Hosting },
     #[error(
         "binlog_storage_engine is `{found}`, and tailpost cannot read a binlog inside a storage engine; expected a \
-         binlog in plain files: {}, or read a replica that has a plain binlog",
+         binlog in plain files. Remedy: {}, or read a replica that has a plain binlog",
         managed::change_and_restart(*hosting, "unset binlog_storage_engine")
     )]
     BinlogInEngine { found: String, hosting: Hosting },
     #[error(
-        "binlog_format is `{found}`, expected `ROW`: {}; the change applies only to new connections of the \
+        "binlog_format is `{found}`, expected `ROW`. Remedy: {}; the change applies only to new connections of the \
          application",
         managed::set_global(*hosting, "binlog_format", "'ROW'")
     )]
     BinlogFormat { found: String, hosting: Hosting },
     #[error(
         "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
-         default, so an outbox event could lack columns; {}; the change applies only to new connections of the \
+         default, so an outbox event could lack columns. Remedy: {}; the change applies only to new connections of the \
          application",
         managed::set_global(*hosting, "binlog_row_image", "'FULL'")
     )]
@@ -88,14 +88,14 @@ pub enum MysqlError {
     Ownership(#[from] Box<crate::sources::OwnershipError>),
     #[error(
         "the server refuses GET_LOCK ({message}), which tailpost needs so that only one instance of the pipeline \
-         runs: {remedy}"
+         runs. Remedy: {remedy}"
     )]
     LockDenied { message: String, remedy: &'static str },
     #[error("the lock that keeps other instances of the pipeline out was lost: {reason}")]
     LockLost { reason: String },
     #[error(
         "another replica with server_id {server_id} has connected, so the server closed tailpost's connection; \
-         expected a unique server_id for each replica: set another `server_id` in spec.source.config"
+         expected a unique server_id for each replica. Remedy: set another `server_id` in spec.source.config"
     )]
     DuplicateServerId { server_id: u32 },
     #[error(
@@ -143,7 +143,7 @@ pub enum MysqlError {
         reason: &'static str,
     },
     #[error(
-        "the start position {place} is not the start of a binlog event (the server says {code}: {message}): find a \
+        "the start position {place} is not the start of a binlog event (the server says {code}: {message}). Remedy: find a \
          valid position with SHOW BINLOG EVENTS or mysqlbinlog"
     )]
     StartInside {
@@ -252,13 +252,13 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns: GRANT \
+        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: GRANT \
          SELECT on the table to that user{OR_BY_ROLE}"
     )]
     ColumnsHidden { table: String },
     #[error(
         "the binlog has no column names, and tailpost would have to follow more than {limit} DDL statements to find \
-         them: start at a later binlog position, and set binlog_row_metadata = FULL"
+         them. Remedy: start at a later binlog position, and set binlog_row_metadata = FULL"
     )]
     TooMuchDdl { limit: usize },
     #[error(

@@ -116,14 +116,14 @@ async fn successors(
             ),
             Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
                 subject,
-                "the pipeline cannot fail over to this server without gtid_mode = ON; set gtid_mode = ON on all \
+                "the pipeline cannot fail over to this server without gtid_mode = ON. Remedy: set gtid_mode = ON on all \
                  servers",
             ),
             Ok((false, facts)) if !facts.variables.logs_what_it_replicates() => Finding::warning(
                 subject,
                 format!(
                     "log_replica_updates (log_slave_updates) is off, so this server's binlog lacks the changes that \
-                     it replicates; {}",
+                     it replicates. Remedy: {}",
                     managed::change_and_restart(facts.variables.hosting(), "turn that setting on")
                 ),
             ),
@@ -181,7 +181,7 @@ async fn other_replica(
         "server_id",
         format!(
             "{wanted} is also the server_id of a connected replica (which reports the host `{}`), and the server \
-             disconnects one of two replicas with the same id; expected a unique id: set another `server_id` in \
+             disconnects one of two replicas with the same id; expected a unique id. Remedy: set another `server_id` in \
              spec.source.config",
             cell(&found, 1)
         ),
@@ -214,7 +214,7 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
             "binlog_row_image",
             format!(
                 "{found}: the records lack the columns that an INSERT leaves at their default, and the columns that \
-                 an UPDATE does not change; {}",
+                 an UPDATE does not change. Remedy: {}",
                 set("binlog_row_image", "'FULL'")
             ),
         ),
@@ -241,7 +241,7 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
     });
     if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
         let text = format!(
-            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, JSON_REPLACE, JSON_REMOVE) halts the pipeline; {}",
+            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, JSON_REPLACE, JSON_REMOVE) halts the pipeline. Remedy: {}",
             set("binlog_row_value_options", "''")
         );
         findings.push(if config.tables.is_empty() {
@@ -275,7 +275,7 @@ fn fragments(variables: &Variables) -> Option<Finding> {
     let remedy = managed::set_global(variables.hosting(), SETTING, &DEFAULT.to_string());
     let text = format!(
         "{bytes}: the server splits rows above this size into fragments, and a fragment from any table halts the \
-         pipeline; {remedy}"
+         pipeline. Remedy: {remedy}"
     );
     Some(Finding::warning(SETTING, text))
 }
@@ -288,7 +288,7 @@ fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>
             "gtid_mode",
             format!(
                 "{}: positions are offsets in this server's binlog files, so the pipeline cannot fail over to \
-                 another server, and cannot start beyond 4 GiB in a file; set gtid_mode = ON",
+                 another server, and cannot start beyond 4 GiB in a file. Remedy: set gtid_mode = ON",
                 mode.unwrap_or("OFF")
             ),
         ),
@@ -297,7 +297,7 @@ fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>
         findings.push(Finding::bad(
             "server_id",
             format!(
-                "{} is the database server's own id: set another `server_id` in spec.source.config",
+                "{} is the database server's own id. Remedy: set another `server_id` in spec.source.config",
                 config.server_id
             ),
         ));
@@ -317,7 +317,7 @@ fn durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
             false => Finding::warning(
                 SEMI_SYNC,
                 "the server does not show which transactions wait for a replica, so an event can be published just \
-             before a replica has its transaction; use the wait point AFTER_SYNC, and on MySQL set gtid_mode = ON",
+             before a replica has its transaction. Remedy: use the wait point AFTER_SYNC, and on MySQL set gtid_mode = ON",
             ),
         }
     }));
@@ -327,7 +327,7 @@ fn durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
             "sync_binlog",
             format!(
                 "{}: if the server's machine crashes, the binlog can lose transactions whose events were published, \
-                 and new transactions can reuse their GTIDs; set sync_binlog = 1",
+                 and new transactions can reuse their GTIDs. Remedy: set sync_binlog = 1",
                 found.unwrap_or("unknown")
             ),
         ),
@@ -344,7 +344,7 @@ mod tests {
         assert!(
             at("1024")
                 .unwrap()
-                .text
+                .to_string()
                 .contains("binlog_row_event_fragment_threshold = 1073741824")
         );
         assert_eq!((at("1073741824"), fragments(&Variables::of(&[]))), (None, None));

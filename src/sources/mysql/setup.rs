@@ -18,7 +18,7 @@ use super::server::{LogGtids, MysqlFacts};
 const LARGEST_OFFSET: u64 = u32::MAX as u64;
 
 const NEVER_HAD: &str = "the server never had them";
-const WERE_PURGED: &str = "these transactions come after the start position and were purged; add their GTIDs to \
+const WERE_PURGED: &str = "these transactions come after the start position and were purged. Remedy: add their GTIDs to \
                            the start position to skip them";
 
 /// The decision where to start reading the binlog.

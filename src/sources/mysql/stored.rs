@@ -159,7 +159,7 @@ impl MysqlTables {
         let order: Vec<String> = order.into_iter().flatten().flatten().collect();
         let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
         key.sort_by_key(|at| order.iter().position(|name| *name == columns[*at].name));
-        let obstacle = "its storage engine has no snapshots; run ALTER TABLE ... ENGINE = InnoDB";
+        let obstacle = "its storage engine has no snapshots. Remedy: run ALTER TABLE ... ENGINE = InnoDB";
         Ok(StoredTable {
             dialect: Dialect::Mysql,
             name: listed.full_name().into(),
@@ -220,7 +220,7 @@ impl MysqlTables {
                 if runs_xa(&mut self.client).await? {
                     tracing::warn!(
                         "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
-                         rows may be missing: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
+                         rows may be missing. Remedy: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
                     );
                 }
                 return Ok(());

@@ -310,7 +310,7 @@ impl BinlogStream {
                 }
             }
             if since.elapsed() >= COMMIT_PATIENCE {
-                let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet: \
+                let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet. Remedy: \
                      bring that replica back online";
                 self.troubled = true;
                 if log.view.trouble(Some(reason.to_owned())) {

@@ -209,7 +209,7 @@ impl Tables {
             tracing::warn!(
                 %table,
                 "rows are skipped although `outbox.tables` matches their table, because deltaforge/v1 reads only what \
-                 `tables` lists; if they are events of this pipeline, add the table to `tables`"
+                 `tables` lists. Remedy: if they are events of this pipeline, add the table to `tables`"
             );
         }
     }

@@ -298,7 +298,7 @@ impl PgoutputAssembler {
         let before = self.events.len();
         self.apply_utf8(start, sent_us, &transcoded.payload, payload)?;
         if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
-            let reason = "the text of the message cannot be converted from the database's encoding to UTF-8: fix the \
+            let reason = "the text of the message cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
                  application that writes the message";
             event.change = event.change.clone().with_flaw(Flaw {
                 columns: None,

@@ -262,11 +262,11 @@ impl Control {
         Ok(match (kind.as_deref(), event.as_deref()) {
             (_, Some("WaitForStandbyConfirmation")) => Walsender::HeldBack(format!(
                 "the server sends no changes until the standbys in synchronized_standby_slots ({}) have received \
-                 them: start these standbys, or remove them from that setting",
+                 them. Remedy: start these standbys, or remove them from that setting",
                 self.setting("synchronized_standby_slots").await?
             )),
             (Some("Lock"), event) => Walsender::HeldBack(format!(
-                "the server's walsender process {pid} waits for a lock ({}): find the process that holds the lock \
+                "the server's walsender process {pid} waits for a lock ({}). Remedy: find the process that holds the lock \
                  with pg_blocking_pids({pid}), and end it",
                 event.unwrap_or_default()
             )),

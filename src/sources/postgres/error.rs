@@ -23,7 +23,7 @@ pub enum PostgresError {
     #[error("slot `{slot}` does not exist, so there is nothing to replay: the pipeline creates the slot when it runs")]
     NothingKept { slot: String },
     #[error(
-        "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the publication: set pool_mode = session for this user, or point the DSN at the server itself"
+        "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the publication. Remedy: set pool_mode = session for this user, or point the DSN at the server itself"
     )]
     SharedSession { address: String },
     #[error("cannot {action}")]
@@ -37,7 +37,7 @@ pub enum PostgresError {
     Silent { silence: Duration },
     #[error(
         "the server sent no changes for {} s, although its log has advanced to {log_end} and tailpost has only \
-         received up to {received}; the cause is unknown: check the server's walsender process {pid}",
+         received up to {received}; the cause is unknown. Remedy: check the server's walsender process {pid}",
         stalled.as_secs()
     )]
     NoProgress {
@@ -56,13 +56,13 @@ pub enum PostgresError {
     SlotEndangered { slot: String, status: String },
     #[error("PostgreSQL {found} is too old: tailpost needs version 14 or later")]
     Version { found: String },
-    #[error("wal_level is `{found}`, expected `logical`: {}", managed::switch_logical_decoding_on(*hosting))]
+    #[error("wal_level is `{found}`, expected `logical`. Remedy: {}", managed::switch_logical_decoding_on(*hosting))]
     WalLevel { found: String, hosting: Hosting },
     #[error("no server in the DSN matches target_session_attrs: found {found}, but the DSN asks for {expected}")]
     SessionAttributes { found: String, expected: &'static str },
     #[error(
         "publication `{publication}` does not exist, and the pipeline file does not let tailpost create it (create: \
-         false): {remedy}"
+         false). Remedy: {remedy}"
     )]
     PublicationMissing { publication: String, remedy: String },
     #[error(
@@ -85,7 +85,7 @@ pub enum PostgresError {
         slot: String,
         detail: String,
     },
-    #[error("publication `{publication}` does not publish {tables}, which the pipeline lists: {remedy}")]
+    #[error("publication `{publication}` does not publish {tables}, which the pipeline lists. Remedy: {remedy}")]
     PublicationLacksTables {
         publication: String,
         tables: String,
@@ -93,11 +93,11 @@ pub enum PostgresError {
     },
     #[error(
         "no table matches `{pattern}`, which the pipeline lists. Rows written to such a table before it is in \
-         publication `{publication}` are lost. Create it and start again, or remove the pattern from the list"
+         publication `{publication}` are lost. Remedy: create it and start again, or remove the pattern from the list"
     )]
     ListedTableMissing { pattern: String, publication: String },
     #[error(
-        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table: \
+        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table. Remedy: \
          {remedy}"
     )]
     NotLogged {
@@ -106,7 +106,7 @@ pub enum PostgresError {
         remedy: String,
     },
     #[error(
-        "the role {what}, so it cannot create publication `{publication}`: grant the missing right, or create the \
+        "the role {what}, so it cannot create publication `{publication}`. Remedy: grant the missing right, or create the \
          publication as an administrator before the first start"
     )]
     MayNotPublish { publication: String, what: String },
@@ -115,7 +115,7 @@ pub enum PostgresError {
          {limit} bytes"
     )]
     TooLargeToCopy { bytes: u64, limit: u64 },
-    #[error("publication `{publication}` does not publish INSERTs, which the pipeline's tables need: {remedy}")]
+    #[error("publication `{publication}` does not publish INSERTs, which the pipeline's tables need. Remedy: {remedy}")]
     PublicationLacksInserts { publication: String, remedy: String },
     #[error(
         "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity, so \
@@ -131,7 +131,7 @@ pub enum PostgresError {
     },
     #[error(
         "replication slot `{slot}` does not exist, and the pipeline file does not let tailpost create it (create: \
-         false): SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')"
+         false). Remedy: SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')"
     )]
     SlotMissing { slot: String },
     #[error(
@@ -141,7 +141,7 @@ pub enum PostgresError {
          to create a new slot and continue from now; the events since the checkpoint are lost"
     )]
     SlotLost { slot: String, saved: Box<PostgresPosition> },
-    #[error("replication slot `{slot}` is {found}, expected {expected}: {remedy}")]
+    #[error("replication slot `{slot}` is {found}, expected {expected}. Remedy: {remedy}")]
     SlotKind {
         slot: String,
         found: String,
@@ -257,12 +257,12 @@ pub enum PostgresError {
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
-        "`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}: remove `start` \
+        "`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}. Remedy: remove `start` \
          from the pipeline file, or set a later position"
     )]
     StartTooEarly { slot: String, start: Lsn, confirmed: Lsn },
     #[error(
-        "`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped: remove \
+        "`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped. Remedy: remove \
          `start` from the pipeline file, or set a position of this server"
     )]
     StartTooLate { start: Lsn, end: Lsn },

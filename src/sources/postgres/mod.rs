@@ -80,7 +80,6 @@ use monitor::{PostgresMonitor, PostgresObservation, StreamState};
 use session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 
-pub use crate::clients::postgres::PostgresServerError;
 pub use bytea::ByteaError;
 pub use error::PostgresError;
 pub use pgoutput::DecodeError;

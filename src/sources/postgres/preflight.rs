@@ -146,13 +146,13 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
     if control.setting("fsync").await? == "off" {
         findings.push(Finding::warning(
             "fsync",
-            "off: a crash of the server's machine can lose commits whose events were already published; set fsync = on",
+            "off: a crash of the server's machine can lose commits whose events were already published. Remedy: set fsync = on",
         ));
     }
     match control.setting("max_slot_wal_keep_size").await?.as_str() {
         "-1" => findings.push(Finding::warning(
             "max_slot_wal_keep_size",
-            "no limit: while tailpost is stopped, the server keeps its log until the disk is full; set a size that \
+            "no limit: while tailpost is stopped, the server keeps its log until the disk is full. Remedy: set a size that \
              fits the disk",
         )),
         size => findings.push(Finding::good(
@@ -164,7 +164,7 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
         const IDLE: &str = "idle_replication_slot_timeout";
         let limit = control.setting(IDLE).await?;
         if limit != "0" {
-            findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost if tailpost is stopped for longer than this; set it to 0, or to more than \
+            findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost if tailpost is stopped for longer than this. Remedy: set it to 0, or to more than \
                  the longest outage")));
         }
     }
@@ -188,7 +188,7 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
         if used >= limit {
             findings.push(Finding::warning(
                 setting,
-                format!("{used} of {limit} {what} are in use: raise this setting, or remove unused {what}"),
+                format!("{used} of {limit} {what} are in use. Remedy: raise this setting, or remove unused {what}"),
             ));
         } else {
             findings.push(Finding::good(setting, format!("{used} of {limit} {what} in use")));

@@ -123,7 +123,7 @@ pub(super) async fn findings(
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
             format!(
-                "`{name}` does not exist, and the pipeline file has `create: false`: create the publication before \
+                "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: create the publication before \
                  you create the slot"
             ),
         ),

@@ -46,7 +46,7 @@ pub(super) async fn prepare(control: &Control, config: &config::Postgres) -> boo
 
 fn unwanted(name: &str) -> String {
     format!(
-        "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`: run SELECT \
+        "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`. Remedy: run SELECT \
          pg_drop_replication_slot('{name}')"
     )
 }
@@ -59,7 +59,7 @@ async fn ensure(control: &Control, config: &config::Postgres) -> Result<bool, Po
         Some(_) => {
             tracing::warn!(
                 slot = name,
-                "the server gave up the log that was kept for a replay; raise max_slot_wal_keep_size, or lower `replay.keep`"
+                "the server gave up the log that was kept for a replay. Remedy: raise max_slot_wal_keep_size, or lower `replay.keep`"
             );
             control.drop_useless_slot(&name).await?;
         }
@@ -215,6 +215,9 @@ pub(super) async fn finding(control: &Control, config: &config::Postgres) -> Res
     let text = format!("{holds}; for `replay.keep`, the server keeps the WAL of all its databases");
     Ok(Some(match control.slot_limit().await? {
         Some(limit) => Finding::good(SUBJECT, format!("{text}, up to {} MiB", limit >> 20)),
-        None => Finding::warning(SUBJECT, format!("{text}, without a limit: set max_slot_wal_keep_size")),
+        None => Finding::warning(
+            SUBJECT,
+            format!("{text}, without a limit. Remedy: set max_slot_wal_keep_size"),
+        ),
     }))
 }

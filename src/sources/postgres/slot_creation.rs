@@ -42,7 +42,7 @@ pub(super) async fn create_new_slot(
                     tracing::warn!(
                         slot = config.slot,
                         "the creation of the replication slot on this standby waits until the primary logs its open \
-                         transactions; run SELECT pg_log_standby_snapshot() on the primary"
+                         transactions. Remedy: run SELECT pg_log_standby_snapshot() on the primary"
                     );
                     continue;
                 }
@@ -51,7 +51,7 @@ pub(super) async fn create_new_slot(
                 tracing::warn!(
                     slot = config.slot,
                     open,
-                    "the creation of the replication slot waits for the transactions that are open now; end any \
+                    "the creation of the replication slot waits for the transactions that are open now. Remedy: end any \
                      transaction that hangs"
                 );
             }

@@ -40,7 +40,7 @@ pub(super) fn without_checkpoint(
         ),
         (None, Start::Earliest | Start::Lsn(_)) => format!(
             "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot that \
-             is: if another pipeline or program still needs it, give this pipeline its own `slot`"
+             is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`"
         ),
     })
 }

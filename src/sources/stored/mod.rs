@@ -133,7 +133,7 @@ impl TableConnection {
             return waited;
         }
         tracing::warn!(
-            "the backfill waits for the transactions that were open at its start; end any transaction that hangs, also a \
+            "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that hangs, also a \
              prepared one"
         );
         waiting.await

@@ -15,7 +15,7 @@ use crate::model::delivery::DeliveryError;
 const RETRY: Duration = Duration::from_secs(10);
 /// How long a place that tells no limit is not asked again.
 const UNLIMITED: Duration = Duration::from_secs(60);
-const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder: \
+const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder. Remedy: \
                        raise the server's limit, or lower `cleanup.after`";
 
 pub(super) struct NoteBook {
@@ -152,7 +152,7 @@ impl NoteBook {
             }
         }
         if self.bytes >= self.max_bytes {
-            let text = "the notes have reached `cleanup.max_notes_bytes`: raise it, or lower `cleanup.after`";
+            let text = "the notes have reached `cleanup.max_notes_bytes`. Remedy: raise it, or lower `cleanup.after`";
             self.failure = Some(DeliveryError::refused(text.to_owned()));
             return false;
         }

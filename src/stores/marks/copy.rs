@@ -62,7 +62,7 @@ impl<S> WithCopy<S> {
             tracing::warn!(
                 file = %self.path.display(),
                 %error,
-                "cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start: give \
+                "cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start. Remedy: give \
                  --state-dir a writable folder that lasts"
             );
         }

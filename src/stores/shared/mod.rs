@@ -24,7 +24,7 @@ pub(crate) use redis::RedisCheckpoint;
 const OPERATION: Duration = Duration::from_secs(30);
 const NO_PRIMARY: &str = "each server is read-only, expected a primary. Remedy: correct `dsn`";
 const OTHER_TABLE: &str =
-    "the table has other columns, expected a table that tailpost created: set `table` to a new name";
+    "the table has other columns, expected a table that tailpost created. Remedy: set `table` to a new name";
 
 /// A set of documents of one pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -202,7 +202,7 @@ fn failure(error: &MysqlClientError) -> DeliveryError {
              DELETE on it"
         )),
         1049 => DeliveryError::refused(format!("{message}. Remedy: create the database, or correct `table`")),
-        1054 | 1364 => DeliveryError::refused(format!("{message}: {OTHER_TABLE}")),
+        1054 | 1364 => DeliveryError::refused(format!("{message}. Remedy: {OTHER_TABLE}")),
         _ => DeliveryError::unavailable(message.clone()),
     }
 }

@@ -220,7 +220,9 @@ fn failure(error: tokio_postgres::Error) -> DeliveryError {
         "42501" | "3F000" => {
             DeliveryError::refused(format!("{message}, expected the rights for the table. Remedy: {GRANT}"))
         }
-        "42703" | "42P10" | "42804" | "42883" | "42809" => DeliveryError::refused(format!("{message}: {OTHER_TABLE}")),
+        "42703" | "42P10" | "42804" | "42883" | "42809" => {
+            DeliveryError::refused(format!("{message}. Remedy: {OTHER_TABLE}"))
+        }
         _ => DeliveryError::unavailable(message.to_owned()),
     }
 }

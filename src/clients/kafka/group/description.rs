@@ -50,7 +50,7 @@ pub(super) fn describe(admin: &Admin, place: &GroupPlace) -> Result<GroupDescrip
     let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST);
     // A failed request for metadata also makes the client learn its brokers again.
     let list = list.map_err(|error| match admin.cluster(None) {
-        Ok(_) => format!("a broker does not list its groups ({error}): check the brokers"),
+        Ok(_) => format!("a broker does not list its groups ({error}). Remedy: check the brokers"),
         Err(_) => no_answer(admin.brokers()),
     })?;
     let Some(group) = list.groups().first() else {

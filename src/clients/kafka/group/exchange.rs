@@ -223,14 +223,14 @@ impl FileExchange {
             let was_shortened = files.is_shortened();
             let Some(text) = files.text() else {
                 files.refuse();
-                *refusal = Some("the announcements of all machines are too long: split the group".to_owned());
+                *refusal = Some("the announcements of all machines are too long. Remedy: split the group".to_owned());
                 continue;
             };
             if files.is_shortened() && !was_shortened {
                 tracing::warn!(
                     name,
                     "the pipeline file has too many patterns for the group to compare, so a file that selects less may \
-                     run: join names with `*`"
+                     run. Remedy: join names with `*`"
                 );
             }
             texts.insert(name.clone(), text);

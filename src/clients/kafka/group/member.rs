@@ -240,7 +240,9 @@ impl ClientContext for MemberContext {
             }
             _ => return,
         };
-        self.refused(format!("Kafka does not admit this machine ({reason}): {remedy}"));
+        self.refused(format!(
+            "Kafka does not admit this machine ({reason}). Remedy: {remedy}"
+        ));
     }
 }
 

@@ -79,5 +79,5 @@ pub(super) fn refusal(error: &KafkaError, group: &GroupName) -> Option<String> {
         ),
         _ => format!("check that the user can commit offsets in the group `{}`", group.id()),
     };
-    Some(format!("Kafka refuses the group's offsets ({code}): {remedy}"))
+    Some(format!("Kafka refuses the group's offsets ({code}). Remedy: {remedy}"))
 }

@@ -29,7 +29,7 @@ pub(crate) fn preflight(place: &GroupPlace, files: &FileSummaries) -> Vec<Findin
         Err(text) => return vec![Finding::bad("Kafka", text)],
     };
     let warnings = match description.is_rebalancing {
-        true => Err("Kafka is assigning the pipelines anew: run the check again".to_owned()),
+        true => Err("Kafka is assigning the pipelines anew. Remedy: run the check again".to_owned()),
         false => compare(place, files, &description.members),
     };
     let warnings = warnings.unwrap_or_else(|reason| vec![format!("cannot compare the machines' files: {reason}")]);
@@ -100,7 +100,7 @@ fn compare(place: &GroupPlace, files: &FileSummaries, members: &[DescribedMember
     }
     if !silent.is_empty() {
         warnings.push(format!(
-            "cannot compare the files on {}: upgrade tailpost there, and allow its user to read the topics that begin \
+            "cannot compare the files on {}. Remedy: upgrade tailpost there, and allow its user to read the topics that begin \
              with `{}` (ACL READ)",
             Vec::from_iter(silent).join(", "),
             place.name.topic_of("")

@@ -41,7 +41,7 @@ pub(super) fn create_missing(
         };
         first_failure.get_or_insert_with(|| {
             format!(
-                "cannot see or create the control topic `{name}`: {error}. Create it with one partition, or allow the user to \
+                "cannot see or create the control topic `{name}`: {error}. Remedy: create it with one partition, or allow the user to \
                  create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
                 place.name.topic_of("")
             )

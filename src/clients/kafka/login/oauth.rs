@@ -78,7 +78,7 @@ async fn request(client: &OauthClient, encodes: bool) -> Result<(String, Duratio
     let answer = async { http_client::read_bounded(request.send().await?).await };
     let (status, body) = answer.await.map_err(|error| {
         DeliveryError::unavailable(format!(
-            "cannot reach {} ({}), expected a token: check the network and `auth.token_url`",
+            "cannot reach {} ({}), expected a token. Remedy: check the network and `auth.token_url`",
             client.token_url,
             error_chain(&error.without_url())
         ))
@@ -109,10 +109,10 @@ fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Du
     };
     Err(match status.as_u16() {
         400 | 401 | 403 => DeliveryError::refused(format!(
-            "{said}, expected a token: correct `client_id`, `client_secret` or `scope` in the sink's `auth`"
+            "{said}, expected a token. Remedy: correct `client_id`, `client_secret` or `scope` in the sink's `auth`"
         )),
         _ => DeliveryError::unavailable(format!(
-            "{said}, expected a token: check the identity provider and `auth.token_url`"
+            "{said}, expected a token. Remedy: check the identity provider and `auth.token_url`"
         )),
     })
 }

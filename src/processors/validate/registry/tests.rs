@@ -121,8 +121,7 @@ fn what_is_missing_is_refused_or_let_pass_and_can_come() {
     let missing = |known| ("paid/1", known, RegistryAnswer::Missing);
     let mut reject = validate(None, OnMissingSchema::Reject);
     let refused = process(&mut reject, "1", 7, vec![missing(Known::Nothing)]).unwrap_err();
-    let expected =
-        "there is no schema of version `1` for subject `paid`: add the schema, or set `on_missing_schema: allow`";
+    let expected = "there is no schema of version `1` for subject `paid`. Remedy: add the schema, or set `on_missing_schema: allow`";
     assert_eq!(refused, expected);
     let come = vec![("paid/1", Known::Doubted, only(1, 7))];
     assert_eq!(process(&mut reject, "1", 7, come), Ok(()));

@@ -56,7 +56,7 @@ fn too_large(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
 
 fn no_stream(name: &str, subject: &str) -> String {
     format!(
-        "{name} has no stream for subject `{subject}`, expected one: create the stream, or add the subject to a stream"
+        "{name} has no stream for subject `{subject}`, expected one. Remedy: create the stream, or add the subject to a stream"
     )
 }
 

@@ -56,7 +56,7 @@ impl TargetClient for RabbitmqClient {
         let verdicts = tokio::select! {
             biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
             reason = connection.blocked() => Verdicts::All(AnswerVerdict::later(Failed::Overloaded, format!(
-                "{} blocks publishers (`{reason}`), expected free memory and disk: let the consumers catch up, or raise \
+                "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch up, or raise \
                  the server's limit", self.name
             ))),
             verdicts = self.publish_job(&connection, job) => Verdicts::Each(verdicts),
@@ -202,7 +202,7 @@ impl RabbitmqClient {
         let limit = frame_bytes.saturating_sub(PROPERTY_BYTES);
         (bytes > limit).then(|| {
             let why = format!(
-                "the record's headers have {bytes} bytes, expected at most {limit}: raise `frame_max` of {}",
+                "the record's headers have {bytes} bytes, expected at most {limit}. Remedy: raise `frame_max` of {}",
                 self.name
             );
             AnswerVerdict::refused(RecordFault::TooLarge, why)
@@ -255,7 +255,7 @@ impl RabbitmqClient {
     fn unroutable(&self, record: &Record) -> AnswerVerdict {
         let (exchange, routing_key) = self.address(record);
         let why = format!(
-            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one: create \
+            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one. Remedy: create \
              the queue and bind it",
             self.name
         );
@@ -289,15 +289,15 @@ impl RabbitmqClient {
             _ if is_batch => AnswerVerdict::Suspect,
             404 => AnswerVerdict::later(
                 Failed::Missing,
-                format!("{said}, expected an exchange: create the exchange"),
+                format!("{said}, expected an exchange. Remedy: create the exchange"),
             ),
             406 if said.contains("message size") => AnswerVerdict::refused(
                 RecordFault::TooLarge,
-                format!("{said}, expected a smaller message: raise `max_message_size` of the server"),
+                format!("{said}, expected a smaller message. Remedy: raise `max_message_size` of the server"),
             ),
             _ => AnswerVerdict::later(
                 Failed::Busy,
-                format!("{said}, expected a confirm: check the server's log"),
+                format!("{said}, expected a confirm. Remedy: check the server's log"),
             ),
         }
     }

@@ -40,7 +40,9 @@ pub(in crate::sinks::queues) async fn preflight(
         }
         findings.push(match look_up(&connection, kind, &name).await {
             Ok(()) => Finding::good(about, "exists"),
-            Err(error) if error.to_string().contains("NOT_FOUND") => Finding::bad(about, "does not exist: create it"),
+            Err(error) if error.to_string().contains("NOT_FOUND") => {
+                Finding::bad(about, "does not exist. Remedy: create it")
+            }
             Err(error) => Finding::warning(about, format!("cannot ask whether it exists: {error}")),
         });
     }

@@ -75,7 +75,7 @@ pub(super) fn check_size(record: &Record, limit: usize) -> Result<(), DeliveryEr
         bytes => Err(DeliveryError {
             kind: DeliveryErrorKind::Record(RecordFault::TooLarge),
             text: format!(
-                "the record has {bytes} bytes, expected at most {limit}: raise `proto-max-bulk-len` of Redis"
+                "the record has {bytes} bytes, expected at most {limit}. Remedy: raise `proto-max-bulk-len` of Redis"
             ),
         }),
     }
@@ -87,7 +87,9 @@ pub(super) fn check_type(stream: &str, answer: &redis::Value) -> Result<(), Deli
         "stream" | "none" => Ok(()),
         found => Err(DeliveryError {
             kind: DeliveryErrorKind::Record(RecordFault::Refused),
-            text: format!("the Redis key `{stream}` holds a {found}, expected a stream: delete or rename the key"),
+            text: format!(
+                "the Redis key `{stream}` holds a {found}, expected a stream. Remedy: delete or rename the key"
+            ),
         }),
     }
 }

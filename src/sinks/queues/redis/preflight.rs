@@ -47,20 +47,20 @@ async fn server_findings(
     let replicas = fact("connected_slaves").and_then(|count| count.parse::<u32>().ok());
     let mut bad = |text: String| findings.push(Finding::bad(&name, text));
     if fact("role") == Some("slave") {
-        bad("is a replica, expected the primary: correct `url` of the sink".to_owned());
+        bad("is a replica, expected the primary. Remedy: correct `url` of the sink".to_owned());
     }
     if fact("cluster_enabled") == Some("1") && !matches!(config.topology, RedisTopology::Cluster) {
-        bad("is a node of a cluster: set `cluster: true` in the sink".to_owned());
+        bad("is a node of a cluster. Remedy: set `cluster: true` in the sink".to_owned());
     }
     if let Some(replicas) = replicas.filter(|replicas| *replicas < config.wait.replicas) {
         let wanted = config.wait.replicas;
         bad(format!(
-            "has {replicas} replicas, expected {wanted}: start them, or lower `wait_for_replicas`"
+            "has {replicas} replicas, expected {wanted}. Remedy: start them, or lower `wait_for_replicas`"
         ));
     }
     let has_no_file = fact("aof_enabled") == Some("0");
     if has_no_file && config.wait.fsync {
-        bad("has no append-only file, which `wait_for_fsync` needs: set `appendonly yes`".to_owned());
+        bad("has no append-only file, which `wait_for_fsync` needs. Remedy: set `appendonly yes`".to_owned());
     }
     let mut warn = |text: &str| findings.push(Finding::warning(&name, text));
     let syncs = config.wait.fsync
@@ -70,7 +70,7 @@ async fn server_findings(
             .is_none_or(|when| when == "always");
     if config.wait.replicas == 0 && (has_no_file || !syncs) {
         warn(
-            "acknowledges records before they are on disk: set `appendonly yes`, and `appendfsync always` or `wait_for_fsync`",
+            "acknowledges records before they are on disk. Remedy: set `appendonly yes`, and `appendfsync always` or `wait_for_fsync`",
         );
     }
     if replicas.is_some_and(|replicas| replicas > config.wait.replicas) {
@@ -86,7 +86,7 @@ async fn server_findings(
         );
     }
     if fact("maxmemory_policy").is_some_and(|policy| policy.starts_with("allkeys")) && fact("maxmemory") != Some("0") {
-        warn("may evict whole streams when its memory is full: set `maxmemory-policy noeviction`");
+        warn("may evict whole streams when its memory is full. Remedy: set `maxmemory-policy noeviction`");
     }
     Ok(findings)
 }

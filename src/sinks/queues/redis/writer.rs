@@ -219,7 +219,9 @@ fn fenced() -> DeliveryError {
 
 async fn within<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
     timeout(STEP, step).await.unwrap_or_else(|_| {
-        let text = format!("Redis did not answer within {STEP:?}, expected an answer: find out why the server is slow");
+        let text = format!(
+            "Redis did not answer within {STEP:?}, expected an answer. Remedy: find out why the server is slow"
+        );
         Err(DeliveryError::unavailable(text))
     })
 }

@@ -397,7 +397,7 @@ impl BinlogAssembler {
                         transaction = %group.id,
                         place = %self.place,
                         "a change was written to the binlog as a statement: if it changed a table of this pipeline \
-                         through a trigger or a function, those rows are not published; set binlog_format = ROW in \
+                         through a trigger or a function, those rows are not published. Remedy: set binlog_format = ROW in \
                          all of the application's connections"
                     );
                 }

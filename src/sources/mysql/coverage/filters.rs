@@ -70,7 +70,7 @@ impl Filters {
             .and_then(|binlog| self.schema_filter(binlog, "binlog", schema))
         {
             return Some(format!(
-                "the server's filter {setting} excludes `{schema}.{name}` from the binlog: {}",
+                "the server's filter {setting} excludes `{schema}.{name}` from the binlog. Remedy: {}",
                 managed::change_and_restart(self.hosting, "change that filter")
             ));
         }
@@ -85,7 +85,7 @@ impl Filters {
             .pop()
             .filter(|_| !self.takes_writes)?;
         Some(format!(
-            "the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication: change \
+            "the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication. Remedy: change \
              that filter, or point the DSN at the primary"
         ))
     }
@@ -100,7 +100,7 @@ impl Filters {
             let tables: Vec<_> = selector.table_patterns().map(NamePattern::as_str).collect();
             comparison.faults.push(format!(
                 "replicated changes of `{}` are not in this server's binlog, because log_replica_updates \
-                 (log_slave_updates) is off: {}, or point the DSN at the primary",
+                 (log_slave_updates) is off. Remedy: {}, or point the DSN at the primary",
                 tables.join("`, `"),
                 managed::change_and_restart(self.hosting, "turn that setting on")
             ));
@@ -113,7 +113,7 @@ impl Filters {
         {
             comparison.warnings.push(format!(
                 "binlog_do_db is set, so the server does not log an ALTER TABLE from a session with another default \
-                 database, and rows written before or after such a statement can become invalid events: {}",
+                 database, and rows written before or after such a statement can become invalid events. Remedy: {}",
                 managed::set_global(self.hosting, "binlog_row_metadata", "'FULL'")
             ));
         }

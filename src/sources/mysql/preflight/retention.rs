@@ -16,7 +16,7 @@ pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) ->
         Hosting::CloudSql => {
             let remedy = keep_binlog_longer(Hosting::CloudSql);
             let text = format!(
-                "the server does not show how long the service keeps the binlog; if tailpost must survive a longer \
+                "the server does not show how long the service keeps the binlog. Remedy: if tailpost must survive a longer \
                  outage, {remedy}"
             );
             vec![Finding::good("binlog retention", text)]
@@ -29,7 +29,7 @@ pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) ->
 async fn of_rds(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
     const SUBJECT: &str = "binlog retention hours";
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
-    let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}; {SET_RDS_RETENTION}"));
+    let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}. Remedy: {SET_RDS_RETENTION}"));
     let rows = match client.query("read the binlog retention setting", &statement).await {
         Err(MysqlClientError::Server { source, .. }) if !source.heals() => {
             return Ok(warning(
@@ -69,11 +69,11 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
     let mut findings = vec![match variables.get(AUTO_PURGE) {
         Some("OFF") => Finding::warning(
             AUTO_PURGE,
-            "OFF: the server never removes expired binlog files; purge them yourself, or set this variable to ON",
+            "OFF: the server never removes expired binlog files. Remedy: purge them yourself, or set this variable to ON",
         ),
         _ if seconds.is_none() && variables.hosting() == Hosting::Azure => Finding::warning(
             "binlog_expire_logs_seconds",
-            "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is stopped; \
+            "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is stopped. Remedy: \
              set a time that is longer than any outage in the server parameters",
         ),
         _ => by_age(seconds, size.is_some()),
@@ -83,7 +83,7 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
             name,
             format!(
                 "{bytes:.0}: events are lost if the server writes more than this number of bytes to the binlog while \
-         tailpost is stopped; set a size that is large enough for any outage"
+         tailpost is stopped. Remedy: set a size that is large enough for any outage"
             ),
         )
     }));
@@ -102,12 +102,14 @@ fn by_age(seconds: Option<f64>, has_size_limit: bool) -> Finding {
         ),
         None => Finding::warning(
             SUBJECT,
-            format!("0: the server never removes binlog files automatically, so its disk will fill up; {REMEDY}"),
+            format!(
+                "0: the server never removes binlog files automatically, so its disk will fill up. Remedy: {REMEDY}"
+            ),
         ),
         Some(seconds) if seconds < DAY_SECONDS => Finding::warning(
             SUBJECT,
             format!(
-                "{seconds:.0}: events are lost if tailpost is stopped for longer than this number of seconds; \
+                "{seconds:.0}: events are lost if tailpost is stopped for longer than this number of seconds. Remedy: \
                  {REMEDY}"
             ),
         ),

@@ -34,8 +34,7 @@ pub(super) async fn look(
             Recovery::Halt => return Err(error),
             Recovery::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
             _ if from.is_none() => {
-                let text =
-                    "none, but another instance of this pipeline is running: give both one checkpoint on a server";
+                let text = "none, but another instance of this pipeline is running. Remedy: give both one checkpoint on a server";
                 findings.push(Finding::warning("checkpoint", text));
                 return Ok(());
             }

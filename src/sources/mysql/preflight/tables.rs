@@ -19,6 +19,7 @@ use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::pipeline::EventIdField;
 use crate::config::{self, MysqlStart};
+use crate::model::diagnosis::Diagnosis;
 use crate::model::error_text::error_chain;
 use crate::model::event::{Flaw, Selection};
 use crate::model::finding::{Finding, Verdict};
@@ -62,7 +63,7 @@ pub(super) async fn selected(
     for table in tables.iter().filter(|table| table.selection == Some(Selection::Table)) {
         if has_cascade(client, &table.full_name()).await? {
             let text = "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they \
-                 are not published; let the application change those rows itself";
+                 are not published. Remedy: let the application change those rows itself";
             findings.push(Finding::warning(format!("table {}", table.full_name()), text));
         }
     }
@@ -138,15 +139,14 @@ pub(super) async fn old_rows(
     let findings = invalid.into_iter().map(|(verdict, rows)| Finding {
         verdict,
         subject: SUBJECT.to_owned(),
-        text: format!(
-            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Skip them and all \
+        diagnosis: Diagnosis::of(format!(
+            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Remedy: skip them and all \
              earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
             rows.table,
             rows.from,
-            rows.flaw.reason.split(';').next().unwrap_or_default(),
+            Diagnosis::of(&rows.flaw.reason).cause.split(';').next().unwrap_or_default(),
             behind.file,
-            behind.pos
-        ),
+            behind.pos )),
     });
     Ok(findings.collect())
 }
@@ -184,7 +184,7 @@ async fn restarting_id(
             EventIdField::Named(_) | EventIdField::None => Finding::warning(
                 subject,
                 format!(
-                    "{found}, so different events get the same id unless the application sets it: write \
+                    "{found}, so different events get the same id unless the application sets it. Remedy: write \
                      `columns: {{event_id: null}}` in the outbox processor"
                 ),
             ),

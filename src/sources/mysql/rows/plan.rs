@@ -39,11 +39,11 @@ pub(crate) struct TablePlan {
 /// Why a table's rows cannot be decoded. The error persists until the server's settings, the table or tailpost change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    #[error("the binlog has no column names for `{table}`: set binlog_row_metadata=FULL on the server")]
+    #[error("the binlog has no column names for `{table}`. Remedy: set binlog_row_metadata=FULL on the server")]
     NoNames { table: String },
     #[error(
         "`{table}` has {found} columns in the database, expected {expected} as in the binlog: the table was altered \
-         after the rows were written, or has hidden columns that only the binlog shows; set binlog_row_metadata=FULL \
+         after the rows were written, or has hidden columns that only the binlog shows. Remedy: set binlog_row_metadata=FULL \
          on the server"
     )]
     ColumnCount {
@@ -53,7 +53,7 @@ pub enum PlanError {
     },
     #[error(
         "column `{column}` of `{table}` is {found} in the database, expected {expected} as in the binlog: the column \
-         was altered after the rows were written; set binlog_row_metadata=FULL on the server"
+         was altered after the rows were written. Remedy: set binlog_row_metadata=FULL on the server"
     )]
     DoesNotFit {
         table: String,

@@ -34,7 +34,7 @@ impl MessageMistakes {
             tracing::warn!(
                 prefix,
                 selected = selected.as_str(),
-                "messages are skipped because their prefix is not selected, but it is nearly a selected one; if they \
+                "messages are skipped because their prefix is not selected, but it is nearly a selected one. Remedy: if they \
                  are events of this pipeline, add the prefix to `outbox.prefixes` or correct the application"
             );
         }
@@ -47,7 +47,7 @@ impl MessageMistakes {
             tracing::warn!(
                 prefix = shown_text(prefix.as_bytes()),
                 "the application writes non-transactional messages, which are published even if their transaction \
-                 rolls back; pass `true` as the first argument of pg_logical_emit_message"
+                 rolls back. Remedy: pass `true` as the first argument of pg_logical_emit_message"
             );
         }
     }

@@ -61,7 +61,7 @@ impl RowParts {
         Ok(columns.into_iter().fold(change, |change, column| {
             change.with_flaw(Flaw {
                 reason: format!(
-                    "column `{column}` cannot be converted from the database's encoding to UTF-8: fix the \
+                    "column `{column}` cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
                      application that writes the column"
                 ),
                 columns: Some(vec![column]),

@@ -125,7 +125,7 @@ impl StreamTables {
         let name = RelationName::of(table);
         let reason = format!(
             "the row is from table `{name}`, which was dropped since the row was written. Its columns suggest that \
-             it was a child table of `{parent}`: if so, select `{name}` in the pipeline file until tailpost has read \
+             it was a child table of `{parent}`. Remedy: if so, select `{name}` in the pipeline file until tailpost has read \
              its rows"
         );
         Some((

@@ -56,7 +56,7 @@ pub(super) async fn primary(
         Finding::warning(
             SUBJECT,
             "synchronized_standby_slots is empty: the pipeline can publish events that a standby does not have yet, \
-             and halts if that standby is then promoted; add the standby's slot to this setting",
+             and halts if that standby is then promoted. Remedy: add the standby's slot to this setting",
         )
     } else {
         Finding::good(
@@ -101,7 +101,7 @@ pub(super) async fn standby(
         None => Finding::warning(
             SUBJECT,
             format!(
-                "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted: set \
+                "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted. Remedy: set \
                  sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
                  primary_conninfo",
                 control.setting("sync_replication_slots").await?,

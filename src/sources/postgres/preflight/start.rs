@@ -146,7 +146,7 @@ fn state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Result<Finding,
     }
     if slot.wal_status.as_deref() == Some("unreserved") {
         let remedy = "start tailpost now, or raise max_slot_wal_keep_size";
-        let text = format!("`{name}` is about to be lost (wal_status unreserved): {remedy}");
+        let text = format!("`{name}` is about to be lost (wal_status unreserved). Remedy: {remedy}");
         return Ok(Finding::warning("slot", text));
     }
     let confirmed = slot.confirmed.map(|lsn| lsn.to_string()).unwrap_or_default();

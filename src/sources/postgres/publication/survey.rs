@@ -241,7 +241,7 @@ impl<'a> Survey<'a> {
                 Gap::Fault(error) => comparison.faults.push(error.to_string()),
                 Gap::Awaited(pattern) => {
                     let text = format!(
-                        "no table matches `{pattern}`, which the pipeline lists: create the table, or remove the \
+                        "no table matches `{pattern}`, which the pipeline lists. Remedy: create the table, or remove the \
                          pattern from the list"
                     );
                     comparison.unmatched.push((pattern.clone(), text));
@@ -263,7 +263,7 @@ impl<'a> Survey<'a> {
             .warnings
             .extend(self.publish_generated_columns().map(|statement| {
                 format!(
-                    "the server refuses the application's UPDATE of a table with a generated column: run {statement}"
+                    "the server refuses the application's UPDATE of a table with a generated column. Remedy: run {statement}"
                 )
             }));
         self.add_operations_left_out(&mut comparison);
@@ -330,17 +330,17 @@ impl<'a> Survey<'a> {
         let selected = table.selected_as(self.selector)?;
         let effect = match (self.is_outbox(selected), self.selector.has_ordinary_tables()) {
             (true, true) => {
-                "the row is then published as a new event, or is invalid if it lacks its payload. Remove the row \
+                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the row \
                  filter, or never update the columns that the filter uses"
                     .to_owned()
             }
             (true, false) => format!(
-                "the row is then published as a new event, or is invalid if it lacks its payload. Remove the row \
+                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the row \
                  filter, or run {}",
                 self.publish_inserts_only()
             ),
             (false, _) => {
-                "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remove the row filter if you \
+                "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remedy: remove the row filter if you \
                  do not want this"
                     .to_owned()
             }
@@ -363,13 +363,13 @@ impl<'a> Survey<'a> {
         if self.selector.has_ordinary_tables() && !left_out.is_empty() {
             let (operations, statement) = (left_out.join(", "), self.set_publish(found, &left_out));
             comparison.warnings.push(self.leaves_out(&format!(
-                "the operations {operations} of ordinary tables never arrive: {ONCE}, then run {statement}"
+                "the operations {operations} of ordinary tables never arrive. Remedy: {ONCE}, then run {statement}"
             )));
         }
         if self.selector.sees_updates() && !found.updates {
             let (name, statement) = (&self.config.publication, self.set_publish(found, &["update"]));
             comparison.warnings.push(format!(
-                "`on_update` has no effect, because publication `{name}` does not publish UPDATE: {ONCE}, then run \
+                "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, then run \
                  {statement}"
             ));
         }

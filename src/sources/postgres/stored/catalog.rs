@@ -75,10 +75,10 @@ impl Family<'_> {
         };
         if !self.parent.partitioned && !self.children.is_empty() {
             Some(
-                "other tables inherit from it, and its primary key does not cover them; select the child tables instead",
+                "other tables inherit from it, and its primary key does not cover them. Remedy: select the child tables instead",
             )
         } else if self.children.iter().any(is_limited) {
-            Some("the publication filters its partitions; set publish_via_partition_root = true")
+            Some("the publication filters its partitions. Remedy: set publish_via_partition_root = true")
         } else {
             None
         }
@@ -119,7 +119,9 @@ async fn describe(
     for row in control.rows(ACTION, PRIMARY_KEY, &[oid]).await? {
         match table.column_index(column(&row, 0, ACTION)?) {
             Some(at) => key.push(at),
-            None => obstacle = Some("the log lacks a column of its primary key; add that column to the publication"),
+            None => {
+                obstacle = Some("the log lacks a column of its primary key. Remedy: add that column to the publication")
+            }
         }
     }
     // The clean-up needs a key also without a replica identity.

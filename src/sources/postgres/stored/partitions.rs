@@ -153,19 +153,19 @@ impl PostgresTables {
             name.is_some_and(|(schema, name)| selector.table(schema, name).is_some())
         };
         let reason = if !first::<bool>(&rows, ACTION)? {
-            "it is not partitioned by the range of its time column; if its partition key is a time, name it in \
+            "it is not partitioned by the range of its time column. Remedy: if its partition key is a time, name it in \
              `cleanup.column`, and otherwise remove `drop_partitions`"
                 .to_owned()
         } else if column(row, 1, ACTION)? {
-            "it has a default partition, so writers would have to wait for a detach; remove `drop_partitions`"
+            "it has a default partition, so writers would have to wait for a detach. Remedy: remove `drop_partitions`"
                 .to_owned()
         } else if !column::<bool>(row, 2, ACTION)? {
-            "the DSN's role does not own it and all its partitions; grant the owner's role to it, or remove `drop_partitions`".to_owned()
+            "the DSN's role does not own it and all its partitions. Remedy: grant the owner's role to it, or remove `drop_partitions`".to_owned()
         } else if table.published.is_some() {
-            "the publication leaves out some of its rows; remove `drop_partitions`".to_owned()
+            "the publication leaves out some of its rows. Remedy: remove `drop_partitions`".to_owned()
         } else if let Some(partition) = table.partitions.iter().find(is_selected) {
             format!(
-                "the source also selects `{partition}`, and would publish it again once it is detached; select only the parent"
+                "the source also selects `{partition}`, and would publish it again once it is detached. Remedy: select only the parent"
             )
         } else {
             return Ok(Some(column(row, 3, ACTION)?));

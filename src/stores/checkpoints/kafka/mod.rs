@@ -40,7 +40,7 @@ pub enum WrittenBy {
 /// Why a checkpoint could not be read from Kafka or saved there.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaStoreError {
-    #[error("cannot create a Kafka client for checkpoints: {reason}; check client_conf")]
+    #[error("cannot create a Kafka client for checkpoints: {reason}. Remedy: check client_conf")]
     Client { reason: String },
     #[error("{reason}")]
     Unavailable { reason: String },
@@ -58,7 +58,7 @@ pub enum KafkaStoreError {
     )]
     HeldBack { topic: String, stable: i64, end: i64 },
     #[error(
-        "checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted; start the \
+        "checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted. Remedy: start the \
          brokers that host it"
     )]
     Leaderless { topic: String },
@@ -70,7 +70,7 @@ pub enum KafkaStoreError {
     )]
     Vanished { topic: String, pipeline: String },
     #[error(
-        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}): save the copy in the state folder \
+        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}). Remedy: save the copy in the state folder \
          (NAME.json.copy) with `tailpost position import --replace`. `tailpost position set` also replaces it, and \
          skips the events before the position that you name"
     )]

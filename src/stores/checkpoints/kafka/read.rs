@@ -307,7 +307,9 @@ fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaS
             topic: topic.to_owned(),
         },
         Code::TopicAuthorizationFailed => KafkaStoreError::Refused {
-            text: format!("cannot read checkpoint topic `{topic}`: {code}; allow the user to read it (ACL READ)"),
+            text: format!(
+                "cannot read checkpoint topic `{topic}`: {code}. Remedy: allow the user to read it (ACL READ)"
+            ),
         },
         code => match refusal_remedy(
             code,
@@ -315,7 +317,7 @@ fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaS
             KafkaService::of_addresses(&kafka.brokers),
         ) {
             Some(remedy) => KafkaStoreError::Refused {
-                text: format!("cannot read checkpoint topic `{topic}`: {code}; {remedy}"),
+                text: format!("cannot read checkpoint topic `{topic}`: {code}. Remedy: {remedy}"),
             },
             None => KafkaStoreError::Unavailable {
                 reason: format!("cannot read checkpoint topic `{topic}`: {code}"),

@@ -207,7 +207,7 @@ impl PositionWriter {
             return KafkaStoreError::Unusable { text };
         }
         if let Some(remedy) = refusal_remedy(*code, &self.transactional_id, self.producer.context().asking.service()) {
-            let text = format!("cannot {action} to topic `{}`: {reason}; {remedy}", self.topic);
+            let text = format!("cannot {action} to topic `{}`: {reason}. Remedy: {remedy}", self.topic);
             if self.producer.client().fatal_error().is_some() {
                 return KafkaStoreError::Unusable { text };
             }
@@ -222,7 +222,7 @@ impl PositionWriter {
         match (kind, code) {
             (_, RDKafkaErrorCode::MessageSizeTooLarge) => KafkaStoreError::Refused {
                 text: format!(
-                    "cannot {action} to topic `{}`: {reason}; raise max.message.bytes of the topic",
+                    "cannot {action} to topic `{}`: {reason}. Remedy: raise max.message.bytes of the topic",
                     self.topic
                 ),
             },

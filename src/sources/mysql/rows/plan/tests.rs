@@ -36,7 +36,7 @@ fn columns_without_names_need_the_database() {
     let map = map(bare_map(&[bytes16(), varchar()]), MapFlavor::MySql);
     assert_eq!(
         error(&map, None),
-        "the binlog has no column names for `s.t`: set binlog_row_metadata=FULL on the server"
+        "the binlog has no column names for `s.t`. Remedy: set binlog_row_metadata=FULL on the server"
     );
     let described = described(&[("id", "binary(16)", None), ("note", "varchar(10)", Some("utf8mb4"))]);
     let plan = TablePlan::new(&map, Some(&described)).unwrap();

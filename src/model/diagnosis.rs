@@ -1,0 +1,83 @@
+//! What is wrong, and what to do about it.
+//!
+//! In one line, as errors and the log have it, the word `Remedy:` stands between the two. Only this module knows that.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+const MARK: &str = ". Remedy: ";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Diagnosis {
+    pub cause: String,
+    pub remedy: Option<String>,
+}
+
+impl Diagnosis {
+    /// Reads what `Display` writes.
+    pub fn of(line: impl fmt::Display) -> Self {
+        let line = line.to_string();
+        match line.split_once(MARK) {
+            Some((cause, remedy)) => Self {
+                cause: cause.to_owned(),
+                remedy: Some(remedy.to_owned()),
+            },
+            None => Self {
+                cause: line,
+                remedy: None,
+            },
+        }
+    }
+
+    /// Appends the cause of `more` to this cause, after `between`, and its remedy to this remedy.
+    #[must_use]
+    pub fn and(self, between: &str, more: impl fmt::Display) -> Self {
+        let more = Self::of(more);
+        Self {
+            cause: format!("{}{between}{}", self.cause, more.cause),
+            ..self
+        }
+        .and_remedy(more.remedy)
+    }
+
+    #[must_use]
+    pub fn and_remedy(self, more: Option<String>) -> Self {
+        let remedy = match (self.remedy, more) {
+            (Some(first), Some(second)) if first != second => Some(format!("{first}; {second}")),
+            (first, second) => first.or(second),
+        };
+        Self { remedy, ..self }
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.cause)?;
+        self.remedy.iter().try_for_each(|remedy| write!(f, "{MARK}{remedy}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_further_cause_goes_before_the_remedy() {
+        let whole = Diagnosis::of("cannot save `a`. Remedy: make room: any will do").and(": ", "No space left");
+        assert_eq!(whole.cause, "cannot save `a`: No space left");
+        assert_eq!(whole.remedy.as_deref(), Some("make room: any will do"));
+        assert_eq!(Diagnosis::of(&whole), whole);
+    }
+
+    #[test]
+    fn no_remedy_is_guessed_from_the_words_of_a_server() {
+        for line in [
+            "",
+            "syntax error: ALTER TABLE t",
+            "found a, expected b: check the manual",
+        ] {
+            assert_eq!(Diagnosis::of(line).remedy, None);
+        }
+    }
+}
