@@ -3,7 +3,7 @@
 //!
 //! A failed record is retried, and later records with the same ordering key wait for it. A record is
 //! [refused](Acks::refused) if the target rejects it, or if its attempts or its time run out; the other records
-//! continue. Only a target that denies access ends the sink.
+//! continue. The sink ends if the target denies an access that has never worked.
 
 mod dispatch;
 mod dropped;

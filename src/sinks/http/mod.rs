@@ -1,7 +1,7 @@
 //! The HTTP sink sends each event, or each batch of events, as one request. A status listed in `success` acknowledges
 //! it.
 //!
-//! A 429 or 503 pauses all requests. Only a status listed in `halt_on` ends the sink.
+//! A 429 or 503 pauses all requests. Only a status listed in `halt_on` can end the sink.
 
 mod answer;
 mod client;
