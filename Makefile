@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build dist test-dist check bench bench-micro test servers-test test-all test-chart test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build dist test-dist check bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -62,8 +62,12 @@ servers-test:
 test-chart: ## lint and render the Helm chart, and validate the result
 	tools/test-chart.sh
 
+test-nats: ## run the tests with NATS on a current server; builds it with Go
+	export NATS_VERSION=2.14.10; tools/servers.sh bin nats && tools/servers.sh with pg mysql mariadb kafka -- \
+	  $(TEST) --test main -- --test-threads $(TEST_THREADS) --include-ignored nats --skip of_a_minute
+
 # The four skipped modules download other products, and have their own targets.
-test-all: test test-chart ## run test, then each behaviour on the other databases, and the long tests
+test-all: test test-chart test-nats ## run test, then each behaviour on the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh with pg mysql mariadb kafka -- \
 	  $(TEST) --test main -- --test-threads 4 --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::

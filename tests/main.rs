@@ -39,6 +39,7 @@ mod dead_letters;
 mod debezium;
 mod debezium_source;
 mod delivery;
+mod denied_access;
 mod dlq;
 mod dlq_owners;
 mod dlq_processors;

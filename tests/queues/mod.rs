@@ -10,6 +10,7 @@ mod payloads;
 mod rabbitmq;
 mod redis;
 mod redis_exactly_once;
+mod rights;
 mod shared_stores;
 
 use crate::support::Event;

@@ -7,7 +7,7 @@ use nkeys::KeyPair;
 use serde_json::{Value, json};
 
 use super::{certificates, event, values};
-use crate::support::queues::nats::{Nats, record_of};
+use crate::support::queues::nats::{AS_RELAY, Nats, record_of, users};
 use crate::support::queues::{QUICK, Queue, pipeline, relay, wait_for};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db};
 
@@ -71,13 +71,7 @@ fn core_nats_reaches_a_subscriber() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let mut relay = relay(&bed, &nats, "orders", ", jetstream: false", "");
     relay.checked(0, &["a message is lost if no subscriber is connected"]);
-    let subscriber = wait_for(async {
-        let client = nats.client().await;
-        let subscriber = client.subscribe("orders").await.unwrap();
-        // An answer shows that the server has the subscription.
-        client.request("nobody", "".into()).await.unwrap_err();
-        subscriber
-    });
+    let subscriber = nats.subscribe("orders");
     relay.start_ready();
     bed.app()
         .emit_all(&["1", "2", "3"].map(|payload| event("orders", "7", payload)))
@@ -169,7 +163,12 @@ fn each_way_to_log_in_works_and_a_wrong_login_is_told() {
             let keys = format!("url: '{scheme}://{}', jetstream: false, {login}", nats.address());
             bed.relay(&pipeline(("nats", keys), "orders", "", ""))
         };
-        relay(&right).checked(0, &["a message may have"]);
+        let mut admitted = relay(&right);
+        admitted.checked(0, &["a message may have"]);
+        admitted.start_ready();
+        bed.app().emit(&event("orders", "7", "1"));
+        admitted.wait_published(1);
+        admitted.stop();
         relay(&wrong).checked(
             1,
             &[if scheme == "tls" {
@@ -183,11 +182,19 @@ fn each_way_to_log_in_works_and_a_wrong_login_is_told() {
 
 #[test]
 fn a_missing_permission_stops_the_pipeline_and_names_the_subject() {
-    let bed = Bed::new(Db::Postgres);
-    let nats = Nats::start("authorization { users: [{user: u, password: s3cret, permissions: {publish: [other]}}] }");
-    let mut relay = relay(&bed, &nats, "orders", ", username: u, password: s3cret", "");
-    relay.keep_secret("s3cret");
-    relay.start_ready();
-    bed.app().emit(&event("orders", "7", "1"));
-    relay.wait_halted(&["Permissions Violation", "orders"]);
+    let nats = Nats::start(&users(&["other"]));
+    for jetstream in [true, false] {
+        let bed = Bed::new(Db::Postgres);
+        let mut relay = relay(
+            &bed,
+            &nats,
+            "orders",
+            &format!("{AS_RELAY}, jetstream: {jetstream}"),
+            "",
+        );
+        relay.keep_secret("s3cret");
+        relay.start_ready();
+        bed.app().emit(&event("orders", "7", "1"));
+        relay.wait_halted(&["Permissions Violation", "orders"]);
+    }
 }

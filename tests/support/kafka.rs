@@ -107,6 +107,15 @@ impl Kafka {
         }
     }
 
+    pub fn grow_topic(&self, name: &str, partitions: usize) {
+        let (admin, options) = (self.admin(), AdminOptions::new().operation_timeout(Some(ANSWER)));
+        let more = rdkafka::admin::NewPartitions::new(name, partitions);
+        wait(admin.create_partitions([&more], &options))
+            .unwrap()
+            .remove(0)
+            .unwrap();
+    }
+
     /// Changes the settings of an existing topic. Settings that are not listed return to their defaults.
     pub fn alter_topic(&self, name: &str, configs: &[(&str, &str)]) {
         let altered = AlterConfig::new(ResourceSpecifier::Topic(name));

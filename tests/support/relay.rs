@@ -338,6 +338,18 @@ impl Relay {
         })
     }
 
+    /// Waits until `alert check` reports this alert, and returns its line.
+    pub fn wait_alert(&mut self, name: &str) -> String {
+        found(DEADLINE, &format!("the alert `{name}`"), || {
+            assert!(self.runs(), "it ended before the alert `{name}`");
+            let alerts = tailpost(["alert", "check", "--http", &self.http()]).stdout;
+            alerts
+                .lines()
+                .find(|line| line.contains(&format!(": {name}: ")))
+                .map(str::to_owned)
+        })
+    }
+
     /// Starts the relay and waits until it is ready.
     pub fn start_ready(&mut self) {
         self.start();

@@ -97,6 +97,12 @@ impl Target {
         format!("http://{}", self.address)
     }
 
+    /// A pipeline that sends a bed's outbox events here. `more` has more keys of the sink, each after a comma.
+    pub fn pipeline(&self, more: &str) -> String {
+        super::queues::pipeline(("http", format!("url: '{}'", self.url())), "", more, "")
+            .replace("default_topic: '', ", "")
+    }
+
     /// Replaces the behaviour for later requests.
     pub fn behave(&self, behaviour: impl Fn(&Request, usize) -> Answer + Send + Sync + 'static) {
         *self.shared.behaviour.lock().unwrap() = Arc::new(behaviour);

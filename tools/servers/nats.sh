@@ -5,9 +5,24 @@ nats_name() { echo "$1"; }
 nats_pid() { cat "$dir/pid"; }
 nats_signal() { echo TERM; }
 nats_sql() { die "$name has no shell"; }
-nats_env() { echo "export TAILPOST_TEST_NATS=127.0.0.1:$(port)"; }
+nats_env() {
+  echo "export TAILPOST_TEST_NATS=127.0.0.1:$(port)"
+  echo "export TAILPOST_TEST_NATS_SETTINGS=$dir/nats.conf"
+}
+
+# Debian's server is old, and conda-forge has none.
+nats_build() { # nats_build FOLDER
+  local go=go
+  command -v go >/dev/null || { from_conda go-nocgo "$1/go" && go=$1/go/bin/go; } || return
+  CGO_ENABLED=0 GOBIN=$1 "$go" install "github.com/nats-io/nats-server/v2@v$NATS_VERSION"
+}
 
 nats_bin() {
+  if [ -n "${NATS_VERSION:-}" ]; then
+    fetch_once "nats-$NATS_VERSION" nats_build
+    echo "$cache/nats-$NATS_VERSION"
+    return
+  fi
   fetch_once nats from_debian trixie usr/sbin nats-server
   echo "$cache/nats/usr/sbin"
 }

@@ -1,6 +1,7 @@
 //! The queue servers as a test sees them: each test starts its own, makes it fail, and reads what has arrived.
 
 pub mod aws;
+pub mod aws_mock;
 pub mod nats;
 pub mod rabbitmq;
 pub mod redis;
@@ -76,7 +77,7 @@ pub fn relay(bed: &Bed, queue: &dyn Queue, topic: &str, more: &str, rest: &str) 
 }
 
 /// A message as a record, whose key is the event's aggregate id.
-fn record(topic: &str, value: &[u8], headers: Vec<(String, Option<Vec<u8>>)>) -> Record {
+pub fn record(topic: &str, value: &[u8], headers: Vec<(String, Option<Vec<u8>>)>) -> Record {
     let key = headers.iter().find(|(name, _)| name == "df-aggregate-id");
     Record {
         topic: topic.to_owned(),

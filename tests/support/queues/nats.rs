@@ -3,10 +3,14 @@
 use async_nats::jetstream::{self, consumer, stream};
 use async_nats::{Client, Message};
 use futures_util::StreamExt;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 
 use super::{Queue, record, wait_for};
 use crate::support::kafka::Record;
+use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
+use crate::support::{DEADLINE, eventually};
 
 pub struct Nats(OwnServer);
 
@@ -16,13 +20,73 @@ impl Nats {
         Self(OwnServer::start("nats", &[("OPTS", settings)]))
     }
 
+    /// Three servers with these settings.
+    pub fn cluster(settings: &str) -> [Self; 3] {
+        let addresses = [(); 3].map(|()| free_address());
+        let routes = addresses.map(|address| format!("nats://{address}"));
+        addresses.map(|address| {
+            let cluster = format!("cluster {{ name: c, listen: \"{address}\", routes: {routes:?} }}");
+            Self::start(&format!("server_name: n{}\n{cluster}\n{settings}", address.port()))
+        })
+    }
+
+    /// Makes the running server use other settings.
+    pub fn replace_in_settings(&self, old: &str, new: &str) {
+        let file = self.0.variable("TAILPOST_TEST_NATS_SETTINGS");
+        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
+        kill_process(Pid::from_raw(self.0.pids().unwrap()[0]).unwrap(), Signal::HUP).unwrap();
+    }
+
+    /// Creates a stream for the subject of its name. `settings` are those of the server's API.
+    pub fn create_with(&self, name: &str, mut settings: Value) {
+        settings["name"] = name.into();
+        // A new cluster first elects its leader.
+        eventually(DEADLINE, "the stream is created", || {
+            self.ask(&format!("STREAM.CREATE.{name}"), &settings)["config"].is_object()
+        });
+    }
+
+    /// Calls the API of JetStream. Returns null if it does not answer.
+    pub fn ask(&self, subject: &str, request: &Value) -> Value {
+        let answer = wait_for(async {
+            self.client()
+                .await
+                .request(format!("$JS.API.{subject}"), request.to_string().into())
+                .await
+        });
+        answer.map_or(Value::Null, |answer| serde_json::from_slice(&answer.payload).unwrap())
+    }
+
+    pub fn subscribe(&self, subject: &'static str) -> async_nats::Subscriber {
+        wait_for(async {
+            let client = self.client().await;
+            let subscriber = client.subscribe(subject).await.unwrap();
+            // An answer shows that the server has the subscription.
+            client.request("nobody", "".into()).await.unwrap_err();
+            subscriber
+        })
+    }
+
     pub fn address(&self) -> String {
         self.0.variable("TAILPOST_TEST_NATS")
     }
 
     pub async fn client(&self) -> Client {
-        async_nats::connect(self.address()).await.unwrap()
+        async_nats::ConnectOptions::with_user_and_password("admin".to_owned(), "admin".to_owned())
+            .connect(self.address())
+            .await
+            .unwrap()
     }
+}
+
+/// The sink's keys for the user of [`users`].
+pub const AS_RELAY: &str = ", username: relay, password: s3cret";
+
+/// Settings with the test's own user, and with a user who may publish only to these subjects.
+pub fn users(subjects: &[&str]) -> String {
+    let relay =
+        format!("user: relay, password: s3cret, permissions: {{publish: {subjects:?}, subscribe: \"_INBOX.>\"}}");
+    format!("authorization {{ users: [{{user: admin, password: admin}}, {{{relay}}}] }}")
 }
 
 pub fn record_of(message: &Message) -> Record {
