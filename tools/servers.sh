@@ -26,6 +26,7 @@
 #   KAFKA_OPTS="message.max.bytes=2000000"      more broker settings, key=value      KAFKA_TOKENS=1   logins with tokens
 #   NATS_OPTS="max_payload: 8MB"   RABBITMQ_OPTS="max_message_size = 65536"   more lines of the configuration file
 #   NATS_VERSION=2.14.10                        build this version with Go, instead of using Debian's
+#   REDIS_OLD=1                                 a server from before 6.2, without TLS
 #   REDIS_OPTS="--cluster-enabled yes"          more server options      REDIS_SENTINEL_OF=6379   a sentinel for that port's server
 #   PG15_PORT  MYSQL_PORT  KAFKA_PORT  KAFKA_SSL_PORT  KAFKA_SASL_SSL_PORT  KAFKA_SASL_PORT   fixed ports instead of free ones
 #   KAFKA_VERSION  KAFKA_HEAP=256m  KAFKA_JIT=c1 (full for benchmarks)

@@ -241,5 +241,5 @@ fn credentials_are_found_where_the_aws_tools_find_them() {
         );
     }
     check(&[]).checked(1, &["found no valid AWS credentials"]);
-    check(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &container)]).checked(1, &["answers 403"]);
+    check(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &container)]).checked(1, &["the container's endpoint", "403"]);
 }

@@ -1,15 +1,18 @@
 //! The sinks for queues. [`behaviour`] has what holds for all of them, and each target has a module for its own rules.
 
 mod aws;
+mod aws_faults;
 mod behaviour;
 mod convert;
 mod example;
 mod message_ids;
 mod nats;
+mod nats_faults;
 mod payloads;
 mod rabbitmq;
 mod redis;
 mod redis_exactly_once;
+mod redis_faults;
 mod rights;
 mod shared_stores;
 

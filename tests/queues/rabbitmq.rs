@@ -14,6 +14,7 @@ fn messages_are_routed_confirmed_and_never_dropped_silently() {
     exchange_and_routing_key_come_from_the_event(&rabbitmq);
     a_message_that_no_queue_takes_becomes_a_dead_letter_and_can_be_replayed(&rabbitmq);
     a_full_queue_holds_its_messages_back(&rabbitmq);
+    one_event_probes_a_full_queue_for_all(&rabbitmq);
     tls_works_and_a_wrong_login_stops_the_pipeline(&rabbitmq);
     rabbitmq.bind("orders", "orders.#", &rabbitmq.create("billing"));
     super::example::runs(&rabbitmq, "billing", &[("RABBITMQ_URL", &rabbitmq.url())]);
@@ -93,12 +94,36 @@ fn a_message_that_no_queue_takes_becomes_a_dead_letter_and_can_be_replayed(rabbi
     assert_eq!(last.target.as_deref(), Some("unknown/k"));
 }
 
-fn a_full_queue_holds_its_messages_back(rabbitmq: &Rabbitmq) {
-    let bed = Bed::new(Db::Postgres);
+fn room_for_two() -> FieldTable {
     let mut limits = FieldTable::default();
     limits.insert("x-max-length".into(), AMQPValue::LongInt(2));
     limits.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
-    rabbitmq.create_with(&bed.name, limits);
+    limits
+}
+
+fn one_event_probes_a_full_queue_for_all(rabbitmq: &Rabbitmq) {
+    let bed = Bed::new(Db::Postgres);
+    rabbitmq.create_with("full", room_for_two());
+    for queue in ["full", &rabbitmq.create("healthy")] {
+        rabbitmq.bind("both", "#", queue);
+    }
+    let mut relay = relay(&bed, rabbitmq, "k", &format!("{QUICK}, exchange: both"), "");
+    relay.start_ready();
+    bed.app()
+        .emit_all(&Vec::from_iter((0..200).map(|key| event("k", &key.to_string(), "1"))))
+        .unwrap();
+    relay.wait_log("get each retry as a repeat");
+    crate::support::reaches(5, "attempts", || {
+        relay.status()["pipelines"][0]["retry"]["attempt"].as_u64().unwrap_or(0)
+    });
+    relay.sigkill();
+    let count = rabbitmq.read("healthy").len();
+    assert!((200..400).contains(&count), "{count} messages for 200 events");
+}
+
+fn a_full_queue_holds_its_messages_back(rabbitmq: &Rabbitmq) {
+    let bed = Bed::new(Db::Postgres);
+    rabbitmq.create_with(&bed.name, room_for_two());
     let mut relay = relay(
         &bed,
         rabbitmq,
@@ -111,7 +136,7 @@ fn a_full_queue_holds_its_messages_back(rabbitmq: &Rabbitmq) {
         .emit_all(&["1", "2", "3"].map(|payload| event(&bed.name, "7", payload)))
         .unwrap();
     relay.wait_log("(nack)");
-    assert_eq!(relay.published(), 0, "the transaction is not through");
+    relay.wait_published(2);
     relay.stop();
     assert_eq!(values(&rabbitmq.read(&bed.name)), ["1", "2"]);
     assert_eq!(relay.letters("dead.sqlite"), []);

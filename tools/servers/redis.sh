@@ -25,10 +25,23 @@ redis_fetch() { # redis_fetch PRODUCT FOLDER
   chmod 755 "$2/usr/bin/$1-server"
 }
 
+redis_fetch_old() { # redis_fetch_old FOLDER
+  from_debian bullseye usr/bin redis-server "$1" || return
+  # This loader has no --argv0, so the program needs a file with the server's name.
+  cp "$1/usr/bin/redis-check-rdb.elf" "$1/redis-server"
+  sed "s|--argv0 .*elf\"|\"$1/redis-server\"|" "$1/usr/bin/redis-check-rdb" >"$1/start"
+  chmod 755 "$1/start"
+}
+
 redis_start() {
   local server options label
-  server=$(redis_bin)/${name%%@*}-server
   for label in '' tls bus; do take_port $label; done
+  if [ -n "$(option OLD)" ]; then
+    fetch_once redis-old redis_fetch_old
+    launch "$cache/redis-old/start" --bind 127.0.0.1 --port "$(port)"
+    return
+  fi
+  server=$(redis_bin)/${name%%@*}-server
   read -ra options <<<"$(option OPTS)"
   options=(--bind 127.0.0.1 --port "$(port)" "${options[@]}")
   if [ -z "$(option SENTINEL_OF)" ]; then

@@ -18,6 +18,11 @@ impl Redis {
         ))
     }
 
+    /// A server from before Redis 6.2.
+    pub fn old() -> Self {
+        Self(OwnServer::start("redis", &[("OLD", "1")]))
+    }
+
     pub fn replica_of(primary: &Self) -> Self {
         let replica = Self::start("redis", &format!("--replicaof 127.0.0.1 {}", primary.port()));
         eventually(DEADLINE, "the replica follows", || {

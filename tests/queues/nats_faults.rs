@@ -1,0 +1,147 @@
+//! NATS: streams and buckets that forget, limits of streams and accounts, and a cluster that loses a server.
+
+use serde_json::json;
+
+use super::{event, values};
+use crate::support::denial::ONE_ATTEMPT;
+use crate::support::queues::nats::{AS_RELAY, Nats, users};
+use crate::support::queues::{QUICK, Queue, relay};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
+
+const IN_A_BUCKET: &str = "  checkpoint: {type: nats}\n";
+const AS_ADMIN: &str = ", username: admin, password: admin";
+
+fn with_account(limits: &str) -> Nats {
+    Nats::start(&format!(
+        "accounts {{ SHOP {{ users: [{{user: admin, password: admin}}], jetstream {{ {limits} }} }} }}"
+    ))
+}
+
+#[test]
+fn check_and_the_start_warn_of_a_stream_that_acknowledges_and_drops() {
+    let nats = Nats::start("");
+    for (settings, warning) in [
+        (json!({"retention": "interest"}), "`retention: interest`"),
+        (json!({"retention": "workqueue", "max_msgs": 10}), "set `discard: new`"),
+    ] {
+        let bed = Bed::new(Db::Postgres);
+        nats.create_with(&bed.name, settings);
+        let mut relay = relay(&bed, &nats, &bed.name, "", "");
+        relay.checked(0, &[warning]);
+        relay.start();
+        relay.wait_log(warning);
+    }
+}
+
+#[test]
+fn check_refuses_a_bucket_that_forgets_the_checkpoint() {
+    let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
+    let mut bucket = json!({"subjects": ["$KV.tailpost.>"], "max_msgs_per_subject": 1, "storage": "memory"});
+    bucket["max_age"] = 5_000_000_000_u64.into();
+    nats.create_with("KV_tailpost", bucket);
+    relay(&bed, &nats, &nats.create("orders"), "", IN_A_BUCKET).checked(1, &["has a TTL", "in memory only"]);
+}
+
+#[test]
+fn a_full_account_is_waited_for() {
+    let (bed, nats) = (Bed::new(Db::Postgres), with_account("max_file: 100KB"));
+    let mut relay = relay(
+        &bed,
+        &nats,
+        &nats.create("orders"),
+        &format!("{AS_ADMIN}{ONE_ATTEMPT}"),
+        DEAD_LETTERS,
+    );
+    relay.start_ready();
+    bed.app()
+        .emit_all(&Vec::from_iter(
+            (0..30).map(|_| event("orders", "7", &"1".repeat(4000))),
+        ))
+        .unwrap();
+    relay.wait_not_ready("the limits of the account");
+    let purged = nats.ask("STREAM.PURGE.orders", &json!({}))["purged"].as_u64().unwrap();
+    relay.wait_published(30);
+    assert_eq!(purged + nats.read("orders").len() as u64, 30);
+}
+
+#[test]
+fn a_bucket_is_made_in_an_account_that_demands_a_size_limit() {
+    let (bed, nats) = (
+        Bed::new(Db::Postgres),
+        with_account("max_file: 100M, max_bytes_required: true"),
+    );
+    nats.create_with("orders", json!({"max_bytes": 100_000}));
+    let mut relay = relay(&bed, &nats, "orders", AS_ADMIN, IN_A_BUCKET);
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    relay.stop();
+}
+
+#[test]
+fn a_message_that_is_larger_than_its_stream_is_refused() {
+    let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
+    nats.create_with("orders", json!({"max_bytes": 2000, "discard": "new"}));
+    let mut relay = relay(&bed, &nats, "orders", QUICK, DEAD_LETTERS);
+    relay.start_ready();
+    bed.app()
+        .emit_all(&[event("orders", "7", &"1".repeat(5000)), event("orders", "7", "2")])
+        .unwrap();
+    relay.wait_settled(2);
+    assert_eq!(relay.letters("dead.sqlite")[0].letter.detail, "too_large");
+    assert_eq!(values(&nats.read("orders")), ["2"]);
+}
+
+#[test]
+fn a_subject_with_a_listener_and_no_stream_is_named_and_then_suspected() {
+    let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
+    let _listener = nats.subscribe("orders");
+    let mut relay = relay(&bed, &nats, "orders", ONE_ATTEMPT, DEAD_LETTERS);
+    relay.start_ready();
+    bed.app()
+        .emit_all(&["1", "2", "3", "4", "5"].map(|key| event("orders", key, key)))
+        .unwrap();
+    relay.wait_settled(5);
+    relay.wait_log("it is the likely cause");
+    let suspicion = &relay.status()["pipelines"][0]["sinks"][0]["refuses_all"];
+    assert!(
+        suspicion.to_string().contains("has no stream for subject `orders`"),
+        "{suspicion}"
+    );
+    bed.app().emit(&event(&nats.create("orders"), "6", "6"));
+    relay.wait_published(1);
+    assert!(relay.status()["pipelines"][0]["sinks"][0]["refuses_all"].is_null());
+}
+
+#[test]
+fn a_user_who_may_only_publish_outlives_the_leader_and_only_server_of_its_url() {
+    let (bed, servers) = (Bed::new(Db::Postgres), Nats::cluster(&users(&["orders"])));
+    servers[0].create_with("orders", json!({"num_replicas": 3}));
+    let info = |server: &Nats| server.ask("STREAM.INFO.orders", &json!({}));
+    let name = |server: &Nats| {
+        crate::support::queues::wait_for(server.client())
+            .server_info()
+            .server_name
+    };
+    let leader = crate::support::found(DEADLINE, "a leader", || {
+        servers
+            .iter()
+            .position(|server| info(server)["cluster"]["leader"] == name(server))
+    });
+    let mut relay = relay(
+        &bed,
+        &servers[leader],
+        "orders",
+        &format!("{AS_RELAY}{QUICK}"),
+        DEAD_LETTERS,
+    );
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    servers[leader].crash();
+    bed.app().emit(&event("orders", "7", "2"));
+    relay.wait_published(2);
+    eventually(DEADLINE, "two messages", || {
+        info(&servers[(leader + 1) % 3])["state"]["messages"] == 2
+    });
+}

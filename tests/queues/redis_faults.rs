@@ -1,0 +1,110 @@
+//! Redis: a server without room for a client or an entry, an old server, and nodes that announce each other.
+
+use std::net::TcpStream;
+
+use super::{certificates, event, values};
+use crate::support::denial::ONE_ATTEMPT;
+use crate::support::load::{Load, Plan};
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{QUICK, Queue, pipeline, relay};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
+
+#[test]
+fn a_server_without_room_for_a_client_is_waited_for() {
+    let (bed, redis) = (
+        Bed::new(Db::Postgres),
+        Redis::start("redis", "--maxclients 10 --requirepass s3cret"),
+    );
+    let others = Vec::from_iter((0..20).map(|_| TcpStream::connect(redis.address()).unwrap()));
+    let mut relay = relay(
+        &bed,
+        &redis,
+        "orders",
+        &format!("{ONE_ATTEMPT}, password: s3cret"),
+        DEAD_LETTERS,
+    );
+    relay.start();
+    relay.wait_log(": streaming");
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_not_ready("raise `maxclients`");
+    drop(others);
+    relay.wait_published(1);
+}
+
+#[test]
+fn a_full_server_is_trimmed_by_max_age() {
+    let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", "--appendonly no"));
+    let mut relay = relay(&bed, &redis, "orders", &format!("{QUICK}, max_age: 1h"), "");
+    relay.start_ready();
+    for id in 1..=20 {
+        redis.run::<()>(&["XADD", "orders", &format!("{id}-1"), "value", &"x".repeat(1_000_000)]);
+    }
+    redis.run::<()>(&["CONFIG", "SET", "maxmemory", "10mb"]);
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    assert_eq!(values(&redis.read("orders")), ["1"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn max_age_is_refused_on_a_server_that_lacks_it() {
+    let (bed, redis) = (Bed::new(Db::Postgres), Redis::old());
+    let mut relay = relay(&bed, &redis, "orders", ", max_age: 1h", DEAD_LETTERS);
+    relay.checked(1, &["Redis 6.2 or later"]);
+    relay.start();
+    relay.wait_halted(&["Redis 6.2 or later"]);
+}
+
+#[test]
+fn a_planned_fail_over_loses_nothing() {
+    let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
+    let mut relay = relay(
+        &bed,
+        &sentinel,
+        "orders",
+        &format!("{QUICK}, sentinel: {{master: main}}"),
+        "",
+    );
+    relay.start_ready();
+    let load = Load::start_held(
+        &bed,
+        Plan {
+            connections: 2,
+            keys: 20,
+            messages: 1_000_000,
+            batch: 5,
+        },
+    );
+    let under_load = |what, is_done: &dyn Fn() -> bool| {
+        eventually(DEADLINE, what, || {
+            load.allow(10);
+            is_done()
+        })
+    };
+    under_load("the first event", &|| relay.published() > 0);
+    under_load("the fail-over begins", &|| {
+        sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
+    });
+    under_load("the old primary follows", &|| old.info().contains("role:slave"));
+    let events = load.stop();
+    relay.wait_published(events.count());
+    events.account(&new.read("orders")).assert_sound();
+}
+
+#[test]
+fn an_announced_address_may_have_the_certificate_of_the_configured_name() {
+    // The certificate is for localhost and 127.0.0.1.
+    let options = "--cluster-enabled yes --tls-cluster yes --bind 127.0.0.1 127.0.0.2 --cluster-announce-ip 127.0.0.2";
+    let (bed, node) = (Bed::new(Db::Postgres), Redis::start("redis", options));
+    node.run::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    let address = node.server().variable("TAILPOST_TEST_REDIS_TLS");
+    let keys = format!(
+        "url: 'rediss://{address}', cluster: true, tls: {{ca: {}/ca.crt}}",
+        certificates()
+    );
+    let mut relay = bed.relay(&pipeline(("redis", keys), "orders", QUICK, ""));
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+}
