@@ -57,10 +57,10 @@ impl Provider {
 fn issue(request: &Request) -> Option<String> {
     let end = jiff::Timestamp::try_from(SystemTime::now() + LIFE).unwrap();
     let answer = match (request.path.as_str(), request.header("authorization"), request.text()) {
-        // This is relay:right-secret.
+        // These are relay:right-secret, and relay:ab+cd/ef= in form encoding.
         (
             "/token",
-            Some("Basic cmVsYXk6cmlnaHQtc2VjcmV0"),
+            Some("Basic cmVsYXk6cmlnaHQtc2VjcmV0" | "Basic cmVsYXk6YWIlMkJjZCUyRmVmJTNE"),
             "grant_type=client_credentials&scope=a%20b&audience=kafka",
         ) => {
             json!({"access_token": format!("test.{}", end.as_millisecond()), "expires_in": LIFE.as_secs()})
@@ -141,6 +141,9 @@ fn oauth_tokens_are_renewed_under_load_and_each_refusal_is_told() {
     cluster.loses_nothing_while_tokens_end(&mut relay);
     assert_eq!(relay.command(&["dlq", "list"], &[]).code, 0);
 
+    cluster
+        .relay(&provider.oauth("ab+cd/ef=", "test"), keys, letters)
+        .checked(0, &[]);
     for (auth, texts) in [
         (
             provider.oauth("wrong", "test"),
@@ -189,6 +192,29 @@ fn an_identity_provider_that_is_away_for_longer_than_a_token_lives_only_delays_e
     relay.wait_published(count);
     relay.wait_ready();
     assert_eq!(cluster.bed.values(count as usize).len(), count as usize);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn renewed_credentials_of_another_session_log_in_on_a_new_connection() {
+    let cluster = Cluster::start();
+    cluster.provider.server.behave(|request, count| {
+        Answer::Full(
+            200,
+            String::new(),
+            issue(request).unwrap().replace("\"A\"", &format!("\"A{count}\"")),
+        )
+    });
+    let mut relay = cluster.relay("{type: aws-iam, region: eu-west-1}", "", "");
+    relay.start_ready();
+    let (mut app, mut count) = (cluster.bed.app(), 0);
+    eventually(DEADLINE, "an event after a refusal", || {
+        let was_refused = relay.count_log("Cannot change principals") > 0;
+        app.emit(&Event::of("1"));
+        count += 1;
+        relay.wait_published(count);
+        was_refused
+    });
 }
 
 /// The bed's pipeline with `auth` in place of the password, and with the checkpoint in the source's database.

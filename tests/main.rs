@@ -59,6 +59,7 @@ mod group_files;
 mod http_sink;
 mod java_libraries;
 mod kafka_check;
+mod kafka_faults;
 mod kafka_policy;
 mod kafka_replicas;
 mod kafka_request_limit;

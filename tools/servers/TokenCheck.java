@@ -32,13 +32,19 @@ public class TokenCheck implements AuthenticateCallbackHandler {
         for (Callback callback : callbacks) {
             if (callback instanceof OAuthBearerValidatorCallback login) {
                 long end = end(login.tokenValue());
-                if (end > System.currentTimeMillis()) login.token(new Token(login.tokenValue(), Set.of(), end, "tailpost", null));
+                if (end > System.currentTimeMillis()) login.token(new Token(login.tokenValue(), Set.of(), end, principal(login.tokenValue()), null));
                 else login.error(end == 0 ? "invalid_token" : "expired_token", null, null);
             } else if (callback instanceof OAuthBearerExtensionsValidatorCallback more && more.token().value().startsWith("test.")) {
                 if ("test".equals(more.inputExtensions().map().get("logicalCluster"))) more.valid("logicalCluster");
                 else more.error("logicalCluster", "unknown cluster");
             }
         }
+    }
+
+    /** As on MSK, each session of a role is another principal. */
+    static String principal(String token) {
+        if (token.startsWith("test.")) return "tailpost";
+        return new String(Base64.getUrlDecoder().decode(token), StandardCharsets.UTF_8).replaceAll(".*Credential=(\\w+).*", "$1");
     }
 
     /** The token's end, or 0 if it is invalid. */
