@@ -56,6 +56,7 @@ mod gaps;
 mod giving_up;
 mod group;
 mod group_files;
+mod http_port;
 mod http_sink;
 mod java_libraries;
 mod kafka_check;

@@ -80,6 +80,7 @@ fn only_the_pipelines_whose_files_changed_are_started_restarted_and_stopped() {
 
     folder.relay.write_file("a", "spec: {sinks: 7}");
     folder.relay.wait_log("the pipeline file is invalid");
+    assert!(folder.relay.wait_alert("invalid_file").contains("a.yaml:1:"));
     let invalid = &folder.relay.status()["invalid_files"][0];
     assert!(invalid["errors"].to_string().contains("a.yaml:1:"), "{invalid}");
     assert_eq!(folder.relay.metric("tailpost_invalid_pipeline_file", &[]), 1.0);
@@ -140,4 +141,32 @@ fn one_of_a_hundred_files_changes_and_the_others_do_not_notice() {
     assert_eq!((paths.len(), paths[0].as_str()), (100, "/new"));
     assert_eq!(folder.relay.count_log("pipeline stopped"), 1);
     folder.relay.stop();
+}
+
+#[test]
+fn under_watch_a_refusal_at_the_start_is_tried_again_and_a_halt_for_an_event_waits_for_a_reload() {
+    let mut folder = Folder::new(Bed::new(Db::Mysql));
+    folder.write("a", "a");
+    let Folder { relay, target, bed } = &mut folder;
+    let reload = |relay: &Relay| crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code;
+    relay.expect_error("pipeline failed");
+    relay.expect_error("its change has no effect");
+    target.behave(|_, _| Answer::Status(403));
+    bed.app().emit(&Event::of("1"));
+    relay.start_with(&["--watch"]);
+    relay.wait_log("the failed pipeline will start again");
+    eventually(DEADLINE, "a second failure", || {
+        relay.status()["pipelines"][0]["retry"]["attempt"].as_u64() > Some(1)
+    });
+
+    target.behave(|_, _| Answer::Status(400));
+    relay.wait_log("policy errors.rejected: halt");
+    relay.wait_alert("failed");
+    assert!(relay.status()["pipelines"][0]["retry"].is_null());
+    target.behave(|_, _| Answer::Status(200));
+    assert_eq!(reload(relay), 0);
+    relay.wait_published(1);
+    relay.write_file("b", "spec: 7");
+    assert_eq!(reload(relay), 2);
+    relay.stop();
 }
