@@ -11,6 +11,7 @@ use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
 use openssl::x509::{X509, X509Name};
 
+use crate::support::cli::Ended;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
@@ -44,9 +45,18 @@ impl Door {
         }
     }
 
-    fn relay(&self, dsn: &str) -> Relay {
+    fn whole(&self, dsn: &str) -> String {
         let dsn = dsn.replace("<tls>", &self.tls).replace("<sockets>", &self.socket_dir);
-        let dsn = format!("port={} dbname={} {dsn}", self.port, self.bed.name);
+        format!("port={} dbname={} {dsn}", self.port, self.bed.name)
+    }
+
+    fn as_store(&self, dsn: &str) -> Ended {
+        self.relay(dsn)
+            .read_state_table("postgres", &format!("dsn: '{}'", self.whole(dsn)))
+    }
+
+    fn relay(&self, dsn: &str) -> Relay {
+        let dsn = self.whole(dsn);
         let pipeline = OUTBOX.replace("dsn: '<dsn>'", &format!("dsn: '{dsn}', create: false"));
         self.bed.relay(&pipeline)
     }
@@ -73,6 +83,8 @@ impl Door {
         relay.wait_published(1);
         relay.sigterm();
         assert_eq!(relay.wait_exit(DEADLINE), 0);
+        let store = self.as_store(dsn);
+        assert_eq!(store.code, 0, "{dsn}: {store:?}");
     }
 
     fn refuses(&self, dsn: &str, because: &[&str]) {
@@ -82,6 +94,8 @@ impl Door {
         for text in because {
             assert!(line.contains(text), "{dsn}: expected `{text}` in: {line}");
         }
+        let store = self.as_store(dsn);
+        assert!(store.stderr.contains(because[0]), "{dsn}: {store:?}");
     }
 }
 
@@ -178,6 +192,7 @@ fn the_next_server_of_the_dsn_is_tried_when_one_is_away() {
     door.bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));
     relay.wait_published(1);
     assert!(!relay.log().contains("is started again"), "{}", relay.log());
+    assert_eq!(relay.read_state_table("postgres", &format!("dsn: '{dsn}'")).code, 0);
 }
 
 #[test]

@@ -129,6 +129,7 @@ mod slot;
 mod solr;
 mod staged_faults;
 mod standby;
+mod state_table;
 mod status;
 mod stock_metrics;
 mod stuck;

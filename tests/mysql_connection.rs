@@ -4,6 +4,7 @@
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use crate::support::cli::Ended;
 use crate::support::mysql::{Flavor, Script};
 use crate::support::mysql_bed::MysqlBed;
 use crate::support::mysql_conn::Conn;
@@ -42,11 +43,21 @@ impl Door {
         }
     }
 
-    fn relay(&self, dsn: &str) -> Relay {
-        let dsn = dsn
-            .replace("<port>", &self.port.to_string())
+    fn whole(&self, dsn: &str) -> String {
+        dsn.replace("<port>", &self.port.to_string())
             .replace("<tls>", &self.tls)
-            .replace("<socket>", &self.socket);
+            .replace("<socket>", &self.socket)
+    }
+
+    fn as_store(&self, dsn: &str) -> Ended {
+        self.relay(dsn).read_state_table(
+            "mysql",
+            &format!("dsn: '{}', table: {}.state", self.whole(dsn), self.bed.name),
+        )
+    }
+
+    fn relay(&self, dsn: &str) -> Relay {
+        let dsn = self.whole(dsn);
         let mut relay = self
             .bed
             .relay(&ANY_OUTBOX.replace("<source>", &format!("id: m1, dsn: '{dsn}', start: <start>")));
@@ -78,6 +89,12 @@ impl Door {
         relay.wait_published(1);
         relay.sigterm();
         assert_eq!(relay.wait_exit(DEADLINE), 0);
+        let store = self.as_store(dsn);
+        // A refused statement also shows that the login has worked.
+        assert!(
+            store.code == 0 || store.stderr.contains("command denied"),
+            "{dsn}: {store:?}"
+        );
     }
 
     fn refuses(&self, dsn: &str, because: &[&str]) {
@@ -86,6 +103,11 @@ impl Door {
         println!("{line}");
         for text in because {
             assert!(line.contains(text), "{dsn}: expected `{text}` in: {line}");
+        }
+        // A store needs no right to replicate.
+        if !line.contains("GRANT ") {
+            let store = self.as_store(dsn);
+            assert!(store.stderr.contains(because[0]), "{dsn}: {store:?}");
         }
     }
 

@@ -15,6 +15,10 @@ fn a_password_of_600000_iterations_logs_in_and_an_absurd_count_is_named() {
     bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));
     relay.wait_published(1);
     relay.stop();
+    let store = bed
+        .relay(OUTBOX)
+        .read_state_table("postgres", &bed.fill("dsn: '<dsn>?connect_timeout=60'"));
+    assert_eq!(store.code, 0, "{store:?}");
 
     // Write the catalog directly: ALTER ROLE would run all iterations itself, to check whether the password is empty.
     let key = format!("{}=", "A".repeat(43));

@@ -385,6 +385,15 @@ impl Relay {
         ended.stdout
     }
 
+    /// Puts the dead letters into a table, and runs a command that logs in only there. `config` has the store's keys.
+    pub fn read_state_table(mut self, kind: &str, config: &str) -> Ended {
+        let file = fs::read_to_string(self.pipeline_file()).expect("the pipeline file");
+        self.rewrite(&format!(
+            "{file}  dead_letter: {{type: {kind}, config: {{{config}}}}}\n"
+        ));
+        self.command(&["dlq", "list"], &[])
+    }
+
     /// The address of the HTTP endpoints.
     pub fn http(&self) -> String {
         self.http.to_string()
