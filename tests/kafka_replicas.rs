@@ -29,7 +29,8 @@ impl Demanding {
         bed.kafka
             .alter_topic(&topic, &[("min.insync.replicas", "2"), ("cleanup.policy", policy)]);
         let cause = format!(
-            "partition 0 of topic `{topic}` has 1 of 2 replicas in sync, expected 2 (min.insync.replicas). Remedy: start the brokers"
+            "partition 0 of topic `{topic}` has 1 of 2 replicas in sync, expected 2 (min.insync.replicas). Remedy: \
+             start the brokers"
         );
         Self { relay, bed, cause }
     }

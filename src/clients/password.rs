@@ -31,8 +31,8 @@ impl PasswordError {
             aws::doubt(identity);
         }
         Self(format!(
-            "the server refuses the password from {source} ({answer}), expected a login. Remedy: check `auth` and the user in \
-             `dsn`; tailpost fetches a new password and tries again"
+            "the server refuses the password from {source} ({answer}), expected a login. Remedy: check `auth` and the \
+             user in `dsn`; tailpost fetches a new password and tries again"
         ))
     }
 }

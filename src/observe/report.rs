@@ -611,6 +611,7 @@ pub(super) mod tests {
             .pipelines
             .extend(Report::of([&*status], &ReadyBounds::default()).pipelines);
         report.pipelines[0].not_captured.push("a table".to_owned());
+        report.pipelines[0].denied.push("a right".to_owned());
         for pipeline in &mut report.pipelines {
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });
             pipeline.backfill = Some(BackfillReport { rows: 1, total: None });

@@ -174,8 +174,8 @@ pub enum Problem {
     )]
     NoPayload { field: String },
     #[error(
-        "there is no field `{field}` for {place}. Remedy: add this JSON member or column (its value may be null), or set \
-         `on_missing: skip`"
+        "there is no field `{field}` for {place}. Remedy: add this JSON member or column (its value may be null), or \
+         set `on_missing: skip`"
     )]
     NoAdditionalField { place: String, field: String },
     #[error(
@@ -184,8 +184,8 @@ pub enum Problem {
     )]
     NoTimestamp { field: String },
     #[error(
-        "its library has scheduled the message for later, and tailpost sends every event at once. Remedy: keep it as a dead \
-         letter, and run `tailpost dlq replay` when it is due"
+        "its library has scheduled the message for later, and tailpost sends every event at once. Remedy: keep it as \
+         a dead letter, and run `tailpost dlq replay` when it is due"
     )]
     Scheduled,
     #[error(
@@ -205,8 +205,8 @@ pub enum Problem {
     )]
     StrictFields { fields: String },
     #[error(
-        "`strict` found no topic: {tried}. Remedy: {remedy}; `strict: false` would send all such events to {later}, where their \
-         consumers may miss them"
+        "`strict` found no topic: {tried}. Remedy: {remedy}; `strict: false` would send all such events to {later}, \
+         where their consumers may miss them"
     )]
     StrictTopic {
         tried: String,
@@ -216,8 +216,8 @@ pub enum Problem {
     #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
     NotText { field: String, fault: TextFault },
     #[error(
-        "the payload is not UTF-8, but the envelope requires UTF-8. Remedy: set `raw_payload: true` to publish the bytes \
-         unchanged"
+        "the payload is not UTF-8, but the envelope requires UTF-8. Remedy: set `raw_payload: true` to publish the \
+         bytes unchanged"
     )]
     PayloadNotText,
     #[error(
@@ -243,7 +243,8 @@ pub enum Problem {
     MaskedNotJson { path: String, place: &'static str },
 
     #[error(
-        "there is no schema of version `{version}` for {event}. Remedy: add the schema, or set `on_missing_schema: allow`"
+        "there is no schema of version `{version}` for {event}. Remedy: add the schema, or set `on_missing_schema: \
+         allow`"
     )]
     NoSchema { event: String, version: String },
     #[error("the event's schema `{schema}` in the registry cannot be used: it {fault}")]
@@ -280,8 +281,8 @@ pub enum Problem {
     KeyConflict { fields: String, action: OnFault },
 
     #[error(
-        "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a new row \
-         for each event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
+        "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a \
+         new row for each event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
     )]
     Updated { on_update: OnUpdate },
 
@@ -291,8 +292,8 @@ pub enum Problem {
     )]
     NotTaken,
     #[error(
-        "the event has no topic: {tried}. Remedy: {remedy}; `default_topic` would send all such events to one topic, where \
-         their consumers may miss them"
+        "the event has no topic: {tried}. Remedy: {remedy}; `default_topic` would send all such events to one topic, \
+         where their consumers may miss them"
     )]
     NoTopic { tried: String, remedy: TopicRemedy },
     #[error(
@@ -326,8 +327,8 @@ pub enum Problem {
     IllegalTopic { origin: String, fault: TopicFault },
 
     #[error(
-        "`{name}` sent {bytes} bytes, over the limit of {limit}. Remedy: raise `max_message_bytes` of the source to accept \
-         events of this size"
+        "`{name}` sent {bytes} bytes, over the limit of {limit}. Remedy: raise `max_message_bytes` of the source to \
+         accept events of this size"
     )]
     Oversized { name: String, bytes: u64, limit: u64 },
 }

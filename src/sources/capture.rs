@@ -96,7 +96,8 @@ impl CaptureReport {
             for table in before.tables.difference(&now.tables) {
                 tracing::warn!(
                     table,
-                    "a selected table was dropped or renamed. Remedy: if its changes are still wanted, select its new name in the pipeline file"
+                    "a selected table was dropped or renamed. Remedy: if its changes are still wanted, select its new \
+                     name in the pipeline file"
                 );
             }
         }
@@ -108,8 +109,8 @@ impl CaptureReport {
     pub(super) fn written_after_rename(&self, view: &SourceView, RenamedOutbox { before, now }: RenamedOutbox) {
         let text = format!(
             "rows inserted into `{now}` were skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
-             that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop writing to it, \
-             insert the missing events again, and restart tailpost"
+             that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop \
+             writing to it, insert the missing events again, and restart tailpost"
         );
         self.lost(view, text);
     }

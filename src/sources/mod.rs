@@ -240,7 +240,8 @@ pub enum SourceError {
     #[error(transparent)]
     Ownership(#[from] Box<OwnershipError>),
     #[error(
-        "{reason}. This start has {flag}, but an earlier start has used that flag. Remedy: give {flag}={number} to use it once more"
+        "{reason}. This start has {flag}, but an earlier start has used that flag. Remedy: give {flag}={number} to \
+         use it once more"
     )]
     FlagUsed {
         reason: String,

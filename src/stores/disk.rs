@@ -64,8 +64,8 @@ impl DiskPlace {
             (needs, false) => {
                 OpenOptions::new().append(true).open(&self.path).map_err(|error| {
                     format!(
-                        "{error}, expected a file that this user can write. Remedy: grant the user write permission, or \
-                         correct {key}"
+                        "{error}, expected a file that this user can write. Remedy: grant the user write permission, \
+                         or correct {key}"
                     )
                 })?;
                 if needs == Needs::FilesBeside {
@@ -76,8 +76,8 @@ impl DiskPlace {
         for path in self.opened_with.iter().filter(|path| path.exists()) {
             OpenOptions::new().append(true).open(path).map_err(|error| {
                 format!(
-                    "cannot open the related file `{}`: {error}, expected a file that this user can write. Remedy: grant the \
-                     user write permission, or correct {key}",
+                    "cannot open the related file `{}`: {error}, expected a file that this user can write. Remedy: \
+                     grant the user write permission, or correct {key}",
                     path.display()
                 )
             })?;
@@ -113,14 +113,14 @@ impl DiskPlace {
         if there != folder && self.needs == Needs::File {
             let missing = folder.display();
             return Err(format!(
-                "there is no folder `{missing}`, expected a folder that this user can write. Remedy: create it, or correct \
-                 {key}"
+                "there is no folder `{missing}`, expected a folder that this user can write. Remedy: create it, or \
+                 correct {key}"
             ));
         }
         access(there, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
             format!(
-                "cannot create files in `{shown}` ({}), expected a folder that this user can write. Remedy: grant the user \
-                 write permission, or correct {key}",
+                "cannot create files in `{shown}` ({}), expected a folder that this user can write. Remedy: grant the \
+                 user write permission, or correct {key}",
                 io::Error::from(error)
             )
         })
@@ -268,7 +268,8 @@ mod tests {
                 "a/x",
                 Needs::File,
                 format!(
-                    "there is no folder `{}`, expected a folder that this user can write. Remedy: create it, or correct `path`",
+                    "there is no folder `{}`, expected a folder that this user can write. Remedy: create it, or \
+                     correct `path`",
                     missing.display()
                 ),
             ),

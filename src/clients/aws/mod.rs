@@ -74,8 +74,8 @@ impl AwsClient {
             let why = error_chain(&error.without_url());
             match is_unsent {
                 true => AwsFailure::Unsent(DeliveryError::unavailable(format!(
-                    "cannot connect to {origin} ({why}), expected a connection. Remedy: check the network, and `region` and \
-                     `endpoint` of the sink"
+                    "cannot connect to {origin} ({why}), expected a connection. Remedy: check the network, and \
+                     `region` and `endpoint` of the sink"
                 ))),
                 false => AwsFailure::Cut(format!(
                     "the connection to {origin} broke ({why}); tailpost connects again"

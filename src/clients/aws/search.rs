@@ -174,6 +174,7 @@ async fn region(identity: &AwsIdentity, context: &Context) -> Result<String, Del
         Err(error) => format!(" ({error})"),
     };
     Err(DeliveryError::refused(format!(
-        "found no AWS region{why}, expected one in the pipeline file, the environment or the profile. Remedy: set `region`"
+        "found no AWS region{why}, expected one in the pipeline file, the environment or the profile. Remedy: set \
+         `region`"
     )))
 }

@@ -64,8 +64,8 @@ pub(crate) fn check(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Delive
 
 fn missing(name: &str) -> DeliveryError {
     unavailable(format!(
-        "checkpoint topic `{name}` does not exist. Remedy: create it with cleanup.policy=compact, or let tailpost create it \
-         (`create: true` in the checkpoint settings)"
+        "checkpoint topic `{name}` does not exist. Remedy: create it with cleanup.policy=compact, or let tailpost \
+         create it (`create: true` in the checkpoint settings)"
     ))
 }
 
@@ -83,7 +83,8 @@ fn check_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
     let policy = settings.text("cleanup.policy").unwrap_or_default();
     Err(format!(
         "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}`, Kafka deletes old \
-         checkpoints, and events are then sent again. Remedy: set cleanup.policy=compact on the topic, or name another topic"
+         checkpoints, and events are then sent again. Remedy: set cleanup.policy=compact on the topic, or name another \
+         topic"
     ))
 }
 
@@ -102,8 +103,9 @@ fn settings_if_there(admin: &Admin, name: &str) -> Result<Option<KafkaSettings>,
     };
     let error = match code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused(format!(
-            "the Kafka user may not read the settings of checkpoint topic `{name}`. Remedy: grant ACL DESCRIBE_CONFIGS on \
-             the topic. tailpost must check that the topic is compacted, because checkpoints are lost otherwise"
+            "the Kafka user may not read the settings of checkpoint topic `{name}`. Remedy: grant ACL \
+             DESCRIBE_CONFIGS on the topic. tailpost must check that the topic is compacted, because checkpoints are \
+             lost otherwise"
         )),
         code => unavailable(format!(
             "cannot read cleanup.policy of checkpoint topic `{name}`: {code}"

@@ -98,8 +98,8 @@ pub(crate) fn no_answer(brokers: &str) -> String {
         return error.text;
     }
     format!(
-        "no Kafka broker answers at {brokers}, expected at least one. Remedy: start the brokers, or check `brokers` in the \
-         pipeline file"
+        "no Kafka broker answers at {brokers}, expected at least one. Remedy: start the brokers, or check `brokers` \
+         in the pipeline file"
     )
 }
 

@@ -15,23 +15,23 @@ pub enum MysqlClientError {
     #[error("cannot set up TLS for the database connection")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
-        "the server at {address} offers no TLS, but ssl-mode={mode} requires TLS. Remedy: set up TLS on the server, or set \
-         ssl-mode=preferred in the DSN"
+        "the server at {address} offers no TLS, but ssl-mode={mode} requires TLS. Remedy: set up TLS on the server, \
+         or set ssl-mode=preferred in the DSN"
     )]
     TlsRefused { address: String, mode: &'static str },
     #[error(
-        "the TLS connection to the server at {address} failed. Remedy: check ssl-mode, ssl-ca, ssl-cert and the server's \
-         certificate"
+        "the TLS connection to the server at {address} failed. Remedy: check ssl-mode, ssl-ca, ssl-cert and the \
+         server's certificate"
     )]
     Tls { address: String, source: io::Error },
     #[error(
-        "the server asks for the authentication method `{method}`, which tailpost does not support. Remedy: ALTER USER ... \
-         IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
+        "the server asks for the authentication method `{method}`, which tailpost does not support. Remedy: ALTER \
+         USER ... IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
     )]
     AuthenticationMethod { method: String },
     #[error(
-        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified. Remedy: \
-         set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca"
+        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified. \
+         Remedy: set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca"
     )]
     ClearTextUnverified,
     #[error("cannot authenticate to the server: {reason}. Remedy: check the password")]

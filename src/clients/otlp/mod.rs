@@ -92,8 +92,8 @@ impl Collector {
         if let Some(protocol) = protocol.filter(|protocol| protocol != "http/protobuf") {
             tracing::warn!(
                 protocol,
-                "this OTLP protocol is not supported, so tailpost sends http/protobuf instead. Remedy: use the collector's \
-                 HTTP port, which is usually 4318"
+                "this OTLP protocol is not supported, so tailpost sends http/protobuf instead. Remedy: use the \
+                 collector's HTTP port, which is usually 4318"
             );
         }
         Some(collector)

@@ -16,20 +16,20 @@ pub enum PostgresClientError {
     #[error("cannot connect to PostgreSQL at {address}")]
     Connect { address: String, source: io::Error },
     #[error(
-        "PostgreSQL could not start a process for the connection. Remedy: check the server's error log, and its limits on \
-         processes and memory"
+        "PostgreSQL could not start a process for the connection. Remedy: check the server's error log, and its \
+         limits on processes and memory"
     )]
     NoProcess,
     #[error("cannot set up TLS for the connection to PostgreSQL")]
     TlsSetup(#[from] TlsSetupError),
     #[error(
-        "the server at {address} does not support TLS, but sslmode={mode} requires it. Remedy: set ssl = on for the server, \
-         or sslmode=prefer in the DSN"
+        "the server at {address} does not support TLS, but sslmode={mode} requires it. Remedy: set ssl = on for the \
+         server, or sslmode=prefer in the DSN"
     )]
     TlsRefused { address: String, mode: &'static str },
     #[error(
-        "the TLS connection to the server at {address} failed. Remedy: check sslmode, sslrootcert, sslcert and the server's \
-         certificate"
+        "the TLS connection to the server at {address} failed. Remedy: check sslmode, sslrootcert, sslcert and the \
+         server's certificate"
     )]
     Tls { address: String, source: io::Error },
     #[error(
@@ -46,8 +46,8 @@ pub enum PostgresClientError {
     #[error("SCRAM authentication with PostgreSQL failed")]
     Scram(#[from] ScramError),
     #[error(
-        "the pooler at {address} does not forward replication connections ({}). Remedy: point the DSN at the server itself, \
-         or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
+        "the pooler at {address} does not forward replication connections ({}). Remedy: point the DSN at the server \
+         itself, or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
         answer.message
     )]
     PoolerWithoutReplication {
@@ -63,7 +63,8 @@ pub enum PostgresClientError {
     Io { action: &'static str, source: io::Error },
     #[error("the server closed the connection")]
     Closed,
-    #[error("PostgreSQL sent a protocol message with tag `{}` of {length} bytes, which is over the limit of {limit} bytes", char::from(*tag))]
+    #[error("PostgreSQL sent a protocol message with tag `{}` of {length} bytes, which is over the limit of {limit} \
+             bytes", char::from(*tag))]
     Frame { tag: u8, length: u64, limit: u64 },
     #[error("PostgreSQL protocol error: the server sent {found}, expected {expected}")]
     Unexpected { found: String, expected: &'static str },

@@ -27,13 +27,15 @@ pub(super) fn remedy(error: &PostgresServerError) -> Option<&'static str> {
         ),
         (
             &["no such database"],
-            "a pooler such as PgBouncer does not know the database: check its name in the DSN, and the pooler's list of databases",
+            "a pooler such as PgBouncer does not know the database: check its name in the DSN, and the pooler's list \
+             of databases",
         ),
     ];
     // Our prepared statement is missing, or another client's has its name.
     if matches!(&*error.code, "26000" | "42P05") {
         return Some(
-            "a pooler such as PgBouncer shares the session with other clients: set its max_prepared_statements above 0, or pool_mode = session for this user",
+            "a pooler such as PgBouncer shares the session with other clients: set its max_prepared_statements above \
+             0, or pool_mode = session for this user",
         );
     }
     // If the server refused the pooler's own log-in, the error may be temporary, as when the server is starting.

@@ -47,7 +47,8 @@ pub enum ScramError {
     )]
     Challenge { field: &'static str },
     #[error(
-        "the server did not prove that it knows the role's credentials. Remedy: check that the DSN points to the right server"
+        "the server did not prove that it knows the role's credentials. Remedy: check that the DSN points to the \
+         right server"
     )]
     NoProof,
     #[error("the server ended the SCRAM exchange with the error `{reason}`: see the server's error log")]

@@ -48,8 +48,8 @@ impl RedisConnection {
     pub(super) async fn connect(address: &HostPort, login: RedisLogin<'_>) -> Result<Self, RedisFailure> {
         let unreached = |why: String| {
             DeliveryError::unavailable(format!(
-                "cannot connect to Redis {address} ({why}), expected a connection. Remedy: start the server, or correct `url` \
-                 and `tls` of the sink"
+                "cannot connect to Redis {address} ({why}), expected a connection. Remedy: start the server, or \
+                 correct `url` and `tls` of the sink"
             ))
         };
         let connecting = async {
@@ -260,8 +260,8 @@ impl RedisConnection {
             _ => format!("Redis {address} does not say how many replicas have the last write"),
         };
         let error = DeliveryError::unavailable(format!(
-            "{text} after {WAIT:?}, expected {wanted} replicas. Remedy: start the replicas, check their disks, or lower \
-             `wait_for_replicas`"
+            "{text} after {WAIT:?}, expected {wanted} replicas. Remedy: start the replicas, check their disks, or \
+             lower `wait_for_replicas`"
         ));
         Err(RedisFailure::of_missing_replicas(error))
     }

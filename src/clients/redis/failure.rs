@@ -56,7 +56,8 @@ impl RedisFailure {
             ),
             "OOM" => (
                 Unavailable,
-                "free memory. Remedy: raise `maxmemory`, or trim the streams; with `max_age`, tailpost does so if it may XTRIM",
+                "free memory. Remedy: raise `maxmemory`, or trim the streams; with `max_age`, tailpost does so if it \
+                 may XTRIM",
             ),
             "NOREPLICAS" => (
                 Unavailable,
@@ -69,7 +70,8 @@ impl RedisFailure {
             ),
             "MOVED" | "ASK" | "CROSSSLOT" => (
                 Unavailable,
-                "the key's own node. Remedy: wait until the slot has moved, and make sure that the sink has `cluster: true`",
+                "the key's own node. Remedy: wait until the slot has moved, and make sure that the sink has `cluster: \
+                 true`",
             ),
             "ERR" if details.contains("too large to be stored") => (
                 Record(RecordFault::TooLarge),

@@ -89,8 +89,8 @@ impl RedisNodes {
                 let answer = RedisConnection::connect(address, login).await?.ask(&question).await?;
                 let primary = node_in(&answer, address).ok_or_else(|| {
                     DeliveryError::unavailable(format!(
-                        "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` line. Remedy: \
-                         correct `sentinel.master` of the sink",
+                        "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` \
+                         line. Remedy: correct `sentinel.master` of the sink",
                         sentinel.master
                     ))
                 })?;
@@ -105,7 +105,8 @@ impl RedisNodes {
                 let slot = slot_of(key);
                 owner_of(slot, &ranges).ok_or_else(|| {
                     let text = format!(
-                        "no node of the cluster at {address} has slot {slot}. Remedy: start its nodes, or assign the slot"
+                        "no node of the cluster at {address} has slot {slot}. Remedy: start its nodes, or assign the \
+                         slot"
                     );
                     DeliveryError::unavailable(text).into()
                 })

@@ -26,7 +26,8 @@ pub(crate) use lookups::SchemaLookups;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     #[error(
-        "schema registry {url} cannot be reached: {cause}. Remedy: start the registry, or correct `schemas.registry.url`"
+        "schema registry {url} cannot be reached: {cause}. Remedy: start the registry, or correct \
+         `schemas.registry.url`"
     )]
     Unreachable { url: String, cause: String },
     #[error(
@@ -35,13 +36,13 @@ pub enum RegistryError {
     )]
     Foreign { url: String, code: u16 },
     #[error(
-        "schema registry {url} denies read access (HTTP status {code}). Remedy: correct `schemas.registry.auth`, or give \
-         that user the right to read"
+        "schema registry {url} denies read access (HTTP status {code}). Remedy: correct `schemas.registry.auth`, or \
+         give that user the right to read"
     )]
     Refused { url: String, code: u16 },
     #[error(
-        "schema registry {url} does not support JSON Schema (its schema types are {types}). Remedy: use a registry that \
-         supports JSON Schema"
+        "schema registry {url} does not support JSON Schema (its schema types are {types}). Remedy: use a registry \
+         that supports JSON Schema"
     )]
     NoJson { url: String, types: String },
     #[error("cannot set up the HTTP client for schema registry {url}: {cause}")]

@@ -80,6 +80,7 @@ fn what_is_rendered_is_what_the_table_says() {
     // The table has only the metrics of a pipeline.
     let of_group = ["ready", "members", "differing_pipelines"];
     let mut named = BTreeSet::from(of_group.map(|name| format!("tailpost_group_{name}")));
+    named.insert("tailpost_invalid_pipeline_file".to_owned());
     for metric in METRICS {
         let name = metric.full_name(&MetricPrefix::default());
         let suffixes: &[&str] = match metric.kind() {

@@ -166,7 +166,7 @@ fn a_message_is_dead_lettered_whole_with_all_that_could_be_told() {
         [Some("7f"), Some("42"), Some("Created"), Some("t")]
     );
     let error = "outbox message with prefix `outbox` at 00000016B374D848-00000016B374D800-2: the event has no topic: the processor's \
-                 `topic` finds no text in `aggregate_type`, the field `topic` holds no topic, and the sink has no `topic`; correct \
+                 `topic` finds no text in `aggregate_type`, the field `topic` holds no topic, and the sink has no `topic`. Remedy: correct \
                  the processor's `topic`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong; \
                  `default_topic` would send all such events to one topic, where their consumers may miss them";
     assert_eq!(

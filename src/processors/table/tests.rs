@@ -95,7 +95,7 @@ fn a_topic_without_its_field_is_unroutable() {
     unroutable(Some("${id}"), truncate());
     unroutable(Some("${after.id}"), delete());
     assert!(unroutable(Some("a b"), update()).contains("`topic: a b` gives a topic that kafka does not allow"));
-    assert!(unroutable(None, update()).contains("the sink has no `topic`; set `topic` of the sink"));
+    assert!(unroutable(None, update()).contains("the sink has no `topic`. Remedy: set `topic` of the sink"));
 }
 
 /// The error must name the remedy that fits the case.

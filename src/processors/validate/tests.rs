@@ -183,7 +183,8 @@ fn an_event_without_a_schema_is_refused_or_passes() {
         .collect();
     let expected = |version: &str, of: &str| {
         format!(
-            "there is no schema of version `{version}` for {of}. Remedy: add the schema, or set `on_missing_schema: allow`"
+            "there is no schema of version `{version}` for {of}. Remedy: add the schema, or set `on_missing_schema: \
+             allow`"
         )
     };
     assert_eq!(

@@ -40,8 +40,8 @@ impl DroppedRepeats {
                 if !status.knows_last_run() && self.warnings.due("maybe sent", Instant::now()).is_some() {
                     tracing::warn!(
                         "the target drops events whose ids it has seen. That is harmless if the last run was killed, \
-                         which this state folder does not show; otherwise different events have the same id. Remedy: set a new \
-                         `id_prefix` of the sink, and send them again with `tailpost replay`"
+                         which this state folder does not show; otherwise different events have the same id. Remedy: \
+                         set a new `id_prefix` of the sink, and send them again with `tailpost replay`"
                     );
                 }
                 continue;
@@ -54,10 +54,10 @@ impl DroppedRepeats {
                 topic = shown_text(record.topic.as_bytes()),
                 event_id = record.about.as_ref().map(|about| shown_text(about.event_id.as_bytes())),
                 spared = (spared > 0).then_some(spared),
-                "the target dropped an event as a repeat at its first sending, because another message has its id. Remedy: if \
-                 another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, set a new \
-                 `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a unique field or to \
-                 null; then send the event again with `tailpost replay`"
+                "the target dropped an event as a repeat at its first sending, because another message has its id. \
+                 Remedy: if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, \
+                 set a new `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a unique \
+                 field or to null; then send the event again with `tailpost replay`"
             );
         }
     }

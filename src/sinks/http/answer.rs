@@ -77,7 +77,8 @@ impl Rules {
             let or_remove = format!("or remove {status} from `halt_on` if it concerns only one event");
             return match status {
                 401 | 403 | 407 => AnswerVerdict::forbidden(format!(
-                    "{answer}: the target denies access. Remedy: correct `auth`, `tls` or `headers` of the sink, {or_remove}"
+                    "{answer}: the target denies access. Remedy: correct `auth`, `tls` or `headers` of the sink, \
+                     {or_remove}"
                 )),
                 _ => AnswerVerdict::Fatal {
                     why: format!("{answer}, which is in `halt_on`. Remedy: check the target, {or_remove}"),

@@ -62,7 +62,8 @@ impl TargetClient for HttpTarget {
                 "expected a connection. Remedy: renew the certificates, or correct `tls` of the sink"
             }
             Failed::Cut | Failed::Answered | Failed::Missing => {
-                "expected a complete answer with a status in `success`. Remedy: check the target; the request is retried"
+                "expected a complete answer with a status in `success`. Remedy: check the target; the request is \
+                 retried"
             }
         })
     }

@@ -110,8 +110,9 @@ fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>)
 
 fn suspicion(brokers: &str, bytes: u64, service: KafkaService) -> String {
     format!(
-        "Kafka at {brokers} answers, but does not acknowledge a record of {bytes} bytes, which may be over the request limit \
-         of a broker or proxy. Remedy: {}; to let the event follow errors.rejected, set message.max.bytes in client_conf to that limit",
+        "Kafka at {brokers} answers, but does not acknowledge a record of {bytes} bytes, which may be over the \
+         request limit of a broker or proxy. Remedy: {}; to let the event follow errors.rejected, set \
+         message.max.bytes in client_conf to that limit",
         service.request_limit_remedy()
     )
 }

@@ -101,8 +101,8 @@ pub(super) fn no_partition(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Record(RecordFault::Refused),
         text: format!(
-            "cannot deliver to topic `{topic}`: the partition that the event names does not exist. Remedy: add partitions to \
-             the topic, or remove `columns.partition` from the outbox processor"
+            "cannot deliver to topic `{topic}`: the partition that the event names does not exist. Remedy: add \
+             partitions to the topic, or remove `columns.partition` from the outbox processor"
         ),
     }
 }

@@ -112,7 +112,8 @@ fn try_advertised(mut advertised: Vec<String>, brokers: &str) -> Result<(), Unre
     advertised.sort();
     let advertised = advertised.join(", ");
     Err(Unreached::Advertised(format!(
-        "Kafka at {brokers} answers, but sends its clients to {advertised}, which cannot be reached from here. Remedy: {}",
+        "Kafka at {brokers} answers, but sends its clients to {advertised}, which cannot be reached from here. \
+         Remedy: {}",
         KafkaService::of_addresses(&advertised).advertised_remedy()
     )))
 }

@@ -18,7 +18,8 @@ pub(super) fn of(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding
         ),
         (
             is_replicated && settings.number("min.insync.replicas") == Some(1),
-            "one replica may acknowledge a record alone, and lose it. Remedy: set min.insync.replicas=2, with three replicas",
+            "one replica may acknowledge a record alone, and lose it. Remedy: set min.insync.replicas=2, with three \
+             replicas",
         ),
         (
             settings.has_policy("compact") == Some(true),

@@ -34,7 +34,8 @@ impl KafkaSink {
         // record fails alone, because batches of several records stay below the limit.
         let text = if self.codec.is_none() && !topic.is_limit_assumed && plain > topic.limit {
             format!(
-                "a record of {plain} bytes for topic `{}` is over its max.message.bytes of {}. Remedy: {}, or make the payload smaller",
+                "a record of {plain} bytes for topic `{}` is over its max.message.bytes of {}. Remedy: {}, or make \
+                 the payload smaller",
                 record.topic,
                 topic.limit,
                 service.topic_limit_remedy()

@@ -82,8 +82,8 @@ impl TimestampRange {
         } else if age_ms < -self.max_ahead_ms {
             (
                 &mut self.warned_of_future,
-                "the timestamp is further in the future than the topic's message.timestamp.after.max.ms allows. Remedy: \
-                 check the clocks, and note that a time without a zone is read as UTC",
+                "the timestamp is further in the future than the topic's message.timestamp.after.max.ms allows. \
+                 Remedy: check the clocks, and note that a time without a zone is read as UTC",
             )
         } else {
             return;

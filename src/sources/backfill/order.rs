@@ -72,8 +72,9 @@ impl RowOrder {
     ) -> Result<Option<String>, SourceError> {
         if let Some(at) = self.columns.iter().find(|at| table.columns[**at].follows_updates) {
             return Ok(Some(format!(
-                "`{}` is read in the order of `{}`, which each UPDATE changes. So an updated row comes late, and may come \
-                 twice after a restart. Remedy: name other columns in `start.backfill.order_by`, or with --order-by for a replay",
+                "`{}` is read in the order of `{}`, which each UPDATE changes. So an updated row comes late, and may \
+                 come twice after a restart. Remedy: name other columns in `start.backfill.order_by`, or with \
+                 --order-by for a replay",
                 table.name, table.table.columns[*at].name
             )));
         }
@@ -117,7 +118,8 @@ impl RowOrder {
         Ok((count > 0).then(|| {
             format!(
                 "`{}` is read in the order of {}; for at least {count} {what}, that may not be the order in which the \
-                 events were written. Remedy: name a counter in `start.backfill.order_by`, or with --order-by for a replay",
+                 events were written. Remedy: name a counter in `start.backfill.order_by`, or with --order-by for a \
+                 replay",
                 table.name,
                 self.names.join(", ")
             )

@@ -85,8 +85,8 @@ async fn of_backfill(
     ];
     if planned.is_masked && planned.seal.is_none() {
         let text = format!(
-            "the checkpoint holds the last row's {} of `{}` unmasked. Remedy: keep the checkpoint where the consumers cannot read \
-             it, or add a `hash` rule, whose key then encrypts these values",
+            "the checkpoint holds the last row's {} of `{}` unmasked. Remedy: keep the checkpoint where the consumers \
+             cannot read it, or add a `hash` rule, whose key then encrypts these values",
             planned.order.names.join(", "),
             table.name
         );

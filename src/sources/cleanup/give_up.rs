@@ -37,12 +37,13 @@ impl GiveUp {
             match Box::pin(note_all_rows(&context)).await {
                 Ok(rows) => tracing::warn!(
                     rows,
-                    "`cleanup.delete_unpublished` has given up the rows that are there now. Remedy: remove that key, or it will also \
-                     give up the rows of a gap if the pipeline ever loses all its state"
+                    "`cleanup.delete_unpublished` has given up the rows that are there now. Remedy: remove that key, \
+                     or it will also give up the rows of a gap if the pipeline ever loses all its state"
                 ),
                 Err(error) => tracing::warn!(
                     error = error_chain(&error),
-                    "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup` for the others"
+                    "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup` for the \
+                     others"
                 ),
             }
             drop(working);

@@ -97,7 +97,8 @@ impl Cleaner {
         };
         if rows > 0 {
             let reason = format!(
-                "nothing shows that {rows} rows of the detached `{name}` were delivered. Remedy: attach it again, or drop it"
+                "nothing shows that {rows} rows of the detached `{name}` were delivered. Remedy: attach it again, or \
+                 drop it"
             );
             return Err(TableError::Partitions {
                 table: cleaned.table.name.to_string(),

@@ -191,8 +191,8 @@ async fn explain_unmatched(
         let name = near.full_name();
         comparison.faults.push(match near.engine {
             None => format!(
-                "`{name}` is a view, and the binlog never has rows of a view. Remedy: list the underlying tables in the \
-                 pipeline file instead"
+                "`{name}` is a view, and the binlog never has rows of a view. Remedy: list the underlying tables in \
+                 the pipeline file instead"
             ),
             Some(_) => format!(
                 "`{pattern}` matches no table, because this server distinguishes upper case from lower case in table \
@@ -202,8 +202,8 @@ async fn explain_unmatched(
         return Ok(());
     }
     let text = format!(
-        "`{pattern}` matches no table that the DSN's user can see. Remedy: create the table, GRANT SELECT on it, or correct \
-         its name in the pipeline file"
+        "`{pattern}` matches no table that the DSN's user can see. Remedy: create the table, GRANT SELECT on it, or \
+         correct its name in the pipeline file"
     );
     let is_gone = match pattern.names_one() {
         true => {
@@ -263,7 +263,7 @@ fn engine_fault(table: &ListedTable, variables: &Variables) -> Option<String> {
         _ => format!("ALTER TABLE {name}"),
     };
     Some(format!(
-        "`{name}` is a {engine} table, which {effect}. Remedy: {remedy} ENGINE = InnoDB, with a primary key. An outbox stays \
-         empty if the application deletes each row in the transaction that inserts it"
+        "`{name}` is a {engine} table, which {effect}. Remedy: {remedy} ENGINE = InnoDB, with a primary key. An \
+         outbox stays empty if the application deletes each row in the transaction that inserts it"
     ))
 }

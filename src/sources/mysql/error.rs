@@ -47,8 +47,8 @@ pub enum MysqlError {
     #[error("the database server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
     Version { found: String },
     #[error(
-        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}). Remedy: GRANT REPLICATION \
-         SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
+        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}). Remedy: GRANT \
+         REPLICATION SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
     )]
     MayNotReplicate { code: u16, message: String },
     #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::switch_binlog_on(*hosting))]
@@ -143,8 +143,8 @@ pub enum MysqlError {
         reason: &'static str,
     },
     #[error(
-        "the start position {place} is not the start of a binlog event (the server says {code}: {message}). Remedy: find a \
-         valid position with SHOW BINLOG EVENTS or mysqlbinlog"
+        "the start position {place} is not the start of a binlog event (the server says {code}: {message}). Remedy: \
+         find a valid position with SHOW BINLOG EVENTS or mysqlbinlog"
     )]
     StartInside {
         place: BinlogPlace,
@@ -252,8 +252,8 @@ pub enum MysqlError {
         place: BinlogPlace,
     },
     #[error(
-        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: GRANT \
-         SELECT on the table to that user{OR_BY_ROLE}"
+        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: \
+         GRANT SELECT on the table to that user{OR_BY_ROLE}"
     )]
     ColumnsHidden { table: String },
     #[error(

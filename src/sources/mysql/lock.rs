@@ -250,7 +250,8 @@ fn denial(error: impl Into<MysqlError>) -> MysqlError {
             MysqlError::LockDenied {
                 remedy: match source.message.contains("pxc_strict_mode") {
                     true => {
-                        "set pxc_strict_mode = MASTER on this node of the Percona XtraDB Cluster, or read an asynchronous replica of the cluster"
+                        "set pxc_strict_mode = MASTER on this node of the Percona XtraDB Cluster, or read an \
+                         asynchronous replica of the cluster"
                     }
                     false => "upgrade the server, or read an asynchronous replica of the cluster",
                 },

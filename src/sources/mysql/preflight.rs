@@ -116,8 +116,8 @@ async fn successors(
             ),
             Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
                 subject,
-                "the pipeline cannot fail over to this server without gtid_mode = ON. Remedy: set gtid_mode = ON on all \
-                 servers",
+                "the pipeline cannot fail over to this server without gtid_mode = ON. Remedy: set gtid_mode = ON on \
+                 all servers",
             ),
             Ok((false, facts)) if !facts.variables.logs_what_it_replicates() => Finding::warning(
                 subject,
@@ -181,8 +181,8 @@ async fn other_replica(
         "server_id",
         format!(
             "{wanted} is also the server_id of a connected replica (which reports the host `{}`), and the server \
-             disconnects one of two replicas with the same id; expected a unique id. Remedy: set another `server_id` in \
-             spec.source.config",
+             disconnects one of two replicas with the same id; expected a unique id. Remedy: set another `server_id` \
+             in spec.source.config",
             cell(&found, 1)
         ),
     ))
@@ -241,7 +241,8 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
     });
     if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
         let text = format!(
-            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, JSON_REPLACE, JSON_REMOVE) halts the pipeline. Remedy: {}",
+            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, \
+             JSON_REPLACE, JSON_REMOVE) halts the pipeline. Remedy: {}",
             set("binlog_row_value_options", "''")
         );
         findings.push(if config.tables.is_empty() {
@@ -317,7 +318,8 @@ fn durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
             false => Finding::warning(
                 SEMI_SYNC,
                 "the server does not show which transactions wait for a replica, so an event can be published just \
-             before a replica has its transaction. Remedy: use the wait point AFTER_SYNC, and on MySQL set gtid_mode = ON",
+                 before a replica has its transaction. Remedy: use the wait point AFTER_SYNC, and on MySQL set \
+                 gtid_mode = ON",
             ),
         }
     }));

@@ -164,8 +164,8 @@ impl PipelineIdentity {
         let number = history.count().saturating_add(1);
         if let (Some(given), None) = (given, next_use.replace(number)) {
             tracing::warn!(
-                "{flag} is ignored, because it holds for one start and an earlier start has used it. Remedy: remove it from the \
-                 command line, or give {flag}={number} to use it once more",
+                "{flag} is ignored, because it holds for one start and an earlier start has used it. Remedy: remove \
+                 it from the command line, or give {flag}={number} to use it once more",
                 flag = given.flag
             );
         }

@@ -129,9 +129,9 @@ impl PipelineIdentity {
         Some(Finding::warning(
             "start",
             format!(
-                "the pipeline begins at the end of the log, and the state folder `{}` {why}. If the checkpoint is lost \
-                 and that folder does not last, no halt can be kept: the next start skips events. Remedy: give --state-dir a \
-                 folder that lasts, or remove `start` after the first start",
+                "the pipeline begins at the end of the log, and the state folder `{}` {why}. If the checkpoint is \
+                 lost and that folder does not last, no halt can be kept: the next start skips events. Remedy: give \
+                 --state-dir a folder that lasts, or remove `start` after the first start",
                 marks.state_dir.display()
             ),
         ))

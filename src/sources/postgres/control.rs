@@ -266,8 +266,8 @@ impl Control {
                 self.setting("synchronized_standby_slots").await?
             )),
             (Some("Lock"), event) => Walsender::HeldBack(format!(
-                "the server's walsender process {pid} waits for a lock ({}). Remedy: find the process that holds the lock \
-                 with pg_blocking_pids({pid}), and end it",
+                "the server's walsender process {pid} waits for a lock ({}). Remedy: find the process that holds the \
+                 lock with pg_blocking_pids({pid}), and end it",
                 event.unwrap_or_default()
             )),
             (Some("Client" | "Activity"), _) => Walsender::Waits,

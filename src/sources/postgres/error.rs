@@ -23,7 +23,8 @@ pub enum PostgresError {
     #[error("slot `{slot}` does not exist, so there is nothing to replay: the pipeline creates the slot when it runs")]
     NothingKept { slot: String },
     #[error(
-        "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the publication. Remedy: set pool_mode = session for this user, or point the DSN at the server itself"
+        "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the \
+         publication. Remedy: set pool_mode = session for this user, or point the DSN at the server itself"
     )]
     SharedSession { address: String },
     #[error("cannot {action}")]
@@ -97,8 +98,8 @@ pub enum PostgresError {
     )]
     ListedTableMissing { pattern: String, publication: String },
     #[error(
-        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table. Remedy: \
-         {remedy}"
+        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table. \
+         Remedy: {remedy}"
     )]
     NotLogged {
         table: String,
@@ -106,8 +107,8 @@ pub enum PostgresError {
         remedy: String,
     },
     #[error(
-        "the role {what}, so it cannot create publication `{publication}`. Remedy: grant the missing right, or create the \
-         publication as an administrator before the first start"
+        "the role {what}, so it cannot create publication `{publication}`. Remedy: grant the missing right, or create \
+         the publication as an administrator before the first start"
     )]
     MayNotPublish { publication: String, what: String },
     #[error(
@@ -257,13 +258,13 @@ pub enum PostgresError {
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
-        "`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}. Remedy: remove `start` \
-         from the pipeline file, or set a later position"
+        "`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}. Remedy: remove \
+         `start` from the pipeline file, or set a later position"
     )]
     StartTooEarly { slot: String, start: Lsn, confirmed: Lsn },
     #[error(
-        "`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped. Remedy: remove \
-         `start` from the pipeline file, or set a position of this server"
+        "`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped. \
+         Remedy: remove `start` from the pipeline file, or set a position of this server"
     )]
     StartTooLate { start: Lsn, end: Lsn },
     #[error(

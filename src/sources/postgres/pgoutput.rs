@@ -120,8 +120,8 @@ pub enum DecodeError {
     #[error("pgoutput message has the unknown tag {tag}")]
     UnknownTag { tag: MessageTag },
     #[error(
-        "pgoutput message {tag} belongs to a prepared transaction, because the slot has two_phase enabled. Remedy: use a \
-         slot without two_phase"
+        "pgoutput message {tag} belongs to a prepared transaction, because the slot has two_phase enabled. Remedy: \
+         use a slot without two_phase"
     )]
     TwoPhase { tag: MessageTag },
     #[error(

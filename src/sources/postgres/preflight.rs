@@ -146,14 +146,15 @@ async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Findi
     if control.setting("fsync").await? == "off" {
         findings.push(Finding::warning(
             "fsync",
-            "off: a crash of the server's machine can lose commits whose events were already published. Remedy: set fsync = on",
+            "off: a crash of the server's machine can lose commits whose events were already published. Remedy: set \
+             fsync = on",
         ));
     }
     match control.setting("max_slot_wal_keep_size").await?.as_str() {
         "-1" => findings.push(Finding::warning(
             "max_slot_wal_keep_size",
-            "no limit: while tailpost is stopped, the server keeps its log until the disk is full. Remedy: set a size that \
-             fits the disk",
+            "no limit: while tailpost is stopped, the server keeps its log until the disk is full. Remedy: set a size \
+             that fits the disk",
         )),
         size => findings.push(Finding::good(
             "max_slot_wal_keep_size",

@@ -123,8 +123,8 @@ pub(super) async fn findings(
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
             format!(
-                "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: create the publication before \
-                 you create the slot"
+                "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: create the publication \
+                 before you create the slot"
             ),
         ),
         (None, _) if !is_first_start => {

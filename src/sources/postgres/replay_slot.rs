@@ -46,8 +46,8 @@ pub(super) async fn prepare(control: &Control, config: &config::Postgres) -> boo
 
 fn unwanted(name: &str) -> String {
     format!(
-        "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`. Remedy: run SELECT \
-         pg_drop_replication_slot('{name}')"
+        "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`. Remedy: run \
+         SELECT pg_drop_replication_slot('{name}')"
     )
 }
 
@@ -59,7 +59,8 @@ async fn ensure(control: &Control, config: &config::Postgres) -> Result<bool, Po
         Some(_) => {
             tracing::warn!(
                 slot = name,
-                "the server gave up the log that was kept for a replay. Remedy: raise max_slot_wal_keep_size, or lower `replay.keep`"
+                "the server gave up the log that was kept for a replay. Remedy: raise max_slot_wal_keep_size, or \
+                 lower `replay.keep`"
             );
             control.drop_useless_slot(&name).await?;
         }

@@ -51,8 +51,8 @@ pub(super) async fn create_new_slot(
                 tracing::warn!(
                     slot = config.slot,
                     open,
-                    "the creation of the replication slot waits for the transactions that are open now. Remedy: end any \
-                     transaction that hangs"
+                    "the creation of the replication slot waits for the transactions that are open now. Remedy: end \
+                     any transaction that hangs"
                 );
             }
         }

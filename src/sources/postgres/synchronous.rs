@@ -25,7 +25,8 @@ pub(super) async fn warning(control: &Control, dsn: &PostgresDsn) -> Result<Opti
         format!(
             "synchronous_standby_names = '{setting}' also matches tailpost. No commit waits for tailpost, but \
              tailpost can then confirm its position only by reconnecting, about once a minute, so the server keeps \
-             more log. Remedy: list only the real standbys, for example synchronous_standby_names = 'ANY 1 (node1, node2)'"
+             more log. Remedy: list only the real standbys, for example synchronous_standby_names = 'ANY 1 (node1, \
+             node2)'"
         )
     }))
 }

@@ -34,19 +34,20 @@ pub enum TableError {
     )]
     Unordered { table: String, column: String },
     #[error(
-        "{rows} rows of `{table}` have NULL in one of the columns that give their order ({columns}). Remedy: name other \
-         columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a replay, give \
-         --order-by"
+        "{rows} rows of `{table}` have NULL in one of the columns that give their order ({columns}). Remedy: name \
+         other columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a \
+         replay, give --order-by"
     )]
     NullInOrder { table: String, columns: String, rows: u64 },
     #[error(
-        "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}. Remedy: set \
-         `start.backfill.order_by` to the first order, or start once with --from-slot to begin the backfill anew"
+        "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}. Remedy: \
+         set `start.backfill.order_by` to the first order, or start once with --from-slot to begin the backfill anew"
     )]
     OtherOrder { table: String, before: String, now: String },
     #[error(
-        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: restore that key, or start once \
-         with --from-slot to begin the backfill anew. --accept-gap applies the change only to the remaining rows"
+        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: restore that key, \
+         or start once with --from-slot to begin the backfill anew. --accept-gap applies the change only to the \
+         remaining rows"
     )]
     OtherChoice,
     #[error(
@@ -54,8 +55,8 @@ pub enum TableError {
     )]
     NoTable { pattern: String },
     #[error(
-        "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: publish`. Remedy: \
-         restore that key, or start once with --accept-gap to leave out the remaining rows"
+        "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: \
+         publish`. Remedy: restore that key, or start once with --accept-gap to leave out the remaining rows"
     )]
     Abandoned,
     #[error(
@@ -65,18 +66,18 @@ pub enum TableError {
     )]
     Unread { rows: u64 },
     #[error(
-        "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: run GRANT SELECT ON {table} for that \
-         user. A backfill goes on without those rows if you start once with --accept-gap"
+        "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: run GRANT SELECT ON {table} \
+         for that user. A backfill goes on without those rows if you start once with --accept-gap"
     )]
     Hidden { table: String },
     #[error(
-        "table `{table}` was renamed or dropped before all its rows were read. Remedy: give it that name again. A backfill goes \
-         on without its remaining rows if you start once with --accept-gap"
+        "table `{table}` was renamed or dropped before all its rows were read. Remedy: give it that name again. A \
+         backfill goes on without its remaining rows if you start once with --accept-gap"
     )]
     Gone { table: String },
     #[error(
-        "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has changed. Remedy: \
-         restore the key, or start once with --from-slot to begin the backfill anew"
+        "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has \
+         changed. Remedy: restore the key, or start once with --from-slot to begin the backfill anew"
     )]
     Sealed,
     #[error(
@@ -87,18 +88,19 @@ pub enum TableError {
     #[error("the server accepts no writes, so no rows can be deleted. Remedy: point the DSN at the primary")]
     ReadOnly,
     #[error(
-        "the server replicates from another server, whose later changes of a deleted row can stop that replication. Remedy: \
-         point the DSN at the primary, or remove a replication channel that is no longer used. If the application writes \
-         the outbox on this server, set `cleanup.on_replica: true`"
+        "the server replicates from another server, whose later changes of a deleted row can stop that replication. \
+         Remedy: point the DSN at the primary, or remove a replication channel that is no longer used. If the \
+         application writes the outbox on this server, set `cleanup.on_replica: true`"
     )]
     Replica,
     #[error(
-        "no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows. Remedy: drop that \
-         key, or set `cleanup.cascade: true` if that is wanted"
+        "no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows. Remedy: \
+         drop that key, or set `cleanup.cascade: true` if that is wanted"
     )]
     Cascades { table: String, key: String },
     #[error(
-        "a DELETE leaves the rows of `{table}` in place. Remedy: remove the trigger or rule that keeps them, or remove `cleanup`"
+        "a DELETE leaves the rows of `{table}` in place. Remedy: remove the trigger or rule that keeps them, or \
+         remove `cleanup`"
     )]
     Undeletable { table: String },
     #[error(
@@ -111,24 +113,25 @@ pub enum TableError {
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]
     Partitions { table: String, reason: String },
     #[error(
-        "`{table}` loses single rows instead of partitions, because its partition key is an integer that may be no time. Remedy: \
-         if it counts from 1970, name its unit in `cleanup.unit`"
+        "`{table}` loses single rows instead of partitions, because its partition key is an integer that may be no \
+         time. Remedy: if it counts from 1970, name its unit in `cleanup.unit`"
     )]
     NoUnit { table: String },
     #[error(
-        "row-level security hides rows of `{table}` from the DSN's role. Remedy: run ALTER ROLE ... BYPASSRLS for that role"
+        "row-level security hides rows of `{table}` from the DSN's role. Remedy: run ALTER ROLE ... BYPASSRLS for \
+         that role"
     )]
     RowSecurity { table: String },
     #[error(
-        "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log. Remedy: run \
-         GRANT SELECT ON {table} for that user"
+        "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log. \
+         Remedy: run GRANT SELECT ON {table} for that user"
     )]
     HiddenColumns { table: String },
     #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
     Answer { table: String, expected: &'static str },
     #[error(
-        "cannot write the temporary file with the keys of rows. Remedy: free some disk space, or set SQLITE_TMPDIR to a \
-         folder that tailpost may write to"
+        "cannot write the temporary file with the keys of rows. Remedy: free some disk space, or set SQLITE_TMPDIR to \
+         a folder that tailpost may write to"
     )]
     TemporaryFile(#[from] rusqlite::Error),
     #[error("table `{table}` was rewritten or replaced during the backfill, which continues in a new snapshot")]

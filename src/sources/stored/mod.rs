@@ -133,8 +133,8 @@ impl TableConnection {
             return waited;
         }
         tracing::warn!(
-            "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that hangs, also a \
-             prepared one"
+            "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that \
+             hangs, also a prepared one"
         );
         waiting.await
     }

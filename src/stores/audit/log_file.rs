@@ -23,11 +23,11 @@ pub enum AuditLogError {
     Open { path: PathBuf, source: io::Error },
     #[error("audit log not writable: `{}` is in use by another process", path.display())]
     InUse { path: PathBuf },
-    #[error("audit log not writable: the last line of `{}` was changed or is not an audit log line. Remedy: move this file and \
-         the files `{}.*` elsewhere to start a new audit log", path.display(), path.display())]
+    #[error("audit log not writable: the last line of `{}` was changed or is not an audit log line. Remedy: move this \
+             file and the files `{}.*` elsewhere to start a new audit log", path.display(), path.display())]
     Damaged { path: PathBuf },
-    #[error("audit log not writable: cannot write to `{}`, expected a writable file. Remedy: make room on its disk, or grant \
-         write permission", path.display())]
+    #[error("audit log not writable: cannot write to `{}`, expected a writable file. Remedy: make room on its disk, \
+             or grant write permission", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error("audit log not writable: cannot sync `{}` to disk", path.display())]
     Sync { path: PathBuf, source: io::Error },

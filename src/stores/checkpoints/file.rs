@@ -20,13 +20,13 @@ pub enum FileStoreError {
     Folder { path: PathBuf, source: io::Error },
     #[error("cannot lock `{}`", path.display())]
     Lock { path: PathBuf, source: io::Error },
-    #[error("pipeline `{pipeline}` already runs with the state folder `{}`. Remedy: stop the other process, or give this process \
-         its own --state-dir", path.display())]
+    #[error("pipeline `{pipeline}` already runs with the state folder `{}`. Remedy: stop the other process, or give \
+             this process its own --state-dir", path.display())]
     Locked { pipeline: String, path: PathBuf },
     #[error("cannot read the checkpoint file `{}`", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("checkpoint `{}` is damaged ({reason}). Remedy: restore it, or remove it to continue from the slot's position \
-         (PostgreSQL) or from the copy beside it (MySQL, MariaDB)", path.display())]
+    #[error("checkpoint `{}` is damaged ({reason}). Remedy: restore it, or remove it to continue from the slot's \
+             position (PostgreSQL) or from the copy beside it (MySQL, MariaDB)", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("checkpoint `{}` has version {found}, expected {VERSION}: it was written by a later tailpost", path.display())]
     Version { path: PathBuf, found: u32 },
@@ -38,10 +38,12 @@ pub enum FileStoreError {
         found: String,
         expected: String,
     },
-    #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`. Remedy: move the checkpoint to \
-         the server with `tailpost position export` and `import`, or remove the file if the server already has a later one", path.display())]
+    #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`. Remedy: move the \
+             checkpoint to the server with `tailpost position export` and `import`, or remove the file if the server \
+             already has a later one", path.display())]
     Leftover { path: PathBuf },
-    #[error("cannot save checkpoint `{}`, expected a writable folder. Remedy: make room on its disk, or grant write permission", path.display())]
+    #[error("cannot save checkpoint `{}`, expected a writable folder. Remedy: make room on its disk, or grant write \
+             permission", path.display())]
     Save { path: PathBuf, source: io::Error },
     #[error("cannot rename checkpoint `{}` to `{}`", path.display(), to.display())]
     SetAside {

@@ -14,15 +14,15 @@ pub enum SharedStoreError {
     #[error(transparent)]
     Server(#[from] DeliveryError),
     #[error(
-        "the checkpoint in {place} cannot be read ({reason}). Remedy: save the copy in the state folder (NAME.json.copy) with \
-         `tailpost position import --replace`. `tailpost position set` also replaces it, and skips the events before \
-         the position that you name"
+        "the checkpoint in {place} cannot be read ({reason}). Remedy: save the copy in the state folder \
+         (NAME.json.copy) with `tailpost position import --replace`. `tailpost position set` also replaces it, and \
+         skips the events before the position that you name"
     )]
     Unreadable { place: String, reason: DocumentError },
     #[error(
-        "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`. Remedy: restore the source's `id`, or \
-         give this pipeline another name. To change the `id`, run `tailpost position export` with the old one, and \
-         `tailpost position import --as-this --replace` with the new one"
+        "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`. Remedy: restore the source's \
+         `id`, or give this pipeline another name. To change the `id`, run `tailpost position export` with the old \
+         one, and `tailpost position import --as-this --replace` with the new one"
     )]
     Foreign {
         place: String,

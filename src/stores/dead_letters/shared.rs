@@ -174,7 +174,8 @@ impl SharedDeadLetters {
 
     fn unreadable(&self, id: i64, why: &str) -> DeliveryError {
         DeliveryError::refused(format!(
-            "dead letter {id} in {} cannot be read ({why}), expected version {VERSION}. Remedy: use the tailpost that stored it",
+            "dead letter {id} in {} cannot be read ({why}), expected version {VERSION}. Remedy: use the tailpost that \
+             stored it",
             self.place()
         ))
     }

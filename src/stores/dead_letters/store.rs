@@ -66,7 +66,8 @@ const COLUMNS: &str = "id, pipeline, source, sink, position, event_id, event_typ
 pub enum DeadLetterStoreError {
     #[error("cannot create the folder `{}` for dead letters", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
-    #[error("there is no file `{}` with dead letters. Remedy: check that `--state-dir` is the pipeline's state folder", path.display())]
+    #[error("there is no file `{}` with dead letters. Remedy: check that `--state-dir` is the pipeline's state \
+             folder", path.display())]
     Missing { path: PathBuf },
     #[error("cannot {what} `{}`, which stores the dead letters", path.display())]
     Sqlite {
@@ -75,8 +76,8 @@ pub enum DeadLetterStoreError {
         source: rusqlite::Error,
     },
     #[error(
-        "the dead-letter file `{}` has format version {found}, expected {VERSION}. Remedy: use the version of tailpost that \
-         created it, or a newer version",
+        "the dead-letter file `{}` has format version {found}, expected {VERSION}. Remedy: use the version of \
+         tailpost that created it, or a newer version",
         path.display()
     )]
     Version { path: PathBuf, found: i64 },

@@ -62,8 +62,8 @@ impl<S> WithCopy<S> {
             tracing::warn!(
                 file = %self.path.display(),
                 %error,
-                "cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start. Remedy: give \
-                 --state-dir a writable folder that lasts"
+                "cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start. Remedy: \
+                 give --state-dir a writable folder that lasts"
             );
         }
         self.has_failed = result.is_err();

@@ -134,8 +134,8 @@ impl GroupMonitor {
             .find(|(_, since)| since.elapsed() >= LONGEST_MOVE);
         let orphan = orphan.map(|(name, _)| {
             format!(
-                "Kafka has given pipeline `{name}` to no machine for {LONGEST_MOVE:?}. Remedy: look for a machine that joins again \
-                 and again, and allow each machine's user to describe the topic `{}`",
+                "Kafka has given pipeline `{name}` to no machine for {LONGEST_MOVE:?}. Remedy: look for a machine \
+                 that joins again and again, and allow each machine's user to describe the topic `{}`",
                 self.place.name.topic_of(name)
             )
         });

@@ -63,8 +63,8 @@ fn check_right_to_join(place: &GroupPlace) -> Result<(), String> {
     let added = offsets.add_partition_offset(&place.name.topic_of(""), 0, Offset::Offset(0));
     match added.and_then(|()| consumer.commit(&offsets, CommitMode::Sync)) {
         Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::GroupAuthorizationFailed)) => Err(format!(
-            "the user may not join the group `{}`. Remedy: allow it to read that group (ACL READ; with IAM, the actions \
-             kafka-cluster:AlterGroup and kafka-cluster:DescribeGroup)",
+            "the user may not join the group `{}`. Remedy: allow it to read that group (ACL READ; with IAM, the \
+             actions kafka-cluster:AlterGroup and kafka-cluster:DescribeGroup)",
             place.name.id()
         )),
         _ => Ok(()),
@@ -100,8 +100,8 @@ fn compare(place: &GroupPlace, files: &FileSummaries, members: &[DescribedMember
     }
     if !silent.is_empty() {
         warnings.push(format!(
-            "cannot compare the files on {}. Remedy: upgrade tailpost there, and allow its user to read the topics that begin \
-             with `{}` (ACL READ)",
+            "cannot compare the files on {}. Remedy: upgrade tailpost there, and allow its user to read the topics \
+             that begin with `{}` (ACL READ)",
             Vec::from_iter(silent).join(", "),
             place.name.topic_of("")
         ));

@@ -41,8 +41,8 @@ pub(super) fn create_missing(
         };
         first_failure.get_or_insert_with(|| {
             format!(
-                "cannot see or create the control topic `{name}`: {error}. Remedy: create it with one partition, or allow the user to \
-                 create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
+                "cannot see or create the control topic `{name}`: {error}. Remedy: create it with one partition, or \
+                 allow the user to create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
                 place.name.topic_of("")
             )
         });

@@ -66,7 +66,8 @@ fn check_aws_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Que
     if let (Ok(QueueTarget::Aws(_)), Ok(Some(topic))) = (&keys.target.value, &keys.topic.value) {
         let is_name = AwsConfig::is_name(&topic.with_fields_as("a"));
         let message = format!(
-            "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and `account`",
+            "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and \
+             `account`",
             AwsConfig::NAME
         );
         keys.topic.allow_if(is_name, reader, &message);

@@ -58,10 +58,10 @@ fn the_topic_s_steps_come_in_order() {
     assert_eq!(kind, ErrorKind::Unroutable);
     assert!(
         text.ends_with(
-            "the event has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, and the sink's \
-         `topic` finds no text in `source.schema`; correct the processor's `topic`, or keep the event as a dead letter \
-         (`spec.dead_letter`) if it is wrong; `default_topic` would send all such events to one topic, where their consumers \
-         may miss them"
+            "the event has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, \
+             and the sink's `topic` finds no text in `source.schema`. Remedy: correct the processor's `topic`, or keep \
+             the event as a dead letter (`spec.dead_letter`) if it is wrong; `default_topic` would send all such \
+             events to one topic, where their consumers may miss them"
         ),
         "{text}"
     );
@@ -261,7 +261,7 @@ fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() 
         let (kind, text) = failed(topic(|_| {}, event_type));
         assert_eq!(kind, ErrorKind::Unroutable);
         assert!(
-            text.contains(" `event_type`; correct the processor's `route`, or keep"),
+            text.contains(" `event_type`. Remedy: correct the processor's `route`, or keep"),
             "{text}"
         );
         let (kind, text) = failed(topic(|config| config.strict = true, event_type));

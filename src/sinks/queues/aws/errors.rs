@@ -166,8 +166,8 @@ impl AwsCause {
             Self::TooLarge => ", expected a smaller message. Remedy: raise its maximum message size",
             Self::BadMessage => ": the service refuses this message",
             Self::Missing => {
-                ", expected that it exists. Remedy: create it, or correct `region` and `account` of the sink. SQS gives \
-                 the same answer without the permission `sqs:GetQueueUrl`: allow that action, or set `account`"
+                ", expected that it exists. Remedy: create it, or correct `region` and `account` of the sink. SQS \
+                 gives the same answer without the permission `sqs:GetQueueUrl`: allow that action, or set `account`"
             }
             Self::NoPermission => ". Remedy: allow `sqs:SendMessage` and `sqs:GetQueueUrl`, or `sns:Publish`",
             Self::NoKeyPermission => ". Remedy: allow `kms:GenerateDataKey` and `kms:Decrypt` on its encryption key",

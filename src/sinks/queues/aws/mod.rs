@@ -179,7 +179,8 @@ impl BatchAnswer {
             None => AnswerVerdict::later(
                 Failed::Busy,
                 format!(
-                    "{subject} does not answer for a message of the batch, expected a result. Remedy: check `endpoint` of the sink"
+                    "{subject} does not answer for a message of the batch, expected a result. Remedy: check \
+                     `endpoint` of the sink"
                 ),
             ),
         }

@@ -48,7 +48,8 @@ fn headers(config: &NatsConfig, record: &Record) -> HeaderMap {
 
 fn too_large(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
     let why = format!(
-        "the message has about {} bytes with its headers, expected at most {limit}. Remedy: raise `max_payload` of {name}",
+        "the message has about {} bytes with its headers, expected at most {limit}. Remedy: raise `max_payload` of \
+         {name}",
         record.byte_len()
     );
     AnswerVerdict::refused(RecordFault::TooLarge, why)
@@ -56,7 +57,8 @@ fn too_large(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
 
 fn no_stream(name: &str, subject: &str) -> String {
     format!(
-        "{name} has no stream for subject `{subject}`, expected one. Remedy: create the stream, or add the subject to a stream"
+        "{name} has no stream for subject `{subject}`, expected one. Remedy: create the stream, or add the subject to \
+         a stream"
     )
 }
 

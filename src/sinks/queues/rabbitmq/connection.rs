@@ -166,14 +166,14 @@ fn connect_failure(address: &HostPort, error: &lapin::Error) -> DeliveryError {
             if matches!(error.get_id(), 403 | 530) && !error.get_message().as_str().contains("limit") =>
         {
             DeliveryError::refused(format!(
-                "RabbitMQ {address} answers `{}`, expected a login. Remedy: correct `username`, `password` or the virtual host \
-                 in `url` of the sink",
+                "RabbitMQ {address} answers `{}`, expected a login. Remedy: correct `username`, `password` or the \
+                 virtual host in `url` of the sink",
                 error.get_message()
             ))
         }
         _ => DeliveryError::unavailable(format!(
-            "cannot connect to RabbitMQ {address} ({error}), expected a connection. Remedy: start the server, or correct `url` \
-             and `tls` of the sink"
+            "cannot connect to RabbitMQ {address} ({error}), expected a connection. Remedy: start the server, or \
+             correct `url` and `tls` of the sink"
         )),
     }
 }

@@ -56,8 +56,8 @@ impl TargetClient for RabbitmqClient {
         let verdicts = tokio::select! {
             biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
             reason = connection.blocked() => Verdicts::All(AnswerVerdict::later(Failed::Overloaded, format!(
-                "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch up, or raise \
-                 the server's limit", self.name
+                "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch \
+                 up, or raise the server's limit", self.name
             ))),
             verdicts = self.publish_job(&connection, job) => Verdicts::Each(verdicts),
         };
@@ -255,8 +255,8 @@ impl RabbitmqClient {
     fn unroutable(&self, record: &Record) -> AnswerVerdict {
         let (exchange, routing_key) = self.address(record);
         let why = format!(
-            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one. Remedy: create \
-             the queue and bind it",
+            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one. \
+             Remedy: create the queue and bind it",
             self.name
         );
         AnswerVerdict::later(Failed::Missing, why)
@@ -265,9 +265,9 @@ impl RabbitmqClient {
     fn not_taken(&self, record: &Record) -> AnswerVerdict {
         let (exchange, routing_key) = self.address(record);
         let why = format!(
-            "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried for \
-             all, and the exchange's other queues get each retry as a repeat. Remedy: let the queue's consumers catch \
-             up, raise its length limit, or start its node",
+            "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried \
+             for all, and the exchange's other queues get each retry as a repeat. Remedy: let the queue's consumers \
+             catch up, raise its length limit, or start its node",
             self.name
         );
         AnswerVerdict::later(Failed::Busy, why)

@@ -70,7 +70,8 @@ async fn server_findings(
             .is_none_or(|when| when == "always");
     if config.wait.replicas == 0 && (has_no_file || !syncs) {
         warn(
-            "acknowledges records before they are on disk. Remedy: set `appendonly yes`, and `appendfsync always` or `wait_for_fsync`",
+            "acknowledges records before they are on disk. Remedy: set `appendonly yes`, and `appendfsync always` or \
+             `wait_for_fsync`",
         );
     }
     if replicas.is_some_and(|replicas| replicas > config.wait.replicas) {

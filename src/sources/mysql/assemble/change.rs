@@ -397,8 +397,8 @@ impl BinlogAssembler {
                         transaction = %group.id,
                         place = %self.place,
                         "a change was written to the binlog as a statement: if it changed a table of this pipeline \
-                         through a trigger or a function, those rows are not published. Remedy: set binlog_format = ROW in \
-                         all of the application's connections"
+                         through a trigger or a function, those rows are not published. Remedy: set binlog_format = \
+                         ROW in all of the application's connections"
                     );
                 }
                 self.held.skip(SkipReason::StatementForm, 1);

@@ -85,8 +85,8 @@ impl Filters {
             .pop()
             .filter(|_| !self.takes_writes)?;
         Some(format!(
-            "the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication. Remedy: change \
-             that filter, or point the DSN at the primary"
+            "the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication. Remedy: \
+             change that filter, or point the DSN at the primary"
         ))
     }
 

@@ -16,8 +16,8 @@ pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) ->
         Hosting::CloudSql => {
             let remedy = keep_binlog_longer(Hosting::CloudSql);
             let text = format!(
-                "the server does not show how long the service keeps the binlog. Remedy: if tailpost must survive a longer \
-                 outage, {remedy}"
+                "the server does not show how long the service keeps the binlog. Remedy: if tailpost must survive a \
+                 longer outage, {remedy}"
             );
             vec![Finding::good("binlog retention", text)]
         }
@@ -69,12 +69,13 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
     let mut findings = vec![match variables.get(AUTO_PURGE) {
         Some("OFF") => Finding::warning(
             AUTO_PURGE,
-            "OFF: the server never removes expired binlog files. Remedy: purge them yourself, or set this variable to ON",
+            "OFF: the server never removes expired binlog files. Remedy: purge them yourself, or set this variable to \
+             ON",
         ),
         _ if seconds.is_none() && variables.hosting() == Hosting::Azure => Finding::warning(
             "binlog_expire_logs_seconds",
-            "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is stopped. Remedy: \
-             set a time that is longer than any outage in the server parameters",
+            "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is \
+             stopped. Remedy: set a time that is longer than any outage in the server parameters",
         ),
         _ => by_age(seconds, size.is_some()),
     }];

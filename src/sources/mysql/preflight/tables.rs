@@ -140,13 +140,18 @@ pub(super) async fn old_rows(
         verdict,
         subject: SUBJECT.to_owned(),
         diagnosis: Diagnosis::of(format!(
-            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Remedy: skip them and all \
-             earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
+            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Remedy: skip them \
+             and all earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
             rows.table,
             rows.from,
-            Diagnosis::of(&rows.flaw.reason).cause.split(';').next().unwrap_or_default(),
+            Diagnosis::of(&rows.flaw.reason)
+                .cause
+                .split(';')
+                .next()
+                .unwrap_or_default(),
             behind.file,
-            behind.pos )),
+            behind.pos
+        )),
     });
     Ok(findings.collect())
 }

@@ -43,8 +43,8 @@ pub enum PlanError {
     NoNames { table: String },
     #[error(
         "`{table}` has {found} columns in the database, expected {expected} as in the binlog: the table was altered \
-         after the rows were written, or has hidden columns that only the binlog shows. Remedy: set binlog_row_metadata=FULL \
-         on the server"
+         after the rows were written, or has hidden columns that only the binlog shows. Remedy: set \
+         binlog_row_metadata=FULL on the server"
     )]
     ColumnCount {
         table: String,

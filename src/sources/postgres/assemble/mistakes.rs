@@ -34,8 +34,8 @@ impl MessageMistakes {
             tracing::warn!(
                 prefix,
                 selected = selected.as_str(),
-                "messages are skipped because their prefix is not selected, but it is nearly a selected one. Remedy: if they \
-                 are events of this pipeline, add the prefix to `outbox.prefixes` or correct the application"
+                "messages are skipped because their prefix is not selected, but it is nearly a selected one. Remedy: \
+                 if they are events of this pipeline, add the prefix to `outbox.prefixes` or correct the application"
             );
         }
     }

@@ -124,9 +124,9 @@ impl StreamTables {
         let (parent, selection) = alike.find_map(|(name, _)| Some((name, self.selection(name)?)))?;
         let name = RelationName::of(table);
         let reason = format!(
-            "the row is from table `{name}`, which was dropped since the row was written. Its columns suggest that \
-             it was a child table of `{parent}`. Remedy: if so, select `{name}` in the pipeline file until tailpost has read \
-             its rows"
+            "the row is from table `{name}`, which was dropped since the row was written. Its columns suggest that it \
+             was a child table of `{parent}`. Remedy: if so, select `{name}` in the pipeline file until tailpost has \
+             read its rows"
         );
         Some((
             parent.clone(),

@@ -101,8 +101,8 @@ pub(super) async fn standby(
         None => Finding::warning(
             SUBJECT,
             format!(
-                "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted. Remedy: set \
-                 sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
+                "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted. Remedy: \
+                 set sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
                  primary_conninfo",
                 control.setting("sync_replication_slots").await?,
                 control.setting("hot_standby_feedback").await?

@@ -149,8 +149,8 @@ impl Adopter<'_> {
                     self.finish(&control, &mut journal, &table).await?;
                 } else if wait.since.elapsed() >= PATIENCE {
                     obstacles.push(format!(
-                        "events of the new table `{}` are held back until the open transactions {} end. Remedy: look for \
-                         these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts",
+                        "events of the new table `{}` are held back until the open transactions {} end. Remedy: look \
+                         for these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts",
                         table.selected_as,
                         wait.xids.join(", ")
                     ));
@@ -272,8 +272,8 @@ impl Adopter<'_> {
                 control.execute(ACTION, "ROLLBACK; BEGIN").await?;
                 if let Err(error) = not_copied {
                     let text = format!(
-                        "the rows that `{}` had before it was added to the publication were not published: {}. Remedy: insert the \
-                         missing events again, then restart tailpost",
+                        "the rows that `{}` had before it was added to the publication were not published: {}. \
+                         Remedy: insert the missing events again, then restart tailpost",
                         table.selected_as,
                         error_chain(&error)
                     );

@@ -241,8 +241,8 @@ impl<'a> Survey<'a> {
                 Gap::Fault(error) => comparison.faults.push(error.to_string()),
                 Gap::Awaited(pattern) => {
                     let text = format!(
-                        "no table matches `{pattern}`, which the pipeline lists. Remedy: create the table, or remove the \
-                         pattern from the list"
+                        "no table matches `{pattern}`, which the pipeline lists. Remedy: create the table, or remove \
+                         the pattern from the list"
                     );
                     comparison.unmatched.push((pattern.clone(), text));
                 }
@@ -263,7 +263,8 @@ impl<'a> Survey<'a> {
             .warnings
             .extend(self.publish_generated_columns().map(|statement| {
                 format!(
-                    "the server refuses the application's UPDATE of a table with a generated column. Remedy: run {statement}"
+                    "the server refuses the application's UPDATE of a table with a generated column. Remedy: run \
+                     {statement}"
                 )
             }));
         self.add_operations_left_out(&mut comparison);
@@ -330,18 +331,18 @@ impl<'a> Survey<'a> {
         let selected = table.selected_as(self.selector)?;
         let effect = match (self.is_outbox(selected), self.selector.has_ordinary_tables()) {
             (true, true) => {
-                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the row \
-                 filter, or never update the columns that the filter uses"
+                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
+                 row filter, or never update the columns that the filter uses"
                     .to_owned()
             }
             (true, false) => format!(
-                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the row \
-                 filter, or run {}",
+                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
+                 row filter, or run {}",
                 self.publish_inserts_only()
             ),
             (false, _) => {
-                "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remedy: remove the row filter if you \
-                 do not want this"
+                "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remedy: remove the row filter \
+                 if you do not want this"
                     .to_owned()
             }
         };
@@ -369,8 +370,8 @@ impl<'a> Survey<'a> {
         if self.selector.sees_updates() && !found.updates {
             let (name, statement) = (&self.config.publication, self.set_publish(found, &["update"]));
             comparison.warnings.push(format!(
-                "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, then run \
-                 {statement}"
+                "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, \
+                 then run {statement}"
             ));
         }
     }

@@ -75,7 +75,8 @@ impl Family<'_> {
         };
         if !self.parent.partitioned && !self.children.is_empty() {
             Some(
-                "other tables inherit from it, and its primary key does not cover them. Remedy: select the child tables instead",
+                "other tables inherit from it, and its primary key does not cover them. Remedy: select the child \
+                 tables instead",
             )
         } else if self.children.iter().any(is_limited) {
             Some("the publication filters its partitions. Remedy: set publish_via_partition_root = true")

@@ -160,12 +160,15 @@ impl PostgresTables {
             "it has a default partition, so writers would have to wait for a detach. Remedy: remove `drop_partitions`"
                 .to_owned()
         } else if !column::<bool>(row, 2, ACTION)? {
-            "the DSN's role does not own it and all its partitions. Remedy: grant the owner's role to it, or remove `drop_partitions`".to_owned()
+            "the DSN's role does not own it and all its partitions. Remedy: grant the owner's role to it, or remove \
+             `drop_partitions`"
+                .to_owned()
         } else if table.published.is_some() {
             "the publication leaves out some of its rows. Remedy: remove `drop_partitions`".to_owned()
         } else if let Some(partition) = table.partitions.iter().find(is_selected) {
             format!(
-                "the source also selects `{partition}`, and would publish it again once it is detached. Remedy: select only the parent"
+                "the source also selects `{partition}`, and would publish it again once it is detached. Remedy: \
+                 select only the parent"
             )
         } else {
             return Ok(Some(column(row, 3, ACTION)?));

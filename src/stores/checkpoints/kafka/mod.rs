@@ -58,8 +58,8 @@ pub enum KafkaStoreError {
     )]
     HeldBack { topic: String, stable: i64, end: i64 },
     #[error(
-        "checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted. Remedy: start the \
-         brokers that host it"
+        "checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted. Remedy: \
+         start the brokers that host it"
     )]
     Leaderless { topic: String },
     #[error(

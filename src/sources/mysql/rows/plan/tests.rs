@@ -71,7 +71,7 @@ fn description_of_an_altered_table_does_not_fit() {
     ];
     let found = error(&map, Some(&described(&columns)));
     let expected = "column `note` of `s.t` is `varchar(20)` in `utf8mb4` in the database, expected VARCHAR or VARBINARY of \
-                    40 bytes as in the binlog: the column was altered after the rows were written; \
+                    40 bytes as in the binlog: the column was altered after the rows were written. Remedy: \
                     set binlog_row_metadata=FULL on the server";
     assert_eq!(found, expected);
 
