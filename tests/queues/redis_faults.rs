@@ -108,3 +108,25 @@ fn an_announced_address_may_have_the_certificate_of_the_configured_name() {
     bed.app().emit(&event("orders", "7", "1"));
     relay.wait_published(1);
 }
+
+#[test]
+fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
+    let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
+    let mut relay = relay(
+        &bed,
+        &sentinel,
+        "orders",
+        &format!("{QUICK}, sentinel: {{master: main}}"),
+        "",
+    );
+    relay.start_ready();
+    for (before, (node, told)) in (0..).zip([(&replica, "0 of 1 replicas"), (&sentinel, "no sentinel confirms")]) {
+        let frozen = node.server().freeze();
+        bed.app().emit(&event("orders", "7", "1"));
+        relay.wait_log(told);
+        assert_eq!(relay.published(), before);
+        frozen.thaw();
+        relay.wait_published(before + 1);
+    }
+}

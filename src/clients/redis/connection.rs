@@ -222,21 +222,30 @@ impl RedisConnection {
     pub(crate) async fn wait(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
-            let following = self
-                .info("replication")
-                .await?
-                .lines()
-                .filter(|line| is_following(line))
-                .count();
-            if following > 0 {
-                self.ask_if_allowed(redis::cmd("WAIT").arg(following).arg(CATCHING_UP_MS))
-                    .await?;
-            }
+            sentinels.note_replicas(self.wait_for_connected_replicas().await?).await;
             if sentinels.successor(&self.address).await?.is_some() {
                 return Err(replaced(&self.address));
             }
         }
         self.wait_for_copies(wait).await
+    }
+
+    /// Returns their number. A user without the rights for this does not wait, and `check` warns of that.
+    async fn wait_for_connected_replicas(&mut self) -> Result<usize, RedisFailure> {
+        let connected = self.info("replication").await?.matches("state=online").count();
+        if connected > 0
+            && let Some(Value::Int(copies)) = self
+                .ask_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
+                .await?
+            && copies < connected as i64
+        {
+            return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
+                "{copies} of {connected} replicas of Redis {} have the last write, and the sentinels may promote any. \
+                 Remedy: let the slow replica catch up, or stop it",
+                self.address
+            ))));
+        }
+        Ok(connected)
     }
 
     async fn wait_for_copies(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
@@ -273,14 +282,6 @@ impl RedisConnection {
             _ => None,
         }
     }
-}
-
-/// Whether this line of `INFO` describes a replica that has answered within the last five seconds.
-fn is_following(line: &str) -> bool {
-    let lag = line
-        .split(',')
-        .find_map(|field| field.strip_prefix("lag=")?.parse::<u64>().ok());
-    line.contains("state=online") && lag.is_some_and(|seconds| seconds <= 5)
 }
 
 /// The text of an answer; `None` for nil and for an answer of another type.

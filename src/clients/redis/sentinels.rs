@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
@@ -20,6 +20,8 @@ use crate::model::delivery::DeliveryError;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// A sentinel that did not answer in time is left out for this long, so that it does not slow each write.
 const REST: Duration = Duration::from_secs(30);
+/// Within this time, all sentinels learn of a promotion. They tell each other every two seconds.
+const SPREADING: Duration = Duration::from_secs(5);
 const MOST_SENTINELS: usize = 16;
 /// The steps of a fail-over in which a replica may be promoted, while the sentinel still names the old primary.
 const PROMOTING: [&str; 3] = ["select_slave", "send_slaveof_noone", "wait_promotion"];
@@ -29,6 +31,8 @@ pub(super) struct Sentinels {
     servers: QueueServers,
     settings: RedisSentinel,
     links: Mutex<HashMap<HostPort, SentinelLink>>,
+    /// The last number of replicas, and the time until which a missing one may be promoted without our knowledge.
+    replicas: Mutex<(usize, Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -52,13 +56,28 @@ impl Sentinels {
             servers: servers.clone(),
             settings: settings.clone(),
             links: Mutex::default(),
+            replicas: Mutex::new((0, Instant::now())),
         })
+    }
+
+    /// Waits a moment if a replica has left. A sentinel that does not answer us may have promoted it.
+    pub(super) async fn note_replicas(&self, count: usize) {
+        let sure_at = {
+            let (known, sure_at) = &mut *self.replicas.lock().unwrap_or_else(PoisonError::into_inner);
+            if count < std::mem::replace(known, count) {
+                *sure_at = Instant::now() + SPREADING;
+            }
+            *sure_at
+        };
+        if sure_at > Instant::now() {
+            sleep_until(sure_at).await;
+        }
     }
 
     /// The primary that has replaced this server; `None` if no sentinel knows of one.
     ///
     /// # Errors
-    /// A replica is being promoted.
+    /// A replica is being promoted, or no sentinel answers.
     pub(super) async fn successor(&self, server: &HostPort) -> Result<Option<HostPort>, RedisFailure> {
         let known = self.servers.known();
         self.links
@@ -67,6 +86,12 @@ impl Sentinels {
             .retain(|address, _| known.contains(address));
         let asked: Vec<_> = known.iter().map(|address| Box::pin(self.view_of(address))).collect();
         let mut views: Vec<SentinelView> = join_all(asked).await.into_iter().flatten().collect();
+        if views.is_empty() {
+            self.links.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            let text =
+                format!("no sentinel confirms that Redis {server} is still the primary. Remedy: start the sentinels");
+            return Err(DeliveryError::unavailable(text).into());
+        }
         let newest = views.iter().map(|view| view.epoch).max();
         views.retain(|view| Some(view.epoch) == newest);
         if views.iter().any(|view| view.is_promoting) {

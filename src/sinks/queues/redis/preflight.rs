@@ -80,6 +80,15 @@ async fn server_findings(
              records. Remedy: raise `wait_for_replicas`",
         );
     }
+    if matches!(config.topology, RedisTopology::Sentinel(_))
+        && (info.is_empty()
+            || connection
+                .ask_if_allowed(redis::cmd("WAIT").arg(0).arg(1))
+                .await?
+                .is_none())
+    {
+        warn("refuses INFO or WAIT, so a planned fail-over can lose records. Remedy: allow the user `+info +wait`");
+    }
     if config.trim.is_some() {
         warn(
             "trims entries by the sink's `max_length` or `max_age`, read or not. Remedy: keep that limit above any \
