@@ -145,3 +145,38 @@ fn a_user_who_may_only_publish_outlives_the_leader_and_only_server_of_its_url() 
         info(&servers[(leader + 1) % 3])["state"]["messages"] == 2
     });
 }
+
+#[test]
+fn a_stream_behind_a_leaf_node_is_waited_for() {
+    let (bed, address) = (Bed::new(Db::Postgres), crate::support::relay::free_address());
+    let hub = Nats::start(&format!("server_name: hub\nleafnodes {{ listen: \"{address}\" }}"));
+    let leaf = Nats::start(&format!(
+        "server_name: leaf\nleafnodes {{ remotes: [{{url: \"nats://{address}\"}}] }}"
+    ));
+    let mut relay = relay(&bed, &leaf, &hub.create("orders"), QUICK, DEAD_LETTERS);
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    hub.server().down();
+    bed.app().emit(&event("orders", "7", "2"));
+    relay.wait_not_ready("start the servers of the stream");
+    hub.restart();
+    relay.wait_published(2);
+}
+
+#[test]
+fn core_nats_counts_no_refused_message_whose_subject_the_server_maps() {
+    let nats = Nats::start(&format!("mappings: {{old: closed}}\n{}", users(&["open"])));
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = relay(&bed, &nats, "open", &format!("{AS_RELAY}{QUICK}, jetstream: false"), "");
+    relay.start_ready();
+    bed.app().emit(&event("open", "7", "1"));
+    relay.wait_published(1);
+    bed.app()
+        .emit_all(&Vec::from_iter(
+            (0..20).map(|key| event(["old", "closed"][key % 2], &key.to_string(), "1")),
+        ))
+        .unwrap();
+    relay.wait_alert("denied");
+    assert_eq!(relay.published(), 1);
+}

@@ -44,6 +44,13 @@ pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
             ..
         }) => return StreamAnswer::Clear(AnswerVerdict::Repeat),
         Ok(PublishAnswer { seq: 1.., .. }) => return StreamAnswer::Clear(AnswerVerdict::Accepted),
+        Ok(PublishAnswer { duplicate: true, .. }) => {
+            let why = format!(
+                "{name} remembers the id of a message for subject `{subject}` that it has not stored. Version 2.10 does \
+                 so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the servers"
+            );
+            return StreamAnswer::Clear(AnswerVerdict::later(Failed::Busy, why));
+        }
         _ => return StreamAnswer::NoStream,
     };
     let why = |remedy: &str| {

@@ -35,14 +35,19 @@ impl TargetClient for CoreClient {
         if violations.is_empty() {
             self.keep(publisher);
         }
-        violations.dedup();
-        for error in violations {
+        violations.sort_unstable();
+        for same in violations.chunk_by(|one, other| one == other) {
+            let error = &same[0];
             let is_named = |record: &Record| error.ends_with(&format!(" \"{}\"", record.topic));
-            // The server escapes some characters. If it names no subject of the batch, no record is known to have passed.
-            let names_one = job.records().any(is_named);
-            let why = violation(&self.name, &error).map_or_else(|| error.clone(), |error| error.text);
+            // The server may map or escape a subject. If the counts differ, no record is known to have passed.
+            let sent = job
+                .records()
+                .zip(&verdicts)
+                .filter(|(_, verdict)| **verdict == AnswerVerdict::Accepted);
+            let is_explained = sent.filter(|(record, _)| is_named(record)).count() == same.len();
+            let why = violation(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
             for (record, verdict) in job.records().zip(&mut verdicts) {
-                if *verdict == AnswerVerdict::Accepted && (!names_one || is_named(record)) {
+                if *verdict == AnswerVerdict::Accepted && (!is_explained || is_named(record)) {
                     *verdict = AnswerVerdict::forbidden(why.clone());
                 }
             }

@@ -1,6 +1,7 @@
 //! Publishes to JetStream, and finds out why a message gets no acknowledgement.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_nats::{Request, RequestErrorKind};
@@ -10,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
+use super::sight::StreamSight;
 use super::{headers, no_stream, refusal_of_subject, too_large};
 use crate::clients::nats::{NatsConnection, header_bytes};
 use crate::config::NatsConfig;
@@ -31,6 +33,7 @@ pub(in crate::sinks::queues) struct JetstreamClient {
     connection: SharedConnection<NatsConnection>,
     /// Questions have their own connection, so that a refused question concerns no message.
     questions: SharedConnection<NatsConnection>,
+    sight: Mutex<StreamSight>,
 }
 
 /// For some subjects, whether each has a stream.
@@ -84,6 +87,7 @@ impl JetstreamClient {
             attempt_timeout,
             connection: SharedConnection::default(),
             questions: SharedConnection::default(),
+            sight: Mutex::default(),
         }
     }
 
@@ -137,6 +141,16 @@ impl JetstreamClient {
             awaited -= usize::from(is_awaited(at));
         }
         self.refuse_oversized(job, answers).await;
+        if let Some((record, Some(StreamAnswer::Clear(AnswerVerdict::Accepted)))) = job.records().zip(&*answers).next()
+            && self.sight().wants(&record.topic)
+        {
+            let found = self.look_up([&*record.topic].into()).await;
+            self.sight().learn(found.into_values().flatten().next());
+        }
+    }
+
+    fn sight(&self) -> MutexGuard<'_, StreamSight> {
+        self.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn store(&self, connection: &NatsConnection, record: &Record) -> StreamAnswer {
@@ -156,6 +170,9 @@ impl JetstreamClient {
     }
 
     async fn look_up<'a>(&self, subjects: HashSet<&'a str>) -> Lookups<'a> {
+        if self.sight().is_partial {
+            return Lookups::new();
+        }
         let Ok(questions) = self.lease(&self.questions).await else {
             return Lookups::new();
         };

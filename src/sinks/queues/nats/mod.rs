@@ -4,6 +4,7 @@ mod answers;
 mod core;
 mod jetstream;
 mod preflight;
+mod sight;
 
 use async_nats::header::{NATS_EXPECTED_STREAM, NATS_MESSAGE_ID};
 use async_nats::{HeaderMap, HeaderName, HeaderValue};

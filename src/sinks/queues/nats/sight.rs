@@ -1,0 +1,28 @@
+//! Finds out whether a look-up sees the streams. A leaf node, or an account that imports a subject, lists only its own.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// The most subjects that are looked up for this.
+const MOST_SAMPLES: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct StreamSight {
+    sampled: HashSet<Arc<str>>,
+    is_settled: bool,
+    /// Whether a look-up has missed a stream that acknowledges. No look-up then proves that a stream is missing.
+    pub(super) is_partial: bool,
+}
+
+impl StreamSight {
+    /// Whether to look up this subject, which a stream has just acknowledged.
+    pub(super) fn wants(&mut self, subject: &Arc<str>) -> bool {
+        !self.is_settled && self.sampled.len() < MOST_SAMPLES && self.sampled.insert(Arc::clone(subject))
+    }
+
+    /// `is_found` is `None` if the look-up has failed.
+    pub(super) fn learn(&mut self, is_found: Option<bool>) {
+        self.is_partial |= is_found == Some(false);
+        self.is_settled |= is_found != Some(true);
+    }
+}
