@@ -15,6 +15,7 @@ fn messages_are_routed_confirmed_and_never_dropped_silently() {
     a_message_that_no_queue_takes_becomes_a_dead_letter_and_can_be_replayed(&rabbitmq);
     a_full_queue_holds_its_messages_back(&rabbitmq);
     one_event_probes_a_full_queue_for_all(&rabbitmq);
+    an_event_that_never_fits_holds_no_other_key_back(&rabbitmq);
     tls_works_and_a_wrong_login_stops_the_pipeline(&rabbitmq);
     rabbitmq.bind("orders", "orders.#", &rabbitmq.create("billing"));
     super::example::runs(&rabbitmq, "billing", &[("RABBITMQ_URL", &rabbitmq.url())]);
@@ -119,6 +120,21 @@ fn one_event_probes_a_full_queue_for_all(rabbitmq: &Rabbitmq) {
     relay.sigkill();
     let count = rabbitmq.read("healthy").len();
     assert!((200..400).contains(&count), "{count} messages for 200 events");
+}
+
+fn an_event_that_never_fits_holds_no_other_key_back(rabbitmq: &Rabbitmq) {
+    let (bed, mut limits) = (Bed::new(Db::Postgres), room_for_two());
+    limits.insert("x-max-length-bytes".into(), AMQPValue::LongInt(100));
+    rabbitmq.create_with("small", limits);
+    let mut relay = relay(&bed, rabbitmq, "small", QUICK, "");
+    relay.start_ready();
+    let payloads = ["1", "2", &"3".repeat(200), "4"];
+    bed.app()
+        .emit_all(&payloads.map(|payload| event("small", payload, payload)))
+        .unwrap();
+    relay.wait_log("(nack)");
+    rabbitmq.server().client(&["purge_queue", "small"]);
+    relay.wait_published(3);
 }
 
 fn a_full_queue_holds_its_messages_back(rabbitmq: &Rabbitmq) {

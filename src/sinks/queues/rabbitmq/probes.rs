@@ -16,16 +16,27 @@ use crate::sinks::queues::message::event_id;
 const SILENCE: Duration = Duration::from_secs(120);
 const MOST_TOPICS: usize = 10_000;
 
-/// For each topic with a rejected message, the id of its probe and the time when that was last rejected.
+/// The probe of each topic with a rejected message.
 #[derive(Debug, Default)]
-pub(super) struct Probes(HashMap<Arc<str>, (String, Instant)>);
+pub(super) struct Probes(HashMap<Arc<str>, ProbeEvent>);
+
+#[derive(Debug)]
+struct ProbeEvent {
+    id: String,
+    bytes: usize,
+    rejected_at: Instant,
+}
+
+fn bytes_of(record: &Record) -> usize {
+    record.value.as_deref().unwrap_or_default().len()
+}
 
 impl Probes {
-    /// Whether the record's retry must wait for another event.
+    /// Whether the record's retry must wait for another event. A smaller record may fit where the probe never does.
     pub(super) fn holds_back(&self, record: &Record) -> bool {
-        self.0
-            .get(&record.topic)
-            .is_some_and(|(probe, at)| probe != event_id(record) && at.elapsed() < SILENCE)
+        self.0.get(&record.topic).is_some_and(|probe| {
+            probe.id != event_id(record) && probe.bytes <= bytes_of(record) && probe.rejected_at.elapsed() < SILENCE
+        })
     }
 
     pub(super) fn rejected(&mut self, record: &Record) {
@@ -33,8 +44,12 @@ impl Probes {
             self.0.clear();
         }
         if !self.holds_back(record) {
-            self.0
-                .insert(Arc::clone(&record.topic), (event_id(record).to_owned(), Instant::now()));
+            let probe = ProbeEvent {
+                id: event_id(record).to_owned(),
+                bytes: bytes_of(record),
+                rejected_at: Instant::now(),
+            };
+            self.0.insert(Arc::clone(&record.topic), probe);
         }
     }
 
