@@ -66,21 +66,17 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
             DeliveryErrorKind::Record(RecordFault::TooLarge),
             service.topic_limit_remedy(),
         ),
-        Code::InvalidMessage
-        | Code::InvalidRecord
-        | Code::InvalidDifferentRecord
-        | Code::InvalidTimestamp
-        | Code::PolicyViolation => (
+        Code::InvalidMessage | Code::InvalidRecord | Code::InvalidDifferentRecord | Code::InvalidTimestamp => (
             DeliveryErrorKind::Record(RecordFault::Refused),
-            "the broker does not accept this record",
+            "look in the broker's log why it does not accept this record",
         ),
         Code::InvalidTopic => (
             DeliveryErrorKind::Record(RecordFault::UnknownTopic),
-            "the broker does not accept this topic's name",
+            "give the topic a name that the broker accepts",
         ),
         code if is_fenced(code) => (
             DeliveryErrorKind::Fenced,
-            "another instance took over, or the transaction took longer than transaction.timeout.ms",
+            "if this repeats, look for another instance, or raise transaction.timeout.ms",
         ),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
             (DeliveryErrorKind::Refused, service.write_right_remedy())
@@ -88,7 +84,15 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
         Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => {
             (DeliveryErrorKind::Unavailable, "create the topic, or set create_topics")
         }
-        _ => (DeliveryErrorKind::Unavailable, "the record is sent again"),
+        // Event Hubs answers so while it throttles.
+        Code::PolicyViolation => (
+            DeliveryErrorKind::Unavailable,
+            "check the cluster's quotas and policies",
+        ),
+        _ => (
+            DeliveryErrorKind::Unavailable,
+            "if this lasts, check the brokers; the record is sent again",
+        ),
     };
     DeliveryError {
         kind,
@@ -157,5 +161,17 @@ pub(super) fn transaction_error(
             reason: format!("it took longer than transaction.timeout.ms ({code})"),
         },
         TransactionErrorKind::Abortable => KafkaSinkError::Transaction { action, reason },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_of_the_cluster_is_no_fault_of_a_record() {
+        let error = KafkaError::MessageProduction(RDKafkaErrorCode::PolicyViolation);
+        let error = delivery_error(&error, "orders", KafkaService::of_addresses(""));
+        assert_eq!(error.kind, DeliveryErrorKind::Unavailable);
     }
 }

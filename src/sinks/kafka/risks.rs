@@ -5,12 +5,22 @@ use rdkafka::metadata::MetadataTopic;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::model::finding::Finding;
 
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
 pub(super) fn of(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding> {
     let is_replicated = topic
         .partitions()
         .iter()
         .any(|partition| partition.replicas().len() > 1);
+    // Without a limit, these settings are -1.
+    let limit = |name| settings.number::<u64>(name);
+    let forgets_soon = limit("retention.bytes").is_some() || limit("retention.ms").is_some_and(|ms| ms < DAY_MS);
     let risks = [
+        (
+            forgets_soon && settings.has_policy("delete") == Some(true),
+            "records are deleted by size or within a day, read or not. Remedy: keep retention.bytes and retention.ms \
+             above any backlog of a consumer",
+        ),
         (
             settings.text("unclean.leader.election.enable") == Some("true"),
             "a replica that lacks acknowledged records may become the leader. Remedy: set \
