@@ -181,3 +181,31 @@ fn the_tokens_for_many_connections_need_one_request_for_credentials() {
     }
     assert_eq!(services.requests().len(), 1);
 }
+
+#[test]
+fn a_profile_whose_file_is_being_rewritten_stays_the_source() {
+    let (bed, aws, file) = (
+        Bed::new(Db::Postgres),
+        AwsMock::start("sqs"),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    let services = Target::new(|request, _| credentials(request, false));
+    std::fs::write(
+        &file,
+        "[profile default]\r\nAWS_ACCESS_KEY_ID=FILE0\r\nAWS_SECRET_ACCESS_KEY=s\r\n",
+    )
+    .unwrap();
+    let mut relay = in_container(&bed, &aws, &services).env("AWS_CONFIG_FILE", file.path().to_str().unwrap());
+    relay.start_ready();
+    aws.fail_with(Some((403, "ExpiredToken", "too old")));
+    bed.app().emit(&event("orders.fifo", "7", "1"));
+    relay.wait_not_ready("too old");
+    std::fs::write(&file, "").unwrap();
+    relay.wait_log("has none any more");
+    assert!(
+        aws.server
+            .requests()
+            .iter()
+            .all(|request| is_signed_by(request, "FILE"))
+    );
+}

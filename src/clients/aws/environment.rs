@@ -26,9 +26,22 @@ struct ThisMachine;
 
 impl FileRead for ThisMachine {
     async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
-        let read = tokio::fs::read(path).await;
+        let read = tokio::fs::read(path).await.map(in_plain_form);
         read.map_err(|error| Error::unexpected(format!("cannot read `{path}`")).with_source(error))
     }
+}
+
+/// The AWS tools also accept keys in capitals, and `[profile default]`. The library would overlook both.
+fn in_plain_form(file: Vec<u8>) -> Vec<u8> {
+    let has_sections = |text: &&str| text.lines().any(|line| line.starts_with('['));
+    let Some(text) = std::str::from_utf8(&file).ok().filter(has_sections) else {
+        return file;
+    };
+    let plain = |line: &str| match line.split_once('=') {
+        Some((key, value)) if !key.starts_with('[') => format!("{}={value}", key.to_lowercase()),
+        _ => line.replace("[profile default]", "[default]"),
+    };
+    text.split_inclusive('\n').map(plain).collect::<String>().into_bytes()
 }
 
 /// Runs a profile's `credential_process`.

@@ -48,7 +48,7 @@ impl CredentialSearch {
             Ok::<_, HttpClientError>((CredentialRequests::new(http.clone())?, http))
         };
         let (mut requests, http) = clients().map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        let region = region(identity, &local.clone().with_http_send(requests.clone())).await?;
+        let region = region(identity, &profile, &local.clone().with_http_send(requests.clone())).await?;
         let sts = endpoint::of("sts", &region, |name| setting(&profile, name))?;
         requests.sts = Some(sts.clone());
         Ok(Self {
@@ -78,7 +78,12 @@ impl CredentialSearch {
         };
         let profile = profile(&self.identity, &self.context).await?;
         let last = self.identity.credentials.value().map(|(credential, _)| credential);
-        let fetched = Box::pin(sources.fetch(&profile, self.identity.profile.is_some())).await;
+        let fetched = Box::pin(sources.fetch(
+            &profile,
+            self.identity.profile.is_some(),
+            &self.identity.profile_has_worked,
+        ))
+        .await;
         let is_valid = |credential: &Credential| life(credential) != Some(Duration::ZERO);
         let fetched = fetched.and_then(|new| Some(new).filter(is_valid).ok_or_else(|| "they have expired".to_owned()));
         let credential = match (fetched, last.filter(is_valid)) {
@@ -130,6 +135,7 @@ async fn profile(identity: &AwsIdentity, context: &Context) -> Result<Profile, D
         .profile
         .clone()
         .or_else(|| context.env_var("AWS_PROFILE"))
+        .or_else(|| context.env_var("AWS_DEFAULT_PROFILE"))
         .filter(|name| !name.is_empty());
     let name = given.as_deref().unwrap_or("default");
     if name != "default" && !has_profile(context, name).await {
@@ -160,14 +166,13 @@ async fn has_profile(context: &Context, name: &str) -> bool {
     false
 }
 
-async fn region(identity: &AwsIdentity, context: &Context) -> Result<String, DeliveryError> {
+async fn region(identity: &AwsIdentity, profile: &Profile, context: &Context) -> Result<String, DeliveryError> {
     if let Some(region) = &identity.region {
         return Ok(region.clone());
     }
-    let mut files = SharedConfig::new().with_imds(IMDSv2RegionProvider::new());
-    if let Some(profile) = &identity.profile {
-        files = files.with_profile(profile);
-    }
+    let files = SharedConfig::new()
+        .with_imds(IMDSv2RegionProvider::new())
+        .with_profile(profile.name());
     let why = match Box::pin(files.resolve_region(context)).await {
         Ok(Some(region)) => return Ok(region),
         Ok(None) => String::new(),

@@ -1,6 +1,8 @@
-//! Fetches AWS credentials from the first source that is configured, in the order of the AWS tools.
+//! Fetches AWS credentials from the first source that is configured.
 //!
 //! A configured source that fails is an error. The library's own chain would go on to another identity.
+
+use std::time::Duration;
 
 use reqsign_aws_v4::{
     AssumeRoleCredentialProvider, AssumeRoleWithWebIdentityCredentialProvider, Credential, ECSCredentialProvider,
@@ -8,9 +10,13 @@ use reqsign_aws_v4::{
     RequestSigner, SSOCredentialProvider, SharedConfig, StaticCredentialProvider,
 };
 use reqsign_core::{Context, ProvideCredential, Signer};
+use tokio::time::timeout;
 
+use crate::config::pipeline::Remembered;
 use crate::model::error_text::{error_chain, shown_text};
 
+/// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.
+const PATIENCE: Duration = Duration::from_secs(15);
 /// The most roles between a profile and its first credentials.
 const MOST_ROLES: usize = 8;
 const CONTAINER: [&str; 2] = [
@@ -26,25 +32,35 @@ pub(super) struct CredentialSources<'a> {
 
 impl CredentialSources<'_> {
     /// As with `aws --profile`, a profile that the pipeline file names wins over the environment.
-    pub(super) async fn fetch(&self, profile: &Profile, is_named: bool) -> Result<Credential, String> {
+    pub(super) async fn fetch(
+        &self,
+        profile: &Profile,
+        is_named: bool,
+        profile_has_worked: &Remembered<bool>,
+    ) -> Result<Credential, String> {
         let is_set = |name: &str| self.context.env_var(name).is_some_and(|value| !value.is_empty());
         if !is_named && is_set("AWS_ACCESS_KEY_ID") {
             return self.of("the environment", EnvCredentialProvider::new()).await;
         }
         if let Some(credential) = self.of_profile(profile.clone()).await? {
+            profile_has_worked.set(true);
             return Ok(credential);
+        }
+        // A file is empty for a moment while a tool rewrites it.
+        if profile_has_worked.value() {
+            return Err(format!("profile `{}` has none any more", profile.name()));
         }
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {
             return self
                 .of_web_identity(AssumeRoleWithWebIdentityCredentialProvider::new())
                 .await;
         }
-        self.of_machine(if CONTAINER.into_iter().any(is_set) {
+        let source = if CONTAINER.into_iter().any(is_set) {
             "EcsContainer"
         } else {
             "Ec2InstanceMetadata"
-        })
-        .await
+        };
+        self.of_machine(source).await
     }
 
     async fn of(
@@ -52,7 +68,8 @@ impl CredentialSources<'_> {
         source: &str,
         provider: impl ProvideCredential<Credential = Credential>,
     ) -> Result<Credential, String> {
-        let found = Box::pin(provider.provide_credential(self.context)).await;
+        let found = timeout(PATIENCE, Box::pin(provider.provide_credential(self.context))).await;
+        let found = found.map_err(|_| format!("{source} gave none within {PATIENCE:?}"))?;
         let found = found.map_err(|error| format!("{source}: {}", shown_text(error_chain(&error).as_bytes())))?;
         found
             .filter(|found| !found.access_key_id.is_empty() && !found.secret_access_key.is_empty())
@@ -138,6 +155,8 @@ impl CredentialSources<'_> {
         } else if let Some(command) = profile.get("credential_process") {
             self.of(source, ProcessCredentialProvider::new().with_command(command))
                 .await?
+        } else if has("login_session") {
+            return Err(format!("{source} has `login_session`, which tailpost does not support"));
         } else {
             return Ok(None);
         }))

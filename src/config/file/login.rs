@@ -26,6 +26,7 @@ keys! {
 pub(super) fn aws_identity() -> Section<AwsIdentity> {
     AwsIdentityKeys::section().then(|_, _, keys| {
         Ok(AwsIdentity {
+            profile_has_worked: Default::default(),
             region: keys.region.value?,
             profile: keys.profile.value?,
             credentials: Default::default(),

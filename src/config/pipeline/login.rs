@@ -16,6 +16,8 @@ pub struct AwsIdentity {
     pub profile: Option<String>,
     /// The last temporary credentials, and the time from which they are renewed.
     pub credentials: super::Remembered<Option<(reqsign_aws_v4::Credential, std::time::SystemTime)>>,
+    /// Whether the credentials have come from the AWS configuration files.
+    pub profile_has_worked: super::Remembered<bool>,
 }
 
 /// Where a database's password comes from. It is fetched again for each connection.
