@@ -361,7 +361,7 @@ fn while_the_disk_is_full_nothing_counts(db: Db) {
     let mut app = bed.app();
     (0..3).for_each(|_| app.emit(&Event::of("1").key("7")));
     relay.wait_not_ready("audit log not writable: cannot write");
-    relay.wait_not_ready("expected a writable file. Remedy: make room on its disk");
+    relay.wait_not_ready("(os error 28). Remedy: make room on its disk");
     let mut reader = bed.reader(&["events"]);
     assert_eq!(reader.exactly(3).len(), 3, "the sink has them");
     assert_eq!(relay.published(), 0);

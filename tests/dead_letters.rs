@@ -356,11 +356,10 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lett
 
 #[test]
 fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
-    let bed = Bed::new(Db::Postgres);
+    let broker = OwnServer::kafka(AUTHORIZER);
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
     let pipeline = pipeline(&bed, "halt", GATHERING).replace("strict: true", "strict: false");
-    // A compacted topic refuses records without a key.
-    bed.kafka
-        .create_topic(&bed.events(), 1, &[("cleanup.policy", "compact")]);
+    acl::create_secretly_compacted(&bed.kafka, &bed.events());
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
     let mut relay = bed.relay(&pipeline);
     relay.start();
@@ -592,14 +591,14 @@ fn a_dead_letter_topic_that_may_not_be_written_stops_it_until_it_may() {
     relay.wait_published(1);
     write(&bed, &[unroutable(), good(1)]);
     let dead = format!("topic `{}`", bed.topic("dead"));
-    relay.wait_halted(&[&dead, "allow the user"]);
+    let alert = relay.wait_alert("denied");
+    assert!(alert.contains(&dead) && alert.contains("allow the user"), "{alert}");
     assert_eq!(arrived(&bed, 1), [0]);
     acl::allow(&bed.kafka.brokers, &bed.topic("dead"), "User:ANONYMOUS");
-    relay.start();
     eventually(DEADLINE, "the dead letter is stored", || {
         relay.dead_lettered("poison_message") == 1
     });
-    relay.wait_published(1);
+    relay.wait_published(2);
     let mut reader = bed.reader(&["events"]);
     let values: Vec<_> = reader.all().iter().map(|record| record.value_text().unwrap()).collect();
     assert!(values == ["0", "1"] || values == ["0", "0", "1"], "{values:?}");

@@ -151,7 +151,7 @@ fn an_operator_finds_the_oldest_event_and_gives_it_up(db: Db) {
     let shown = tailpost(["status", "--http", &relay.http()]).stdout;
     let position = event["position"].as_str().unwrap();
     let line = format!(
-        "id stuck, at {position}, for sink target to {}, attempts 1; last error: ",
+        "id stuck, key a, at {position}, for sink target to {}, attempts 1; last error: ",
         target.url()
     );
     assert!(

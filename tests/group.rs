@@ -213,8 +213,10 @@ fn a_pipeline_goes_only_to_a_machine_with_its_file_and_stays_there_when_it_fails
     eventually(DEADLINE, "the first machine has read the new file", || {
         first.relay.count_log("valid=3") > 0
     });
-    assert_eq!(second.pipelines(Some("failed")), ["failing"]);
-    assert_eq!(second.relay.count_log("pipeline failed"), 1);
+    let failures = second.relay.count_log("pipeline failed");
+    eventually(DEADLINE, "a further start on the same machine", || {
+        second.relay.count_log("pipeline failed") > failures
+    });
 
     let other = tailpost(["status", "--group", "other", "--http", &first.relay.http()]);
     assert!(

@@ -19,7 +19,7 @@ fn a_policy_gets_a_plainer_checkpoint_topic_or_is_quoted() {
         let bed = TestBed::on(Postgres::shared(), &broker.brokers());
         let mut refused = bed.relay(&with_checkpoint("reserved", sink_keys));
         let line = format!(
-            "create checkpoint topic `{}`: {SENTENCE}; create it by hand with cleanup.policy=compact",
+            "create checkpoint topic `{}`: {SENTENCE}. Remedy: create it by hand with cleanup.policy=compact",
             bed.topic("reserved")
         );
         refused.checked(1, &[&line]);

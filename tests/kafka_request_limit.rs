@@ -59,7 +59,7 @@ fn a_record_over_the_request_limit_follows_the_policy_and_the_others_go_on() {
     relay.wait_settled(8);
     let lengths: Vec<usize> = bed.values(7).iter().map(String::len).collect();
     assert_eq!(lengths, [1, 300_000, 20_002, 20_002, 20_002, 20_002, 20_002]);
-    let cause = "is over the brokers' request limit of 50000 bytes: make the payload smaller, or raise socket.request.max.bytes";
+    let cause = "is over the brokers' request limit of 50000 bytes";
     assert!(
         matches!(&errors(&relay)[..], [error] if error.contains(cause)),
         "{:?}",
@@ -72,7 +72,11 @@ fn a_record_over_the_request_limit_follows_the_policy_and_the_others_go_on() {
     relay.rewrite(&bed.fill(ANY_OUTBOX));
     relay.start_ready();
     bed.app().emit(&Event::of("7".repeat(60_000)));
-    relay.wait_halted(&[cause, "errors.rejected: halt"]);
+    relay.wait_halted(&[
+        "Remedy: make the payload smaller, or raise socket.request.max.bytes",
+        cause,
+        "errors.rejected: halt",
+    ]);
 }
 
 /// A record whose size is underestimated would never be settled.

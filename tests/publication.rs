@@ -87,7 +87,7 @@ fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_nam
     let mut relay = bed.outboxes("public.o_a");
     relay.checked(
         1,
-        &[r#"arrive under the name of "public"."o". Remedy: list that table in the pipeline file instead"#],
+        &[r#"arrive under the name of "public"."o": list that table in the pipeline file instead"#],
     );
     relay.start();
     relay.wait_halted(&[
@@ -134,7 +134,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
         let pattern = tables.trim_matches('\'').split(',').next().unwrap();
         relay.checked(1, &[&format!("no table matches `{pattern}`")]);
         relay.start();
-        relay.wait_halted(&[&format!("no table matches `{pattern}`"), "Create it and start again"]);
+        relay.wait_halted(&[&format!("no table matches `{pattern}`"), "create it and start again"]);
     }
 
     let bed = TestBed::new();

@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 
+use crate::support::acl;
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
 
@@ -224,13 +226,13 @@ fn a_quorum_goes_on_without_the_others_and_stands_still_without_itself() {
 fn a_required_sink_that_fails_begins_anew_with_the_others_and_nothing_is_missing() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
-    let halts = ["", ", halt_on: [401]", ""];
+    let halts = ["", ", halt_on: [404]", ""];
     let mut relay = relay(&bed, &target, halts, "");
     emit(&bed, 1..=5);
     wait_published(&relay, "target", 5);
-    target.behave(|_, _| Answer::Status(401));
+    target.behave(|_, _| Answer::Status(404));
     emit(&bed, 6..=6);
-    relay.wait_halted(&["sink `target`: delivery failed: ", " answers 401"]);
+    relay.wait_halted(&["sink `target`: delivery failed: ", " answers 404"]);
     target.behave(|_, _| Answer::Status(200));
     relay.start();
     emit(&bed, 7..=7);
@@ -276,11 +278,10 @@ fn a_letter_names_its_sink_and_is_sent_to_that_one_again() {
 
 over_each!(records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch: postgres, mysql);
 fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
-    let bed = Bed::new(db);
+    let broker = OwnServer::kafka(acl::AUTHORIZER);
+    let bed = Bed::with(db, None, Some(&broker));
     let target = Target::new(|_, _| Answer::Status(200));
-    // The broker refuses records without a key for a compacted topic.
-    bed.kafka
-        .create_topic(&bed.topic("compacted"), 1, &[("cleanup.policy", "compact")]);
+    acl::create_secretly_compacted(&bed.kafka, &bed.topic("compacted"));
     let dead_letter = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
     let pipeline = format!("{PIPELINE}{dead_letter}").replace("<topic>", &bed.topic("compacted"));
     let mut relay = relay_of(&pipeline, &bed, &target, ["", ", concurrency: 50", ""]);
@@ -315,11 +316,11 @@ fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
 #[test]
 fn a_quorum_that_cannot_be_met_without_a_person_ends_the_pipeline() {
     let bed = Bed::new(Db::Postgres);
-    let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 401 } else { 200 }));
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 404 } else { 200 }));
     let quorum = "  commit_policy: {mode: quorum, quorum: 3}\n";
-    let mut relay = relay(&bed, &target, ["", ", halt_on: [401]", ""], quorum);
+    let mut relay = relay(&bed, &target, ["", ", halt_on: [404]", ""], quorum);
     emit(&bed, 1..=2);
-    relay.wait_halted(&["sink `target`: delivery failed: ", " answers 401"]);
+    relay.wait_halted(&["sink `target`: delivery failed: ", " answers 404"]);
     // The sink's earlier events are not forgotten, and the events that it lacks are sent again.
     target.behave(|_, _| Answer::Status(200));
     relay.start();

@@ -538,7 +538,7 @@ fn a_publication_that_lacks_the_outbox() {
 #[test]
 fn an_outbox_table_that_is_not_there() {
     let bed = TestBed::new();
-    let words = ["no table matches `public.outbox`", "Create it and start again"];
+    let words = ["no table matches `public.outbox`", "create it and start again"];
     assert_foreseen(&bed, &mut bed.outboxes("public.outbox"), &words);
 }
 

@@ -21,7 +21,7 @@ impl Diagnosis {
         match line.split_once(MARK) {
             Some((cause, remedy)) => Self {
                 cause: cause.to_owned(),
-                remedy: Some(remedy.to_owned()),
+                remedy: Some(remedy.replace(MARK, ": ")),
             },
             None => Self {
                 cause: line,

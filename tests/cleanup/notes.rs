@@ -205,7 +205,7 @@ fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
     bed.app().run(
         "INSERT INTO events (id, aggregate_id, payload) SELECT n, 'a', repeat('1', 2000) FROM generate_series(1, 20) n",
     );
-    relay.wait_log("room in the account");
+    relay.wait_log("limits of the account");
     assert_eq!(stored::count(&mut bed.app(), "events WHERE id = '20'"), 1);
 }
 

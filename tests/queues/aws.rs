@@ -241,5 +241,6 @@ fn credentials_are_found_where_the_aws_tools_find_them() {
         );
     }
     check(&[]).checked(1, &["found no valid AWS credentials"]);
-    check(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &container)]).checked(1, &["the container's endpoint", "403"]);
+    check(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &container)])
+        .checked(1, &["the container's endpoint", "not authorized"]);
 }

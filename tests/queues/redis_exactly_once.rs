@@ -162,7 +162,8 @@ fn an_entry_that_cannot_be_added_is_never_passed_silently() {
 
     // A stream with the highest possible id fails only inside EXEC.
     redis.run::<()>(&["XADD", "full", "18446744073709551615-18446744073709551615", "a", "b"]);
-    app.emit(&event("full", "7", "6"));
+    app.emit_all(&[event("orders", "7", "7"), event("full", "7", "6")])
+        .unwrap();
     relay.wait_halted(&["the checkpoint was set back", "exhausted the last possible ID"]);
     redis.run::<()>(&["DEL", "full"]);
     relay.run_once();

@@ -1,6 +1,8 @@
 //! Creates ACLs on a broker that has an authorizer. The client library has no call for this.
 
-use super::kafka_wire::{ONE, change, text};
+use super::kafka::Kafka;
+use super::kafka_wire::{ONE, ask, change, text};
+use super::{DEADLINE, eventually};
 
 const TOPIC: u8 = 2;
 const GROUP: u8 = 3;
@@ -26,6 +28,23 @@ pub fn allow_read_and_write(brokers: &str, topic: &str, principal: &str) {
     for operation in [READ, WRITE] {
         allow_operation(brokers, topic, principal, operation);
     }
+}
+
+/// Creates a topic whose broker refuses records without a key, which a client cannot know in advance.
+pub fn create_secretly_compacted(kafka: &Kafka, topic: &str) {
+    const DESCRIBE_CONFIGS: i16 = 32;
+    const NOT_AUTHORIZED: [u8; 2] = [0, 29];
+    kafka.create_topic(topic, 1, &[("cleanup.policy", "compact")]);
+    allow_read_and_write(&kafka.brokers, topic, ANONYMOUS);
+    eventually(DEADLINE, "the settings are hidden", || {
+        ask(
+            &kafka.brokers,
+            DESCRIBE_CONFIGS,
+            1,
+            &[&ONE, &[TOPIC], &text(topic), &[0xff; 4], &[0]],
+        )[8..10]
+            == NOT_AUTHORIZED
+    });
 }
 
 /// Lets a principal see a topic, but neither read nor write it.

@@ -73,11 +73,11 @@ pub(crate) fn refusal_remedy(code: RDKafkaErrorCode, transactional_id: &str, ser
             Some("allow the user to write idempotently (ACL IDEMPOTENT_WRITE on the cluster)".to_owned())
         }
         Code::InvalidTransactionTimeout => Some(format!(
-            "the broker's transaction.max.timeout.ms is less than tailpost's transaction.timeout.ms. Remedy: {}",
+            "the broker's transaction.max.timeout.ms is less than tailpost's transaction.timeout.ms: {}",
             service.transaction_timeout_remedy()
         )),
         Code::UnsupportedFeature | Code::UnsupportedVersion => {
-            Some("the broker does not support transactions. Remedy: use Kafka 0.11 or later".to_owned())
+            Some("the broker does not support transactions: use Kafka 0.11 or later".to_owned())
         }
         _ => None,
     }

@@ -68,7 +68,7 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
         ),
         Code::InvalidMessage | Code::InvalidRecord | Code::InvalidDifferentRecord | Code::InvalidTimestamp => (
             DeliveryErrorKind::Record(RecordFault::Refused),
-            "look in the broker's log why it does not accept this record",
+            "give the event a key if the topic is compacted, or else look for the reason in the broker's log",
         ),
         Code::InvalidTopic => (
             DeliveryErrorKind::Record(RecordFault::UnknownTopic),

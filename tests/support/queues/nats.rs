@@ -72,10 +72,11 @@ impl Nats {
     }
 
     pub async fn client(&self) -> Client {
-        async_nats::ConnectOptions::with_user_and_password("admin".to_owned(), "admin".to_owned())
-            .connect(self.address())
-            .await
-            .unwrap()
+        let admin = async_nats::ConnectOptions::with_user_and_password("admin".to_owned(), "admin".to_owned());
+        match async_nats::connect(self.address()).await {
+            Ok(client) => client,
+            Err(_) => admin.connect(self.address()).await.unwrap(),
+        }
     }
 }
 

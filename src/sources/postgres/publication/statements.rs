@@ -55,7 +55,7 @@ impl Survey<'_> {
         for table in missing {
             if let Some(above) = self.published_root(table) {
                 steps.push(format!(
-                    "rows of {} arrive under the name of {}. Remedy: list that table in the pipeline file instead",
+                    "rows of {} arrive under the name of {}: list that table in the pipeline file instead",
                     table.name.quoted(),
                     above.quoted()
                 ));
