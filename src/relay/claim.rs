@@ -53,7 +53,8 @@ impl<P: Parts> Supervisor<P> {
             if let Some(sink) = leading.and_then(Sink::exactly_once) {
                 sink.fence()
                     .await
-                    .map_err(|error| self.sinks[0].judge(error, Access::SinkLogin))?;
+                    .map_err(|error| self.sinks[0].judge(error, Access::SinkTransactions))?;
+                self.status.access_works(Access::SinkTransactions);
                 self.status.access_works(Access::SinkLogin);
             }
             let from = store.load().await?;

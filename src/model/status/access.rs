@@ -12,6 +12,8 @@ pub(crate) enum Access {
     Source,
     /// Everything that a sink needs while it has no event to send.
     SinkLogin,
+    /// The transactions of `exactly_once`.
+    SinkTransactions,
     SinkWrite,
     Checkpoint,
     DeadLetters,
