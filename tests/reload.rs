@@ -170,3 +170,25 @@ fn under_watch_a_refusal_at_the_start_is_tried_again_and_a_halt_for_an_event_wai
     assert_eq!(reload(relay), 2);
     relay.stop();
 }
+
+#[test]
+fn under_watch_an_optional_sink_waits_for_its_first_access_and_comes_back_after_a_halt() {
+    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(401)));
+    let file = target.pipeline(", required: false, halt_on: [401, 404]");
+    let mut relay = bed.relay(&file.replace("sinks: [", "sinks: [{type: stdout, config: {id: out}}, "));
+    let count = |relay: &Relay, name: &str| relay.status()["pipelines"][0]["sinks"][1][name].take();
+    relay.expect_error("the sink failed permanently");
+    relay.start_with(&["--watch"]);
+    relay.wait_ready();
+    bed.app().emit(&Event::of("1"));
+    relay.wait_alert("denied");
+    target.behave(|request, _| Answer::Status(if request.text() == "2" { 404 } else { 200 }));
+    eventually(DEADLINE, "the first event", || count(&relay, "published") == 1);
+    bed.app().emit(&Event::of("2"));
+    relay.wait_alert("failed");
+    relay.signal(Signal::HUP);
+    relay.wait_log("starting a pipeline");
+    bed.app().emit(&Event::of("3"));
+    eventually(DEADLINE, "the third event", || count(&relay, "published") == 2);
+    assert_eq!(count(&relay, "lost"), 1);
+}

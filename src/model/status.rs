@@ -91,6 +91,8 @@ pub(crate) struct StatusFields {
     earliest_retried: Option<FailedAttempts>,
     /// Why an optional sink or a quorum member is not running at the moment.
     sink_gone: Option<String>,
+    /// Whether that sink has ended for good.
+    has_sink_failed: bool,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,
     /// Why a schema registry does not answer.
@@ -221,6 +223,7 @@ impl PipelineStatus {
                 oldest: None,
                 earliest_retried: None,
                 sink_gone: None,
+                has_sink_failed: false,
                 checkpoint_trouble: None,
                 audit_trouble: None,
                 registry_trouble: None,
@@ -459,7 +462,17 @@ impl PipelineStatus {
         if let Some(reason) = &reason {
             inner.note_error(reason);
         }
-        inner.sink_gone = reason;
+        (inner.sink_gone, inner.has_sink_failed) = (reason, false);
+    }
+
+    /// Records why the sink has ended for good, while the pipeline continues.
+    pub(crate) fn sink_failed(&self, reason: String) {
+        self.sink_gone(Some(reason));
+        self.inner().has_sink_failed = true;
+    }
+
+    pub(crate) fn has_failed_sink(&self) -> bool {
+        self.all().any(|sink| sink.inner().has_sink_failed)
     }
 
     /// Records how many bytes of log the server keeps for replays.

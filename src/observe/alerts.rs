@@ -196,6 +196,13 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         }
         State::Streaming | State::Paused | State::StandBy { .. } | State::Draining | State::Stopped => {}
     }
+    for sink in p.sinks.iter().filter(|sink| sink.has_failed && !p.source.is_end()) {
+        let reason = sink.trouble.as_deref().unwrap_or_default();
+        alert(
+            AlertKind::Failed,
+            format!("sink `{}` gets no events until `tailpost reload`: {reason}", sink.id),
+        );
+    }
     for line in &p.denied {
         alert(AlertKind::Denied, line.clone());
     }

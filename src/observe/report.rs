@@ -114,6 +114,8 @@ pub struct SinkReport {
     pub required: bool,
     /// Why the sink is not accepting records at the moment.
     pub trouble: Option<String>,
+    /// Whether a sink that is not required has ended for good.
+    pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
     pub refuses_all: Option<String>,
     pub retry: Option<SinkRetryReport>,
@@ -135,6 +137,7 @@ impl From<SinkSnapshot> for SinkReport {
             id: sink.id,
             required: sink.required,
             trouble: sink.trouble,
+            has_failed: sink.has_failed,
             refuses_all: sink.refuses_all,
             retry: sink.retry.map(SinkRetryReport::from),
             published: sink.published,

@@ -103,7 +103,7 @@ impl<P: Parts> OptionalSink<P> {
                     }
                 }
                 status.registry_trouble(None);
-                status.sink_gone(Some(reason));
+                status.sink_failed(reason);
             }
             None if lost > 0 => {
                 tracing::warn!(

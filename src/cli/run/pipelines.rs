@@ -81,11 +81,11 @@ impl RunningPipeline {
         self.has_failed = true;
     }
 
-    /// Takes over what outlasts a run: a pause and, if the file's text is the same, what has worked and failed.
+    /// Takes over what outlasts a run: a pause and, if the file's text is the same, the counts and what has worked.
     fn follow(&mut self, earlier: &Self) {
         self.status.pause(*earlier.status.pauses().borrow());
         if self.file.digest == earlier.file.digest {
-            self.status.inherit_access(&earlier.status);
+            self.status.continue_after(&earlier.status);
             self.restart = RestartPlan::new(Some(&earlier.restart));
         }
     }
@@ -98,6 +98,8 @@ pub(super) struct RunningPipelines {
     /// `None` if this process runs all its files.
     group: Option<GroupLink>,
     tasks: JoinSet<Result<(), PipelineError>>,
+    /// Whether the process stays when its pipelines have ended, and so must start failed ones again.
+    stays: bool,
     options: RunOptions,
     settings: StatusSettings,
     roster: watch::Sender<Roster>,
@@ -117,6 +119,7 @@ impl RunningPipelines {
             pipelines: Vec::new(),
             files: Vec::new(),
             tasks: JoinSet::new(),
+            stays: false,
             options,
             settings,
             roster: watch::Sender::new(Roster {
@@ -145,17 +148,17 @@ impl RunningPipelines {
     /// Runs until all pipelines have ended. With `watches` or in a group, it also waits for the process to be
     /// stopped, because a changed file or the group can start a pipeline. Returns `true` if a pipeline has failed.
     pub(super) async fn run(mut self, mut reloads: mpsc::Receiver<Reloaded>, watches: bool) -> bool {
+        self.stays = watches || self.group.is_some();
         for mut pipeline in std::mem::take(&mut self.pipelines) {
             self.start(&mut pipeline);
             self.pipelines.push(pipeline);
         }
         // `--accept-gap` and `--from-slot` hold for the first start only.
         self.options.word = OperatorWord::Nothing;
-        let stays = watches || self.group.is_some();
-        while !self.tasks.is_empty() || (stays && !self.stop.is_cancelled()) {
+        while !self.tasks.is_empty() || (self.stays && !self.stop.is_cancelled()) {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
-                Some(ended) = self.tasks.join_next_with_id() => self.note_end(ended, stays),
+                Some(ended) = self.tasks.join_next_with_id() => self.note_end(ended),
                 () = until(restart) => self.release_due(),
                 Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated(reloaded),
                 Some(()) = share_changed(&mut self.group) => self.stop_moved(),
@@ -186,6 +189,9 @@ impl RunningPipelines {
 
     fn start(&mut self, pipeline: &mut RunningPipeline) {
         let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
+        if self.stays {
+            status.let_optional_sinks_wait();
+        }
         let running = supervise::run(
             pipeline.file.pipeline.clone(),
             pipeline.file.path.clone(),
@@ -196,8 +202,7 @@ impl RunningPipelines {
         pipeline.task = Some(self.tasks.spawn(running).id());
     }
 
-    /// With `restarts`, plans a new start of a failed pipeline.
-    fn note_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>, restarts: bool) {
+    fn note_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {
         let task = ended.as_ref().map_or_else(JoinError::id, |(task, _)| *task);
         let Some(pipeline) = self.pipelines.iter_mut().find(|pipeline| pipeline.task == Some(task)) else {
             return;
@@ -211,7 +216,7 @@ impl RunningPipelines {
             }
         };
         (pipeline.task, pipeline.has_failed) = (None, failure.is_some());
-        if restarts && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_new_start()) {
+        if self.stays && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_new_start()) {
             pipeline.restart.schedule(&pipeline.status);
         }
     }
@@ -265,7 +270,7 @@ impl RunningPipelines {
                 tracing::info!(name, "stopping a pipeline whose file was changed or removed");
                 pipeline.is_outdated = true;
                 pipeline.stop.cancel();
-            } else if pipeline.has_failed && is_asked_for {
+            } else if is_asked_for && (pipeline.has_failed || pipeline.status.has_failed_sink()) {
                 pipeline.stop.cancel();
             }
         }

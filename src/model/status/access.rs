@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{PipelineStatus, StatusFields};
+use super::{PipelineStatus, StatusFields, Totals};
 
 /// A login or a right that a pipeline needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,10 +54,25 @@ impl PipelineStatus {
         self.all().for_each(|status| status.inner().access.may_wait = true);
     }
 
-    /// Takes over what has worked in an earlier run of the same pipeline file.
-    pub(crate) fn inherit_access(&self, earlier: &Self) {
+    /// Lets the sinks that are not required wait from the start. Their end would fail no pipeline, so nothing would
+    /// start them again.
+    pub(crate) fn let_optional_sinks_wait(&self) {
+        self.all()
+            .filter(|sink| !sink.required)
+            .for_each(|sink| sink.access_works(Access::SinkWrite));
+    }
+
+    /// Takes over the counts, and what has worked, from an earlier run of the same pipeline file.
+    pub(crate) fn continue_after(&self, earlier: &Self) {
         for (status, earlier) in self.all().zip(earlier.all()) {
-            status.inner().access.worked = earlier.inner().access.worked.clone();
+            let (mut status, earlier) = (status.inner(), earlier.inner());
+            status.access.worked.clone_from(&earlier.access.worked);
+            let received = earlier.totals.settled() + earlier.totals.lost;
+            status.totals = Totals {
+                received,
+                published_early: 0,
+                ..earlier.totals.clone()
+            };
         }
     }
 

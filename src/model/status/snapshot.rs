@@ -89,6 +89,8 @@ pub struct SinkSnapshot {
     pub required: bool,
     /// Why the sink is not accepting records at the moment; `None` if it is healthy.
     pub trouble: Option<String>,
+    /// Whether a sink that is not required has ended for good.
+    pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
     pub refuses_all: Option<String>,
     /// Summary of the deliveries that the sink is retrying.
@@ -142,6 +144,7 @@ impl PipelineStatus {
             required: self.required,
             only_retries: other_trouble.is_none(),
             trouble: trouble.cloned(),
+            has_failed: inner.has_sink_failed,
             refuses_all: inner.refusals.warning(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
