@@ -159,7 +159,13 @@ fn under_watch_a_refusal_at_the_start_is_tried_again_and_a_halt_for_an_event_wai
         relay.status()["pipelines"][0]["retry"]["attempt"].as_u64() > Some(1)
     });
 
+    let operate = |relay: &Relay, command| crate::support::cli::tailpost([command, "--http", &relay.http()]).stdout;
+    eventually(DEADLINE, "the pause is taken", || {
+        operate(relay, "pause").contains("paused")
+    });
+    relay.wait_not_ready("paused");
     target.behave(|_, _| Answer::Status(400));
+    operate(relay, "resume");
     relay.wait_log("policy errors.rejected: halt");
     relay.wait_alert("failed");
     assert!(relay.status()["pipelines"][0]["retry"].is_null());

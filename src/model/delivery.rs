@@ -51,6 +51,8 @@ pub enum DeliveryErrorKind {
     Refused,
     /// The pipeline must halt, whatever has worked before.
     Fatal,
+    /// The target has kept a part of a transaction. The pipeline halts, because each retry would repeat that part.
+    PartlyWritten,
 }
 
 /// Why a specific record was not delivered.

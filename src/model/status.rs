@@ -397,6 +397,12 @@ impl PipelineStatus {
         });
     }
 
+    /// Whether the pipeline has ended, and will not start again by itself.
+    pub(crate) fn is_over(&self) -> bool {
+        let inner = self.inner();
+        inner.state.is_end() && inner.retry.is_none()
+    }
+
     /// Notes that the failed pipeline will start again after `wait`.
     pub(crate) fn starts_again(&self, attempt: u32, wait: Duration) {
         let (part, at) = (PipelinePart::Pipeline, SystemTime::now() + wait);

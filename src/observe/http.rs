@@ -229,7 +229,7 @@ fn hold(endpoints: &Endpoints, peer: SocketAddr, headers: &HeaderMap, name: Opti
     if let (Some(name), None) = (name, chosen.peek()) {
         return no_such_pipeline(&roster, name);
     }
-    let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.state().is_end());
+    let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.is_over());
     if let (Some(name), Some(_)) = (name, ended.first()) {
         let text = format!("pipeline `{name}` has ended, so it cannot be paused or resumed\n");
         return (StatusCode::CONFLICT, text).into_response();

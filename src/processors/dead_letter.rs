@@ -178,7 +178,8 @@ impl DeadLetters {
             DeliveryErrorKind::Unavailable
             | DeliveryErrorKind::Fenced
             | DeliveryErrorKind::Refused
-            | DeliveryErrorKind::Fatal => RecordFault::Refused,
+            | DeliveryErrorKind::Fatal
+            | DeliveryErrorKind::PartlyWritten => RecordFault::Refused,
         };
         let why = Why {
             reason: DeadLetterReason::of_delivery(error),

@@ -38,7 +38,7 @@ impl Failures {
             DeliveryErrorKind::Record(_) => 1,
             DeliveryErrorKind::Fenced => 2,
             DeliveryErrorKind::Refused => 3,
-            DeliveryErrorKind::Fatal => 4,
+            DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => 4,
         };
         self.deliveries += failures.iter().filter(|failure| failure.seq.is_some()).count();
         self.worst = failures.into_iter().chain(self.worst.take()).max_by_key(severity);

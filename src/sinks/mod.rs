@@ -75,7 +75,7 @@ impl SinkError {
     pub(crate) fn is_of_setup(&self) -> bool {
         match self {
             Self::Of { source, .. } => source.is_of_setup(),
-            Self::Delivery(error) if error.kind == DeliveryErrorKind::Fatal => false,
+            Self::Delivery(error) if error.kind == DeliveryErrorKind::PartlyWritten => false,
             _ => !self.is_fenced(),
         }
     }
@@ -84,7 +84,10 @@ impl SinkError {
     pub fn can_heal(&self) -> bool {
         match self {
             Self::Kafka(error) => error.can_heal(),
-            Self::Delivery(error) => !matches!(error.kind, DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal),
+            Self::Delivery(error) => !matches!(
+                error.kind,
+                DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten
+            ),
             Self::Of { source, .. } => source.can_heal(),
             Self::Denied { .. } => true,
             // The HTTP client's setup failed, for example on a certificate file. An operator must fix that.

@@ -114,7 +114,7 @@ impl From<DeliveryError> for AnswerVerdict {
                 why: error.text,
                 access: Access::SinkLogin,
             },
-            DeliveryErrorKind::Fatal => Self::Fatal { why: error.text },
+            DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => Self::Fatal { why: error.text },
             DeliveryErrorKind::Record(fault) => Self::refused(fault, error.text),
             DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => Self::later(Failed::Unreached, error.text),
         }

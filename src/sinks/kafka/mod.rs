@@ -238,7 +238,7 @@ impl KafkaSink {
                 self.start_preparing(name, Duration::ZERO);
                 Err(self.later())
             }
-            DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal => {
+            DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => {
                 self.refused = Some(error);
                 Err(NotTaken::NoRoom)
             }

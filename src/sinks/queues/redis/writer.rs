@@ -194,7 +194,8 @@ impl RedisWriter {
                 "an entry failed inside a transaction, and {checkpoint}: {}",
                 failure.error.text
             );
-            return Err(DeliveryError::fatal(text));
+            let kind = DeliveryErrorKind::PartlyWritten;
+            return Err(DeliveryError { kind, text });
         }
         Ok(self.connection.wait(self.parts.nodes.config.wait).await?)
     }
