@@ -72,6 +72,28 @@ fn an_http_target_that_answers_403_for_a_while_is_waited_for() {
         .assert_exact();
 }
 
+#[test]
+fn a_stand_by_takes_a_rotated_token_and_no_edit_of_its_file() {
+    let accepts = |token| if token { 200 } else { 401 };
+    let target = Target::new(move |request, _| Answer::Status(accepts(request.header("x-token") == Some("new"))));
+    let (bed, token) = (Bed::new(Db::Postgres), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&token, "old").unwrap();
+    let file = target.pipeline(&format!(
+        ", headers: {{x-token: '${{file:{}}}'}}",
+        token.path().display()
+    ));
+    let [mut first, mut second] = [(); 2].map(|()| bed.relay(&format!("{file}  checkpoint: {}\n", bed.state_table())));
+    first.start_ready();
+    second.start();
+    second.wait_log("standing by");
+    second.rewrite("an unfinished edit");
+    fs::write(&token, "new").unwrap();
+    second.wait_log("starting a pipeline");
+    first.stop();
+    bed.app().emit(&Event::of("1"));
+    second.wait_published(1);
+}
+
 over_each!(a_password_in_a_file_may_change_before_or_after_the_server_s: postgres + mysql, mariadb);
 
 fn a_password_in_a_file_may_change_before_or_after_the_server_s(db: Db) {

@@ -35,6 +35,17 @@ impl InputFiles {
         }
     }
 
+    /// Only this path, with its known hash.
+    pub(super) fn only(&self, path: &Path) -> Self {
+        Self(
+            self.0
+                .get(path)
+                .map(|hash| (path.to_owned(), *hash))
+                .into_iter()
+                .collect(),
+        )
+    }
+
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
         self.0.keys().map(PathBuf::as_path)
     }

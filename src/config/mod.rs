@@ -85,6 +85,7 @@ pub struct Loaded {
     pub inputs: InputFiles,
     /// A short digest of the file's text, before variables are expanded.
     pub digest: u32,
+    text: secrecy::SecretString,
     name_place: Option<FilePlace>,
 }
 
@@ -372,6 +373,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
                 notes,
                 inputs: InputFiles::default(),
                 digest: inputs::short_digest(text),
+                text: text.into(),
                 name_place: places.get(&name_number).copied(),
             })
         }

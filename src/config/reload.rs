@@ -1,12 +1,14 @@
 //! Reads the pipeline files of a running process again. A file that has become invalid keeps its last valid content.
 
+use secrecy::ExposeSecret;
+
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
 use super::error::{ConfigError, FileProblem};
 use super::inputs::{InputFiles, NotingEnvironment};
-use super::{Loaded, conflicts, files_of, load};
+use super::{Loaded, conflicts, files_of, load, load_text};
 
 /// The files and folders that a process was started with, and the pipelines that it should run.
 #[derive(Debug)]
@@ -70,21 +72,27 @@ impl PipelineFiles {
         errors
     }
 
-    /// Reads one pipeline again if a file that it refers to has changed, and its own text has not. Returns true if so.
-    pub fn renew_secrets(&mut self, name: &str, environment: &dyn Environment) -> bool {
-        let is_named = |file: &&mut Loaded| file.pipeline.name == name && file.path.is_file();
-        let Some(file) = self.accepted.iter_mut().find(is_named) else {
+    /// Expands the accepted text of one pipeline again, if a file that it refers to has changed. Returns true if so.
+    pub fn renew_secrets(&mut self, name: &str, variables: &dyn Environment) -> bool {
+        let Some(file) = self.accepted.iter_mut().find(|file| file.pipeline.name == name) else {
             return false;
         };
-        let mut now = InputFiles::default();
+        let mut now = file.inputs.only(&file.path);
         file.inputs.paths().for_each(|path| now.add(path));
         if now == file.inputs {
             return false;
         }
-        match load_noting(&file.path, environment).0 {
-            Ok(renewed) if renewed.digest == file.digest => *file = renewed,
-            _ => return false,
-        }
+        let environment = NotingEnvironment {
+            variables,
+            inputs: RefCell::new(now),
+        };
+        let Ok(renewed) = load_text(&file.path, file.text.expose_secret(), &environment) else {
+            return false;
+        };
+        *file = Loaded {
+            inputs: environment.inputs.into_inner(),
+            ..renewed
+        };
         true
     }
 

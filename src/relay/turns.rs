@@ -27,6 +27,9 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// which database servers let a silent client keep the source's lock.
 const SUSPENSION: Duration = Duration::from_secs(5);
 
+/// The longest drain while the target denies access. The stop may be the restart that brings a new secret.
+const DENIED_DRAIN: Duration = Duration::from_secs(3);
+
 /// The relay's channels to the rest of its session, and the progress of a stop.
 struct Surroundings<'a> {
     batches: &'a mut mpsc::Receiver<LogBatch>,
@@ -141,7 +144,12 @@ impl<S: Sink> Relay<S> {
         if self.settings.is_only_sink || around.stop.is_cancelled() {
             self.operator.status.enter(State::Draining);
         }
-        around.drain_until = Some(Instant::now() + self.settings.drain_timeout);
+        let most = if self.operator.status.retries_denied_events() {
+            DENIED_DRAIN
+        } else {
+            Duration::MAX
+        };
+        around.drain_until = Some(Instant::now() + self.settings.drain_timeout.min(most));
     }
 
     /// Waits for a report, a batch, a schema, the operator or a deadline. Returns `Some` if the relay must end.

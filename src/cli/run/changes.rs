@@ -1,6 +1,6 @@
 //! Reads the pipeline files again: on SIGHUP, for `tailpost reload`, and with `--watch` whenever they change.
 //!
-//! Without `--watch`, a pipeline whose access is denied still gets its changed secret files.
+//! Without `--watch`, a pipeline that stands by, or whose access is denied, still gets its changed secret files.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::config::{InputFiles, Loaded, PipelineFiles, ProcessEnvironment};
+use crate::model::status::State;
 use crate::observe::roster::{InvalidFile, ReloadAnswer, Roster};
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes
@@ -96,16 +97,18 @@ impl FileWatcher {
         })
     }
 
-    /// Returns `None` unless a secret file of a denied pipeline has changed.
+    /// Returns `None` unless a secret file of a denied pipeline or a stand-by has changed.
     async fn with_new_secrets(&self) -> Option<Reloaded> {
         let mut roster = self.roster.borrow().clone();
-        roster.pipelines.retain(|status| status.has_denial());
+        roster
+            .pipelines
+            .retain(|status| status.has_denial() || matches!(status.state(), State::StandBy { .. }));
         if roster.pipelines.is_empty() {
             return None;
         }
         let renew = move |files: &mut PipelineFiles| {
-            let mut denied = roster.pipelines.iter();
-            let has_changed = denied.any(|status| files.renew_secrets(&status.name, &ProcessEnvironment));
+            let mut waiting = roster.pipelines.iter();
+            let has_changed = waiting.any(|status| files.renew_secrets(&status.name, &ProcessEnvironment));
             has_changed.then(|| files.accepted().to_vec())
         };
         Some(Reloaded {

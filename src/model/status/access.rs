@@ -105,6 +105,13 @@ impl PipelineStatus {
         self.all().any(|status| status.inner().denials().next().is_some())
     }
 
+    pub(crate) fn retries_denied_events(&self) -> bool {
+        self.inner()
+            .sink_retry
+            .as_ref()
+            .is_some_and(|(retry, _)| retry.is_denied)
+    }
+
     pub(crate) fn is_denied(&self, access: Access) -> bool {
         self.inner().access.denied.contains_key(&access)
     }
