@@ -130,3 +130,17 @@ fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
         relay.wait_published(before + 1);
     }
 }
+
+#[test]
+fn a_forbidden_stream_is_named_and_holds_only_its_own_events_back() {
+    let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    redis.run::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~open"]);
+    let mut relay = relay(&bed, &redis, "open", QUICK, "");
+    relay.start_ready();
+    bed.app().emit(&event("open", "7", "1"));
+    relay.wait_published(1);
+    let events = (0..20).map(|key| event(if key == 10 { "closed" } else { "open" }, &key.to_string(), "1"));
+    bed.app().emit_all(&Vec::from_iter(events)).unwrap();
+    relay.wait_published(20);
+    relay.wait_not_ready("stream `closed`");
+}

@@ -46,7 +46,7 @@ impl RedisFailure {
                 Refused,
                 "a login. Remedy: correct `username` and `password` of the sink",
             ),
-            "NOPERM" => (
+            "NOPERM" | "EXECABORT" if code == "NOPERM" || details.contains("NOPERM") => (
                 Refused,
                 "a permission. Remedy: allow the user that command or key with ACL SETUSER",
             ),

@@ -284,7 +284,8 @@ impl RabbitmqClient {
         let said = format!("{} answers `{}`", self.name, error.get_message());
         match error.get_id() {
             403 => AnswerVerdict::forbidden(format!(
-                "{said}, expected a permission. Remedy: grant the user write access to the exchange"
+                "{said}, expected a permission. Remedy: grant the user write access to the exchange, and to the \
+                 routing key if it has topic permissions"
             )),
             _ if is_batch => AnswerVerdict::Suspect,
             404 => AnswerVerdict::later(

@@ -60,6 +60,13 @@ impl TargetClient for RedisStreams {
                 self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
                 verdicts
             }
+            // The server refuses the whole transaction for one forbidden key, and does not name it.
+            Err(failure) if failure.code.as_deref() == Some("NOPERM") => {
+                Verdicts::All(match job.records().all(|record| &*record.topic == first) {
+                    true => AnswerVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error)),
+                    false => AnswerVerdict::Suspect,
+                })
+            }
             Err(failure) => {
                 if failure.error.text.contains("OOM ") {
                     self.aged.trim(&self.nodes).await;
