@@ -129,6 +129,20 @@ fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
         frozen.thaw();
         relay.wait_published(before + 1);
     }
+    replica.run::<()>(&["CONFIG", "SET", "masterauth", "wrong"]);
+    sentinel.run::<()>(&["SENTINEL", "SET", "main", "down-after-milliseconds", "60000"]);
+    primary.run::<()>(&["CLIENT", "KILL", "TYPE", "replica"]);
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_log("a replica has lost its connection");
+    assert_eq!(relay.published(), 2);
+    replica.run::<()>(&["CONFIG", "SET", "masterauth", ""]);
+    relay.wait_published(3);
+    primary.run::<()>(&["CONFIG", "SET", "appendonly", "no"]);
+    bed.relay(&pipeline(primary.sink(), "orders", ", wait_for_replicas: 1", ""))
+        .command(&["check"], &[])
+        .stdout
+        .find("before they are on disk")
+        .expect("a warning");
 }
 
 #[test]

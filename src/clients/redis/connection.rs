@@ -222,17 +222,19 @@ impl RedisConnection {
     pub(crate) async fn wait(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
-            sentinels.note_replicas(self.wait_for_connected_replicas().await?).await;
-            if sentinels.successor(&self.address).await?.is_some() {
+            let copies = self.wait_for_connected_replicas().await?;
+            sentinels.note_replicas(copies.unwrap_or(0)).await;
+            if sentinels.successor(&self.address, copies).await?.is_some() {
                 return Err(replaced(&self.address));
             }
         }
         self.wait_for_copies(wait).await
     }
 
-    /// Returns their number. A user without the rights for this does not wait, and `check` warns of that.
-    async fn wait_for_connected_replicas(&mut self) -> Result<usize, RedisFailure> {
-        let connected = self.info("replication").await?.matches("state=online").count();
+    /// Returns their number, if known. A user without the rights for this does not wait, and `check` warns of that.
+    async fn wait_for_connected_replicas(&mut self) -> Result<Option<usize>, RedisFailure> {
+        let info = self.info("replication").await?;
+        let connected = info.matches("state=online").count();
         if connected > 0
             && let Some(Value::Int(copies)) = self
                 .ask_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
@@ -245,7 +247,7 @@ impl RedisConnection {
                 self.address
             ))));
         }
-        Ok(connected)
+        Ok((!info.is_empty()).then_some(connected))
     }
 
     async fn wait_for_copies(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {

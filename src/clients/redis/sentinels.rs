@@ -3,7 +3,7 @@
 //! After `SENTINEL FAILOVER`, the old primary takes writes for some seconds more and then discards them. At first only
 //! the sentinel that leads the fail-over knows of it, so all sentinels are asked.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ struct SentinelView {
     epoch: u64,
     primary: HostPort,
     is_promoting: bool,
+    /// Whether the sentinel would promote a replica that has lost its connection to the primary.
+    misses_replica: bool,
 }
 
 type Fields = HashMap<String, String>;
@@ -74,17 +76,25 @@ impl Sentinels {
         }
     }
 
-    /// The primary that has replaced this server; `None` if no sentinel knows of one.
+    /// The primary that has replaced this server; `None` if no sentinel knows of one. After a write, `copies` is the
+    /// number of replicas that have it.
     ///
     /// # Errors
-    /// A replica is being promoted, or no sentinel answers.
-    pub(super) async fn successor(&self, server: &HostPort) -> Result<Option<HostPort>, RedisFailure> {
+    /// A replica is being promoted or lacks the write, or no sentinel answers.
+    pub(super) async fn successor(
+        &self,
+        server: &HostPort,
+        copies: Option<usize>,
+    ) -> Result<Option<HostPort>, RedisFailure> {
         let known = self.servers.known();
         self.links
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .retain(|address, _| known.contains(address));
-        let asked: Vec<_> = known.iter().map(|address| Box::pin(self.view_of(address))).collect();
+        let asked: Vec<_> = known
+            .iter()
+            .map(|address| Box::pin(self.view_of(address, copies)))
+            .collect();
         let mut views: Vec<SentinelView> = join_all(asked).await.into_iter().flatten().collect();
         if views.is_empty() {
             self.links.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -98,6 +108,12 @@ impl Sentinels {
             return Err(replaced(server));
         }
         let is_named = views.iter().any(|view| view.primary == *server);
+        if is_named && views.iter().any(|view| view.misses_replica) {
+            return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
+                "a replica has lost its connection to Redis {server}, and the sentinels may promote it. Remedy: mend \
+                 its replication, or stop it"
+            ))));
+        }
         Ok(views.pop().filter(|_| !is_named).map(|view| view.primary))
     }
 
@@ -111,11 +127,11 @@ impl Sentinels {
         )
     }
 
-    async fn view_of(&self, address: &HostPort) -> Option<SentinelView> {
+    async fn view_of(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
         if self.link(address, |link| link.rests_until > Some(Instant::now())) {
             return None;
         }
-        let view = timeout(PATIENCE, self.ask(address)).await;
+        let view = timeout(PATIENCE, self.ask(address, copies)).await;
         if view.is_err() {
             self.link(address, |link| {
                 *link = SentinelLink {
@@ -127,7 +143,7 @@ impl Sentinels {
         view.ok()?
     }
 
-    async fn ask(&self, address: &HostPort) -> Option<SentinelView> {
+    async fn ask(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
         let idle = self.link(address, |link| {
             link.idle.retain_mut(RedisConnection::is_open);
             link.idle.pop()
@@ -139,15 +155,24 @@ impl Sentinels {
         // In this order, a promotion between the two questions shows in the second answer.
         let state = connection.ask_if_allowed(&self.question("MASTER")).await.ok()?;
         let primary = connection.ask(&self.question("GET-MASTER-ADDR-BY-NAME")).await.ok()?;
-        self.link(address, |link| link.idle.push(connection));
         let state: Fields = state
             .and_then(|state| redis::from_redis_value(state).ok())
             .unwrap_or_default();
+        let mut misses_replica = false;
+        if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < number(&state, "num-slaves")) {
+            let replicas = self.list(&mut connection, "REPLICAS").await?;
+            let candidates = replicas.iter().filter(|replica| may_be_promoted(replica));
+            // One server can be listed under several addresses.
+            misses_replica = copies
+                < candidates
+                    .map(|replica| replica.get("runid"))
+                    .collect::<HashSet<_>>()
+                    .len();
+        }
+        self.link(address, |link| link.idle.push(connection));
         Some(SentinelView {
-            epoch: state
-                .get("config-epoch")
-                .and_then(|epoch| epoch.parse().ok())
-                .unwrap_or(0),
+            misses_replica,
+            epoch: number(&state, "config-epoch").unwrap_or(0),
             primary: node_in(&primary, address)?,
             is_promoting: state
                 .get("failover-state")
@@ -166,10 +191,7 @@ impl Sentinels {
             timeout: 2 * PATIENCE,
         };
         let mut connection = RedisConnection::connect(address, login).await.ok()?;
-        let others = connection.ask_if_allowed(&self.question("SENTINELS")).await.ok()?;
-        let others: Vec<Fields> = others
-            .and_then(|others| redis::from_redis_value(others).ok())
-            .unwrap_or_default();
+        let others = self.list(&mut connection, "SENTINELS").await?;
         let living = others
             .iter()
             .filter(|other| other.get("flags").is_none_or(|flags| !flags.contains("s_down")));
@@ -185,11 +207,37 @@ impl Sentinels {
         Some(connection)
     }
 
+    /// Empty if the user may not ask this.
+    async fn list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<Fields>> {
+        let list = connection.ask_if_allowed(&self.question(name)).await.ok()?;
+        Some(
+            list.and_then(|list| redis::from_redis_value(list).ok())
+                .unwrap_or_default(),
+        )
+    }
+
     fn question(&self, name: &str) -> redis::Cmd {
         let mut question = redis::cmd("SENTINEL");
         question.arg(name).arg(&self.settings.master);
         question
     }
+}
+
+fn number(fields: &Fields, name: &str) -> Option<u64> {
+    fields.get(name)?.parse().ok()
+}
+
+/// A sentinel promotes a replica whose link has been down for up to ten times `down-after-milliseconds`. A replica that
+/// never had a link has a negative time, and is not waited for.
+fn may_be_promoted(replica: &Fields) -> bool {
+    let has = |name: &str, value: &str| replica.get(name).is_some_and(|found| found == value);
+    let longest = number(replica, "down-after-milliseconds")
+        .unwrap_or(0)
+        .saturating_mul(10);
+    has("flags", "slave")
+        && has("role-reported", "slave")
+        && !has("slave-priority", "0")
+        && number(replica, "master-link-down-time").is_some_and(|down| down <= longest)
 }
 
 pub(super) fn replaced(server: &HostPort) -> RedisFailure {

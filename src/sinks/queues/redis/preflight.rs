@@ -68,7 +68,8 @@ async fn server_findings(
             .setting("appendfsync")
             .await?
             .is_none_or(|when| when == "always");
-    if config.wait.replicas == 0 && (has_no_file || !syncs) {
+    // A primary that restarts without its data also empties its replicas.
+    if has_no_file || (config.wait.replicas == 0 && !syncs) {
         warn(
             "acknowledges records before they are on disk. Remedy: set `appendonly yes`, and `appendfsync always` or \
              `wait_for_fsync`",
