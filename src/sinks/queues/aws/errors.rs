@@ -104,7 +104,13 @@ impl AwsError {
                 if says(&["must be shorter than", "message too long"]) {
                     AwsCause::TooLarge
                 } else if status.is_none()
-                    || says(&["message attribute", "messageattribute", "message body", "empty message"])
+                    || says(&[
+                        "message attribute",
+                        "(user) attribute",
+                        "messageattribute",
+                        "message body",
+                        "empty message",
+                    ])
                 {
                     AwsCause::BadMessage
                 } else {
