@@ -56,7 +56,7 @@ fn max_age_is_refused_on_a_server_that_lacks_it() {
 }
 
 #[test]
-fn a_planned_fail_over_loses_nothing() {
+fn a_planned_fail_over_and_back_loses_nothing() {
     let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
     let mut relay = relay(
@@ -83,13 +83,20 @@ fn a_planned_fail_over_loses_nothing() {
         })
     };
     under_load("the first event", &|| relay.published() > 0);
-    under_load("the fail-over begins", &|| {
-        sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
+    for next in [&new, &old] {
+        under_load("the fail-over begins", &|| {
+            sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
+        });
+        under_load("the fail-over ends", &|| {
+            sentinel.info().contains(&format!("address={}", next.address()))
+        });
+    }
+    under_load("the other server follows", &|| {
+        new.info().contains("master_link_status:up")
     });
-    under_load("the old primary follows", &|| old.info().contains("role:slave"));
     let events = load.stop();
     relay.wait_published(events.count());
-    events.account(&new.read("orders")).assert_sound();
+    events.account(&old.read("orders")).assert_sound();
 }
 
 #[test]
@@ -133,7 +140,7 @@ fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
     sentinel.run::<()>(&["SENTINEL", "SET", "main", "down-after-milliseconds", "60000"]);
     primary.run::<()>(&["CLIENT", "KILL", "TYPE", "replica"]);
     bed.app().emit(&event("orders", "7", "1"));
-    relay.wait_log("a replica has lost its connection");
+    relay.wait_log("a replica lacks the last write");
     assert_eq!(relay.published(), 2);
     replica.run::<()>(&["CONFIG", "SET", "masterauth", ""]);
     relay.wait_published(3);

@@ -242,7 +242,7 @@ impl RedisConnection {
             && copies < connected as i64
         {
             return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
-                "{copies} of {connected} replicas of Redis {} have the last write, and the sentinels may promote any. \
+                "{copies} of {connected} replicas of Redis {} have the last write. \
                  Remedy: let the slow replica catch up, or stop it",
                 self.address
             ))));

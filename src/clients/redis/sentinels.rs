@@ -46,7 +46,7 @@ struct SentinelView {
     epoch: u64,
     primary: HostPort,
     is_promoting: bool,
-    /// Whether the sentinel would promote a replica that has lost its connection to the primary.
+    /// Whether the sentinel would promote a replica that lacks the write.
     misses_replica: bool,
 }
 
@@ -110,8 +110,8 @@ impl Sentinels {
         let is_named = views.iter().any(|view| view.primary == *server);
         if is_named && views.iter().any(|view| view.misses_replica) {
             return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
-                "a replica has lost its connection to Redis {server}, and the sentinels may promote it. Remedy: mend \
-                 its replication, or stop it"
+                "a replica lacks the last write to Redis {server}, and the sentinels may promote it. Remedy: let it \
+                 catch up, stop it, or set its `replica-priority` to 0"
             ))));
         }
         Ok(views.pop().filter(|_| !is_named).map(|view| view.primary))
@@ -228,16 +228,15 @@ fn number(fields: &Fields, name: &str) -> Option<u64> {
 }
 
 /// A sentinel promotes a replica whose link has been down for up to ten times `down-after-milliseconds`. A replica that
-/// never had a link has a negative time, and is not waited for.
+/// never had a link has a negative time, and is promoted too.
 fn may_be_promoted(replica: &Fields) -> bool {
     let has = |name: &str, value: &str| replica.get(name).is_some_and(|found| found == value);
     let longest = number(replica, "down-after-milliseconds")
         .unwrap_or(0)
         .saturating_mul(10);
     has("flags", "slave")
-        && has("role-reported", "slave")
         && !has("slave-priority", "0")
-        && number(replica, "master-link-down-time").is_some_and(|down| down <= longest)
+        && number(replica, "master-link-down-time").is_none_or(|down| down <= longest)
 }
 
 pub(super) fn replaced(server: &HostPort) -> RedisFailure {
