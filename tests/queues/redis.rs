@@ -168,6 +168,7 @@ fn a_cluster_whose_only_configured_node_hangs_is_followed_to_the_new_primary() {
         &format!("{QUICK}, cluster: true, connect_timeout: 2s"),
         "",
     );
+    relay.checked(0, &[&nodes[1].address(), &nodes[2].address()]);
     relay.start_ready();
     let emit = |payload: &str| {
         bed.app()

@@ -1,20 +1,35 @@
 //! The checks of `tailpost check` for Redis.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use super::{entry, trim};
-use crate::clients::redis::{RedisConnection, RedisNodes, text_of};
+use crate::clients::redis::{RedisConnection, RedisNodes, slot_of, text_of};
 use crate::config::{RedisConfig, RedisTopology};
 use crate::model::delivery::DeliveryError;
 use crate::model::finding::Finding;
+
+const SAMPLE_NAMES: u32 = 1000;
 
 pub(in crate::sinks::queues) async fn preflight(
     config: &RedisConfig,
     topics: &BTreeSet<String>,
 ) -> Result<Vec<Finding>, DeliveryError> {
     let nodes = RedisNodes::new(config.clone());
-    let (mut connection, _) = nodes.connect(&config.prefix).await?;
-    let mut findings = server_findings(&mut connection, config).await?;
+    let (mut findings, mut seen) = (Vec::new(), Vec::<RangeInclusive<u16>>::new());
+    // An event can name any stream, so made-up names lead to the other primaries of a cluster.
+    for topic in topics
+        .iter()
+        .cloned()
+        .chain((0..SAMPLE_NAMES).map(|number| number.to_string()))
+    {
+        let stream = entry::stream_of(config, &topic);
+        if !seen.iter().any(|slots| slots.contains(&slot_of(&stream))) {
+            let (mut connection, slots) = nodes.connect(&stream).await?;
+            findings.extend(server_findings(&mut connection, config).await?);
+            seen.extend(slots);
+        }
+    }
     for topic in topics {
         let stream = entry::stream_of(config, topic);
         let (mut connection, _) = nodes.connect(&stream).await?;
