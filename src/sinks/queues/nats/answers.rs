@@ -38,6 +38,7 @@ pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
             stream,
             ..
         }) => (error, stream),
+        Ok(PublishAnswer { stream, .. }) if stream.is_empty() => return StreamAnswer::NoStream,
         Ok(PublishAnswer {
             seq: 1..,
             duplicate: true,
@@ -46,8 +47,9 @@ pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
         Ok(PublishAnswer { seq: 1.., .. }) => return StreamAnswer::Clear(AnswerVerdict::Accepted),
         Ok(PublishAnswer { duplicate: true, .. }) => {
             let why = format!(
-                "{name} remembers the id of a message for subject `{subject}` that it has not stored. Version 2.10 does \
-                 so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the servers"
+                "{name} remembers the id of a message for subject `{subject}` that it has not stored. Version 2.10 \
+                 does so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the \
+                 servers"
             );
             return StreamAnswer::Clear(AnswerVerdict::later(Failed::Busy, why));
         }
@@ -88,6 +90,13 @@ pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_stream_s_name_with_a_number_is_an_acknowledgement() {
+        assert_eq!(read("NATS", "a", br#"{"seq":1}"#), StreamAnswer::NoStream);
+        let unstored = read("NATS", "a", br#"{"stream":"A","seq":0,"duplicate":true}"#);
+        assert!(matches!(unstored, StreamAnswer::Clear(AnswerVerdict::Later { .. })));
+    }
 
     #[test]
     fn an_answer_that_the_table_lacks_is_waited_for() {
