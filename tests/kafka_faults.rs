@@ -86,3 +86,20 @@ fn a_compacted_topic_is_warned_of_and_a_missing_key_is_named() {
             .contains("the record has no key")
     );
 }
+
+#[test]
+fn a_record_that_is_larger_than_a_segment_is_too_large() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka.create_topic(
+        &bed.events(),
+        1,
+        &[("segment.bytes", "1048576"), ("max.message.bytes", "5000000")],
+    );
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    relay.start_ready();
+    let large = format!("\"{}\"", Alphanumeric.sample_string(&mut rand::rng(), 2_000_000));
+    bed.app().emit_all(&["1", &large, "2"].map(Event::of)).unwrap();
+    relay.wait_settled(3);
+    assert_eq!(bed.values(2), ["1", "2"]);
+    assert_eq!(relay.letters("dead.sqlite")[0].letter.detail, "too_large");
+}

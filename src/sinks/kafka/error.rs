@@ -66,6 +66,10 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
             DeliveryErrorKind::Record(RecordFault::TooLarge),
             service.topic_limit_remedy(),
         ),
+        Code::MessageBatchTooLarge => (
+            DeliveryErrorKind::Record(RecordFault::TooLarge),
+            "raise segment.bytes of the topic",
+        ),
         Code::InvalidMessage | Code::InvalidRecord | Code::InvalidDifferentRecord | Code::InvalidTimestamp => (
             DeliveryErrorKind::Record(RecordFault::Refused),
             "give the event a key if the topic is compacted, or else look for the reason in the broker's log",

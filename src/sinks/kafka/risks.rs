@@ -1,4 +1,4 @@
-//! The settings under which Kafka acknowledges a record and may then drop it.
+//! The settings under which Kafka acknowledges a record and may then drop it, or refuses one that seems to fit.
 
 use rdkafka::metadata::MetadataTopic;
 
@@ -16,6 +16,10 @@ pub(super) fn of(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding
     let limit = |name| settings.number::<u64>(name);
     let forgets_soon = limit("retention.bytes").is_some() || limit("retention.ms").is_some_and(|ms| ms < DAY_MS);
     let risks = [
+        (
+            limit("segment.bytes").is_some_and(|segment| Some(segment) < limit("max.message.bytes")),
+            "segment.bytes lowers the limit of max.message.bytes. Remedy: raise segment.bytes",
+        ),
         (
             forgets_soon && settings.has_policy("delete") == Some(true),
             "records are deleted by size or within a day, read or not. Remedy: keep retention.bytes and retention.ms \

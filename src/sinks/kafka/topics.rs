@@ -132,7 +132,7 @@ pub(super) fn prepare(
     }
     wait_online(admin, name, partitions.map_or(0, |topic| topic.partitions().len()));
     Ok(Topic {
-        limit: settings.number("max.message.bytes").unwrap_or(DEFAULT_LIMIT),
+        limit: largest_batch(&settings).unwrap_or(DEFAULT_LIMIT),
         is_limit_assumed: settings.text("max.message.bytes").is_none(),
         request_limit,
         request_room: request_limit.map_or(u64::MAX, |limit| request_limit::batch_room(limit, kafka, name)),
@@ -140,6 +140,12 @@ pub(super) fn prepare(
         needs_key: settings.has_policy("compact") == Some(true),
         timestamps: TimestampRange::new(&settings, now_ms()),
     })
+}
+
+/// A batch must also fit into one segment.
+fn largest_batch(settings: &KafkaSettings) -> Option<u64> {
+    let segment = settings.number("segment.bytes").unwrap_or(u64::MAX);
+    Some(segment.min(settings.number("max.message.bytes")?))
 }
 
 /// Waits for a limited time until each partition accepts writes.
