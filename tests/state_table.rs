@@ -46,3 +46,41 @@ fn a_host_whose_storage_is_read_only_is_passed_over() {
     bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {store}\n")).run_once();
     assert_eq!(bed.admin().text("SELECT kind FROM tailpost_state"), "checkpoint");
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn an_administrator_saves_nothing_on_a_server_that_was_demoted() {
+    let server = OwnServer::mysql(Flavor::Mariadb, "");
+    let (bed, store) = (Bed::new(Db::Postgres), Bed::on(Db::Mariadb, &server));
+    let mut relay = bed.relay(&format!(
+        "{ANY_OUTBOX}  checkpoint: {}\n",
+        store.fill(&store.state_table())
+    ));
+    relay.expect_error("the checkpoint cannot be saved");
+    relay.start_ready();
+    store.admin().run("SET GLOBAL read_only = 1");
+    bed.app().emit(&Event::of("1"));
+    relay.wait_not_ready("each server is read-only");
+}
+
+#[test]
+fn each_save_is_durable_although_the_session_s_setting_changes() {
+    let (bed, store) = (Bed::new(Db::Postgres), Bed::new(Db::Postgres));
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", store.state_table()));
+    relay.run_once();
+    // After each write, the session is like a new one from a pooler.
+    store.admin().run(
+        "CREATE TABLE seen (setting text);
+         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           INSERT INTO seen SELECT current_setting('synchronous_commit'); SET synchronous_commit = off; RETURN NULL; END $$;
+         CREATE TRIGGER note AFTER UPDATE ON tailpost_state FOR EACH ROW EXECUTE FUNCTION note()",
+);
+    bed.app().emit(&Event::of("1"));
+    relay.run_once();
+    assert_eq!(
+        store
+            .admin()
+            .text("SELECT (count(*) > 1 AND every(setting <> 'off'))::text FROM seen"),
+        "true"
+    );
+}

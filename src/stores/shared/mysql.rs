@@ -66,6 +66,14 @@ impl MysqlState {
         }
     }
 
+    /// `read_only` does not stop an administrator, whose writes would stay on a demoted server.
+    async fn require_primary(&mut self) -> Result<(), DeliveryError> {
+        let is_primary = is_primary(&mut self.client).await.map_err(|error| failure(&error))?;
+        is_primary
+            .then_some(())
+            .ok_or_else(|| DeliveryError::unavailable(NO_PRIMARY.to_owned()))
+    }
+
     fn creation(&self) -> String {
         format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table)
     }
@@ -115,6 +123,7 @@ impl StateServer for MysqlState {
     }
 
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+        self.require_primary().await?;
         self.write(CHECKPOINT, 0, "owner", owner).await?;
         self.read().await
     }
@@ -132,6 +141,7 @@ impl StateServer for MysqlState {
     }
 
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+        self.require_primary().await?;
         let owned = format!(
             "{} AND id = 0 AND owner = {}",
             self.own(CHECKPOINT),
@@ -148,6 +158,7 @@ impl StateServer for MysqlState {
     }
 
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+        self.require_primary().await?;
         for (id, document) in documents {
             self.write(shelf.name(), *id, "document", document).await?;
         }
@@ -166,6 +177,7 @@ impl StateServer for MysqlState {
     }
 
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+        self.require_primary().await?;
         let ids = Vec::from_iter(ids.iter().map(i64::to_string)).join(", ");
         let sql = format!(
             "DELETE FROM {} WHERE {} AND id IN ({ids})",
@@ -186,9 +198,13 @@ async fn writable(
     for setting in SETTINGS {
         client.query(ACTION, setting).await?;
     }
+    Ok(is_primary(&mut client).await?.then_some(client))
+}
+
+async fn is_primary(client: &mut MysqlClient) -> Result<bool, MysqlClientError> {
     let sql = "SELECT @@read_only AS `read_only`, @@innodb_read_only AS `innodb_read_only`";
     let variables = client.query_named(ACTION, sql).await?.pop().unwrap_or_default();
-    Ok(takes_writes(|name| variables.get(name).map(String::as_str)).then_some(client))
+    Ok(takes_writes(|name| variables.get(name).map(String::as_str)))
 }
 
 fn failure(error: &MysqlClientError) -> DeliveryError {

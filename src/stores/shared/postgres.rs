@@ -23,8 +23,9 @@ const GRANT: &str =
 const COLUMNS: &str = "(pipeline text NOT NULL, kind text NOT NULL, id bigint NOT NULL, owner text, document text, \
                        PRIMARY KEY (pipeline, kind, id))";
 /// With `off`, a crash of the server would lose a checkpoint whose position was already confirmed.
-const DURABLE: &str = "SELECT set_config('synchronous_commit', 'local', false) \
-                       WHERE current_setting('synchronous_commit') = 'off'";
+/// Each write sets this, because a pooler may give it another session.
+const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' \
+                       THEN set_config('synchronous_commit', 'local', true) END";
 
 #[derive(Debug)]
 pub(super) struct PostgresState {
@@ -44,7 +45,6 @@ impl PostgresState {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
         let (client, connection) = hand_over(Box::pin(primary(dsn)).await?).await.map_err(failure)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        client.batch_execute(DURABLE).await.map_err(failure)?;
         let is_utf8 = client
             .query_typed("SELECT current_setting('server_encoding') = 'UTF8'", &[])
             .await;
@@ -76,7 +76,7 @@ impl PostgresState {
     /// Runs a statement in which `$1` is the pipeline and `$2` is `kind`. Returns `None` if the table is missing.
     async fn query(&self, sql: &str, kind: &str, more: &[Parameter<'_>]) -> Result<Option<Vec<Row>>, DeliveryError> {
         let own: [Parameter<'_>; 2] = [(&self.pipeline, Type::TEXT), (&kind, Type::TEXT)];
-        let sql = sql.replace("<table>", &self.table);
+        let sql = sql.replace("<durable>", DURABLE).replace("<table>", &self.table);
         match self.client.query_typed(&sql, &[&own[..], more].concat()).await {
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
             rows => rows.map(Some).map_err(failure),
@@ -121,7 +121,7 @@ impl StateServer for PostgresState {
 
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, owner) VALUES ($1, $2, 0, $3) \
-                   ON CONFLICT (pipeline, kind, id) DO UPDATE SET owner = $3 RETURNING document";
+                   ON CONFLICT (pipeline, kind, id) DO UPDATE SET owner = $3 RETURNING document, <durable>";
         Ok(column(self.write(sql, "checkpoint", &[(&owner, Type::TEXT)]).await?)?
             .pop()
             .flatten())
@@ -137,8 +137,8 @@ impl StateServer for PostgresState {
     }
 
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
-        let sql =
-            "UPDATE <table> SET document = $4 WHERE pipeline = $1 AND kind = $2 AND id = 0 AND owner = $3 RETURNING id";
+        let sql = "UPDATE <table> SET document = $4 WHERE pipeline = $1 AND kind = $2 AND id = 0 AND owner = $3 \
+                   RETURNING <durable>";
         let rows = self
             .query(
                 sql,
@@ -151,7 +151,7 @@ impl StateServer for PostgresState {
 
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
-                   ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document";
+                   ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document RETURNING <durable>";
         let (ids, texts): (Vec<i64>, Vec<String>) =
             documents.iter().map(|(id, text)| (*id, self.storable(text))).unzip();
         self.write(
