@@ -87,6 +87,7 @@ async fn answer(stream: TcpStream, peer: SocketAddr, router: Router) {
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIME)
         .keep_alive(false)
+        .half_close(true)
         .serve_connection(TokioIo::new(stream), service);
     // A client that is slow or goes away is no fault of this process.
     let _ = timeout(CONNECTION_TIME, connection).await;
