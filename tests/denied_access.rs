@@ -155,3 +155,26 @@ fn a_renewed_client_certificate_for_kafka_is_used_without_a_restart() {
     install("other-client");
     relay.wait_published(2);
 }
+
+#[test]
+fn the_clean_up_takes_a_rotated_password_while_the_stream_stays_open() {
+    let (server, password) = (OwnServer::postgres(""), tempfile::NamedTempFile::new().unwrap());
+    let bed = Bed::on(Db::Postgres, &server);
+    bed.admin()
+        .run("CREATE TABLE outbox (id int PRIMARY KEY, payload json); ALTER TABLE outbox OWNER TO repl");
+    let file = bed.fill(&ANY_OUTBOX.replace("<outbox>", "tables: [outbox], cleanup: {after: 1s}"));
+    let mut relay = bed.relay(&file.replace("repl-pw", &format!("${{file:{}}}", password.path().display())));
+    fs::write(&password, "repl-pw").unwrap();
+    relay.start_ready();
+    bed.admin().run("ALTER ROLE repl PASSWORD 'second'");
+    let mut id = 0;
+    eventually(DEADLINE, "the clean-up is refused", || {
+        id += 1;
+        bed.admin().run(&format!("INSERT INTO outbox VALUES ({id}, '1')"));
+        relay.metric("tailpost_access_denied", &[]) == 1.0
+    });
+    fs::write(&password, "second").unwrap();
+    eventually(DEADLINE, "the table is empty", || {
+        bed.admin().text("SELECT count(*)::text FROM outbox") == "0"
+    });
+}

@@ -18,6 +18,8 @@ pub(crate) enum Access {
     Checkpoint,
     DeadLetters,
     Registry,
+    Cleanup,
+    ReplaySlot,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +95,14 @@ impl PipelineStatus {
             self.inner().access.denied.insert(access, reason.to_owned());
         }
         waits
+    }
+
+    /// Sets or clears the refusal of a task beside the delivery. Such a task always tries again.
+    pub(crate) fn show_denial(&self, access: Access, reason: Option<String>) {
+        match reason {
+            Some(reason) => _ = self.inner().access.denied.insert(access, reason),
+            None => self.forget_denial(access),
+        }
     }
 
     /// For a refusal that comes again if it still holds.

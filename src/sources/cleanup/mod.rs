@@ -26,6 +26,7 @@ use super::stored::{TableConnection, TableError};
 use crate::config::{Cleanup, Pipeline, SourceConfig};
 use crate::model::error_text::error_chain;
 use crate::model::position::Position;
+use crate::model::status::Access;
 use crate::model::status::{PipelineStatus, State};
 use crate::stores::delivered::{DeliveryNotes, NoteId};
 use table::CleanedTable;
@@ -115,6 +116,8 @@ pub(crate) struct Cleaner {
     waited: Duration,
     /// The first failure of this round.
     failure: Option<String>,
+    /// A failure of this round that is a refused login or right.
+    denial: Option<String>,
     warned: Option<(String, Instant)>,
 }
 
@@ -142,6 +145,7 @@ impl Cleaner {
             next_partitions: Instant::now(),
             waited: Duration::ZERO,
             failure: None,
+            denial: None,
             warned: None,
         }
     }
@@ -254,11 +258,15 @@ impl Cleaner {
     }
 
     /// Remembers a failure. The round goes on with the other tables.
-    fn fail(&mut self, error: &dyn std::error::Error) {
+    fn fail(&mut self, error: &(dyn std::error::Error + 'static)) {
+        if error.downcast_ref().is_some_and(SourceError::is_denial) {
+            self.denial = Some(format!("the clean-up fails: {}", error_chain(error)));
+        }
         self.failure.get_or_insert_with(|| error_chain(error));
     }
 
     fn report_failure(&mut self) {
+        self.context.status.show_denial(Access::Cleanup, self.denial.take());
         let Some(error) = self.failure.take() else { return };
         self.context.status.count(|totals| totals.cleanup_failures += 1);
         if self

@@ -19,7 +19,9 @@ use crate::config;
 use crate::model::error_text::error_chain;
 use crate::model::finding::Finding;
 use crate::model::position::Lsn;
+use crate::model::status::Access;
 use crate::model::status::{PipelineStatus, State};
+use crate::sources::SourceError;
 
 /// The most log that one query looks through. The server keeps the query's rows in a temporary file.
 const STEP_BYTES: u64 = 64 << 20;
@@ -108,7 +110,11 @@ impl ReplaySlot {
             self.status.replay_keeps(kept_bytes(control, slot.as_ref()).await?);
             advanced
         };
-        match Box::pin(advancing).await {
+        let advanced = Box::pin(advancing).await.map_err(SourceError::Postgres);
+        let denial = advanced.as_ref().err().filter(|error| error.is_denial());
+        let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
+        self.status.show_denial(Access::ReplaySlot, denial);
+        match advanced {
             Ok(()) => *warned = None,
             Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
             Err(error) => {
