@@ -178,14 +178,13 @@ fn under_watch_a_refusal_at_the_start_is_tried_again_and_a_halt_for_an_event_wai
 }
 
 #[test]
-fn under_watch_an_optional_sink_waits_for_its_first_access_and_comes_back_after_a_halt() {
+fn an_optional_sink_waits_for_its_first_access_and_comes_back_after_a_halt() {
     let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(401)));
     let file = target.pipeline(", required: false, halt_on: [401, 404]");
     let mut relay = bed.relay(&file.replace("sinks: [", "sinks: [{type: stdout, config: {id: out}}, "));
     let count = |relay: &Relay, name: &str| relay.status()["pipelines"][0]["sinks"][1][name].take();
     relay.expect_error("the sink failed permanently");
-    relay.start_with(&["--watch"]);
-    relay.wait_ready();
+    relay.start_ready();
     bed.app().emit(&Event::of("1"));
     relay.wait_alert("denied");
     target.behave(|request, _| Answer::Status(if request.text() == "2" { 404 } else { 200 }));

@@ -13,7 +13,7 @@ use super::restarts::RestartPlan;
 use crate::cli::group;
 use crate::clients::kafka::group::GroupLink;
 use crate::clients::otlp::{DispatchExporters, Exporter, OtlpError};
-use crate::config::Loaded;
+use crate::config::{CommitPolicy, Loaded};
 use crate::model::error_text::error_chain;
 use crate::model::status::{PipelineStatus, State};
 use crate::model::timer::until;
@@ -189,7 +189,8 @@ impl RunningPipelines {
 
     fn start(&mut self, pipeline: &mut RunningPipeline) {
         let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
-        if self.stays {
+        // A quorum that is refused at the start ends the process, unless that stays.
+        if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
             status.let_optional_sinks_wait();
         }
         let running = supervise::run(
