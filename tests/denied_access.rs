@@ -162,7 +162,7 @@ fn the_clean_up_takes_a_rotated_password_while_the_stream_stays_open() {
     let bed = Bed::on(Db::Postgres, &server);
     bed.admin()
         .run("CREATE TABLE outbox (id int PRIMARY KEY, payload json); ALTER TABLE outbox OWNER TO repl");
-    let file = bed.fill(&ANY_OUTBOX.replace("<outbox>", "tables: [outbox], cleanup: {after: 1s}"));
+    let file = bed.fill(&ANY_OUTBOX.replace("<outbox>", "tables: [outbox]")) + "  cleanup: {after: 1s}\n";
     let mut relay = bed.relay(&file.replace("repl-pw", &format!("${{file:{}}}", password.path().display())));
     fs::write(&password, "repl-pw").unwrap();
     relay.start_ready();
@@ -177,4 +177,24 @@ fn the_clean_up_takes_a_rotated_password_while_the_stream_stays_open() {
     eventually(DEADLINE, "the table is empty", || {
         bed.admin().text("SELECT count(*)::text FROM outbox") == "0"
     });
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_group_takes_a_changed_password() {
+    let broker = OwnServer::kafka("");
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
+    let login =
+        "security.protocol: SASL_PLAINTEXT, sasl.mechanism: PLAIN, sasl.username: kafka, sasl.password: outdated";
+    let sink = format!(
+        "'{}', exactly_once: true, client_conf: {{{login}}}",
+        broker.variable("TAILPOST_TEST_KAFKA_SASL")
+    );
+    let file = bed.fill(&ANY_OUTBOX.replace("'<brokers>'", &sink));
+    let mut relay = bed.relay(&file);
+    relay.expect_error("group");
+    relay.start_with(&["--group", "shop", "--watch"]);
+    relay.wait_not_ready("group shop");
+    relay.rewrite(&file.replace("outdated", "kafka-pw"));
+    relay.wait_log(": streaming");
 }

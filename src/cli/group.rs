@@ -5,9 +5,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
+use secrecy::ExposeSecret;
 
 use crate::clients::kafka::group::{GroupName, GroupPlace};
-use crate::config::{Checkpoint, DeadLetterPlace, Dispatches, Loaded, Pipeline, SinkConfig};
+use crate::config::{Checkpoint, DeadLetterPlace, Dispatches, Kafka, Loaded, Pipeline, SinkConfig};
 use crate::model::finding::Finding;
 use crate::model::group::{FileSummaries, FileSummary};
 
@@ -62,6 +63,28 @@ impl GroupArguments {
     }
 }
 
+/// Takes the settings of the first sink with the group's brokers, if their login differs. Returns true if so.
+pub(super) fn renew_login(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
+    fn properties(kafka: &Kafka) -> impl Iterator<Item = (&String, &str)> {
+        kafka
+            .client_conf
+            .iter()
+            .map(|(name, value)| (name, value.expose_secret()))
+    }
+    let mut sinks = files
+        .iter()
+        .flat_map(|file| file.pipeline.sinks())
+        .filter_map(SinkConfig::kafka);
+    let Some(kafka) = sinks.find(|kafka| kafka.brokers == known.brokers) else {
+        return false;
+    };
+    let differs = kafka.auth != known.auth || properties(kafka).ne(properties(known));
+    if differs {
+        *known = Arc::new(kafka.clone());
+    }
+    differs
+}
+
 pub(super) fn summaries(files: &[Loaded]) -> FileSummaries {
     let summary = |file: &Loaded| FileSummary {
         digest: file.digest,
@@ -76,8 +99,8 @@ pub(super) fn summaries(files: &[Loaded]) -> FileSummaries {
 /// Why this pipeline must not move to another machine; `None` if it can move.
 pub(super) fn obstacle(pipeline: &Pipeline) -> Option<&'static str> {
     (pipeline.checkpoint == Checkpoint::File).then_some(
-        "the checkpoint is a file, which the next machine of the group could not read: set spec.checkpoint to Kafka or to \
-         a shared store, and move the position there with `tailpost position export` and `import`",
+        "the checkpoint is a file, which the next machine of the group could not read. Remedy: set spec.checkpoint to \
+         Kafka or to a shared store, and move the position there with `tailpost position export` and `import`",
     )
 }
 
@@ -87,7 +110,8 @@ pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
     let left_behind = [
         (
             matches!(dead_letters, Some(DeadLetterPlace::File(_))),
-            "dead letters in SQLite stay on the machine that stored them: set spec.dead_letter to Kafka or to a shared store",
+            "dead letters in SQLite stay on the machine that stored them. Remedy: set spec.dead_letter to Kafka or to \
+             a shared store",
         ),
         (
             pipeline.keeps_sequences(),
@@ -101,11 +125,12 @@ pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
         ),
         (
             matches!(pipeline.dispatches, Some(Dispatches::File(_))),
-            "dispatch records in a file stay on the machine: collect the files of all machines",
+            "dispatch records in a file stay on the machine. Remedy: collect the files of all machines",
         ),
         (
             pipeline.sinks().any(|sink| matches!(sink, SinkConfig::File(_))),
-            "a sink of type `file` writes on the machine that has the pipeline: collect the files of all machines",
+            "a sink of type `file` writes on the machine that has the pipeline. Remedy: collect the files of all \
+             machines",
         ),
     ];
     let warnings = left_behind.into_iter().filter(|(applies, _)| *applies);

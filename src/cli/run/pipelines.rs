@@ -293,6 +293,7 @@ impl RunningPipelines {
     fn set_files(&mut self, files: Vec<Loaded>) {
         if let Some(group) = &self.group {
             group.offered.send_replace(group::summaries(&files));
+            group.kafka.send_if_modified(|kafka| group::renew_login(kafka, &files));
         }
         self.options.neighbours = files.iter().map(|file| file.pipeline.name.clone()).collect();
         self.files = files;

@@ -1,5 +1,6 @@
-//! Keeps this machine in its group while the process runs, with a new consumer after its certificate was renewed.
+//! Keeps this machine in its group while the process runs, with a new consumer after its login has changed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -9,8 +10,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::member::{MemberChannels, MemberTasks};
 use super::{GroupLink, GroupPlace};
-use crate::clients::kafka::connection::RENEWED;
 use crate::clients::renewal::CertificateFiles;
+use crate::config;
 use crate::model::group::GroupView;
 
 const LOOK: Duration = Duration::from_secs(2);
@@ -42,7 +43,9 @@ impl GroupMembership {
                 ..GroupView::default()
             }),
         };
+        let (kafka, settings) = watch::channel(Arc::clone(&place.kafka));
         let link = GroupLink {
+            kafka,
             share: channels.told.subscribe(),
             view: channels.view.subscribe(),
             offered,
@@ -50,7 +53,9 @@ impl GroupMembership {
         };
         let first = MemberTasks::start(place.clone(), channels.clone())?;
         Ok((
-            Self(AbortOnDropHandle::new(tokio::spawn(stay(first, place, channels, stop)))),
+            Self(AbortOnDropHandle::new(tokio::spawn(stay(
+                first, place, settings, channels, stop,
+            )))),
             link,
         ))
     }
@@ -61,17 +66,25 @@ impl GroupMembership {
     }
 }
 
-async fn stay(mut tasks: MemberTasks, place: GroupPlace, channels: MemberChannels, stop: CancellationToken) {
+async fn stay(
+    mut tasks: MemberTasks,
+    mut place: GroupPlace,
+    mut settings: watch::Receiver<Arc<config::Kafka>>,
+    channels: MemberChannels,
+    stop: CancellationToken,
+) {
     let mut certificates = CertificateFiles::of_kafka(&place.kafka);
     while stop.run_until_cancelled(sleep(LOOK)).await.is_some() {
+        let is_outdated = settings.has_changed().unwrap_or(false) || certificates.have_changed();
         // A new consumer makes the pipelines move, so a consumer that works is kept.
-        if channels.view.borrow().not_ready_because.is_none() || !certificates.have_changed() {
+        if channels.view.borrow().not_ready_because.is_none() || !is_outdated {
             continue;
         }
+        place.kafka = Arc::clone(&settings.borrow_and_update());
         certificates = CertificateFiles::of_kafka(&place.kafka);
         match MemberTasks::start(place.clone(), channels.clone()) {
             Ok(new) => {
-                tracing::info!("{RENEWED}");
+                tracing::info!("joining the group again, with the changed login or certificate");
                 let _ = timeout(LEAVING, std::mem::replace(&mut tasks, new).leave()).await;
             }
             Err(error) => tracing::warn!(error, "cannot create the Kafka client for the group"),

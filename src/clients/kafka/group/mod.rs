@@ -87,6 +87,8 @@ pub(crate) struct GroupLink {
     pub(crate) share: watch::Receiver<Proposals>,
     /// The pipelines that have started and not ended yet.
     pub(crate) running: watch::Sender<PipelineNames>,
+    /// The settings for the next consumer, which is made only while the group does not work.
+    pub(crate) kafka: watch::Sender<Arc<config::Kafka>>,
     pub(crate) view: watch::Receiver<GroupView>,
 }
 
