@@ -165,3 +165,26 @@ fn a_forbidden_stream_is_named_and_holds_only_its_own_events_back() {
     relay.wait_published(20);
     relay.wait_not_ready("stream `closed`");
 }
+
+#[test]
+fn a_certificate_that_is_no_longer_trusted_raises_the_alert() {
+    let (bed, redis, ca) = (
+        Bed::new(Db::Postgres),
+        Redis::start("redis", ""),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    let trust = |name: &str| std::fs::copy(format!("{}/{name}.crt", certificates()), &ca).unwrap();
+    let address = redis.server().variable("TAILPOST_TEST_REDIS_TLS");
+    let keys = format!("url: 'rediss://{address}', tls: {{ca: {}}}", ca.path().display());
+    let mut relay = bed.relay(&pipeline(("redis", keys), "orders", QUICK, ""));
+    trust("ca");
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    trust("other-ca");
+    redis.run::<()>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    bed.app().emit(&event("orders", "7", "2"));
+    assert!(relay.wait_alert("denied").contains("certificate"));
+    trust("ca");
+    relay.wait_published(2);
+}

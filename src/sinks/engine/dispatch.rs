@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::clients::backoff::delay;
+use crate::clients::tls;
 use crate::config::Retry;
 use crate::config::quantity::show_duration;
 use crate::model::acks::{Acks, Refused, Seq};
@@ -283,6 +284,11 @@ impl<C: TargetClient> Dispatcher<C> {
             AnswerVerdict::Forbidden { why, access } if self.status.waits_for(access) => {
                 AnswerVerdict::later(Failed::Denied, why)
             }
+            AnswerVerdict::Later {
+                why,
+                how: Failed::Unreached | Failed::Cut,
+                ..
+            } if tls::quotes_refusal(&why) => AnswerVerdict::later(Failed::Certificate, Diagnosis::of(why).cause),
             verdict => verdict,
         };
         if let AnswerVerdict::Later { why, said, after, how } = verdict {

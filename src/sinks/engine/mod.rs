@@ -61,10 +61,16 @@ pub(super) trait TargetClient: Send + Sync + 'static {
     /// The advice for the operator while an attempt that failed in this way is retried. `None` if the failure's own text
     /// has the advice.
     fn remedy(how: Failed) -> Option<&'static str> {
-        (how == Failed::TimedOut).then_some(SLOW_TARGET)
+        match how {
+            Failed::TimedOut => Some(SLOW_TARGET),
+            Failed::Certificate => Some(REFUSED_CERTIFICATE),
+            _ => None,
+        }
     }
 }
 
+pub(super) const REFUSED_CERTIFICATE: &str =
+    "expected a connection. Remedy: renew the certificates, or correct `tls` of the sink";
 pub(super) const SLOW_TARGET: &str =
     "expected an answer in that time. Remedy: find out why the target is slow, or raise `retry.attempt_timeout`";
 

@@ -11,7 +11,7 @@ use crate::config::Method;
 use crate::model::delivery::RecordFault;
 use crate::model::error_text::error_chain;
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, Failed, Job, SLOW_TARGET, TargetClient, Verdicts};
+use crate::sinks::engine::{AnswerVerdict, Failed, Job, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient, Verdicts};
 
 use super::answer::{Rules, of_possible_repeat};
 use super::request::{NotBatchable, RequestMaker};
@@ -58,9 +58,7 @@ impl TargetClient for HttpTarget {
             }
             Failed::TimedOut => SLOW_TARGET,
             Failed::Denied => return None,
-            Failed::Certificate => {
-                "expected a connection. Remedy: renew the certificates, or correct `tls` of the sink"
-            }
+            Failed::Certificate => REFUSED_CERTIFICATE,
             Failed::Cut | Failed::Answered | Failed::Missing => {
                 "expected a complete answer with a status in `success`. Remedy: check the target; the request is \
                  retried"
