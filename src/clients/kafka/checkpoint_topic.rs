@@ -141,7 +141,8 @@ fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<
         // Another instance or pipeline has created the topic meanwhile.
         Code::TopicAlreadyExists => Ok(()),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Err(refused(format!(
-            "{text}. Remedy: allow the user to create it, or {by_hand}"
+            "{text}. Remedy: if it exists, allow the user to describe, read and write it. Otherwise \
+             allow the user to create it, or {by_hand}"
         ))),
         _ if error.is_by_rule() => Err(refused(format!("{text}. Remedy: {by_hand}"))),
         // A retry can succeed: the missing brokers may come back.
