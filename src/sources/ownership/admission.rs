@@ -12,6 +12,7 @@ use crate::model::position::{BareIds, FirstRun, KeptSpan, Position, PublicationR
 use crate::model::scope::Scope;
 use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
+use crate::sources::replay::whole_second;
 use crate::stores::marks::Mark;
 
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
@@ -226,6 +227,11 @@ impl Admission {
                 "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"
             );
             view.gap_accepted();
+        }
+        // The gap may hold the first rows, and a column with whole seconds can date those before the start.
+        let first_run = self.read_by.as_mut().and_then(|read_by| read_by.first_run.as_mut());
+        if let Some(run) = first_run.filter(|run| has_gap && run.first_event.is_none()) {
+            run.started_us = whole_second(run.started_us);
         }
         let warning = self.warning();
         let has_left_out = self.leaves_out() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
