@@ -78,6 +78,9 @@ impl fmt::Display for MysqlServerError {
             write!(f, " ({})", self.state)?;
         }
         write!(f, ": {}", self.message.trim_end_matches('.'))?;
+        if self.code == 1045 {
+            f.write_str("; expected the password that the server has for that user and host")?;
+        }
         if let Some(remedy) = self.remedy() {
             write!(f, ". Remedy: {remedy}")?;
             if remedy.starts_with("GRANT") {

@@ -143,6 +143,9 @@ impl fmt::Display for PostgresServerError {
         for more in [&self.detail, &self.hint].into_iter().flatten() {
             write!(f, " ({})", more.trim_end_matches('.'))?;
         }
+        if self.code == "28P01" {
+            f.write_str("; expected the password that the server has for that user")?;
+        }
         if let Some(remedy) = self.remedy() {
             write!(f, ". Remedy: {remedy}")?;
         }
