@@ -136,9 +136,21 @@ fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
         frozen.thaw();
         relay.wait_published(before + 1);
     }
+    // A replica that cannot be promoted is no substitute.
+    let _backup = Redis::start(
+        "redis",
+        &format!("--replicaof 127.0.0.1 {} --replica-priority 0", primary.port()),
+    );
+    eventually(DEADLINE, "the sentinel knows both links", || {
+        let replicas: Vec<Vec<String>> = sentinel.run(&["SENTINEL", "REPLICAS", "main"]);
+        replicas.concat().iter().filter(|word| *word == "ok").count() == 2
+    });
     replica.run::<()>(&["CONFIG", "SET", "masterauth", "wrong"]);
     sentinel.run::<()>(&["SENTINEL", "SET", "main", "down-after-milliseconds", "60000"]);
     primary.run::<()>(&["CLIENT", "KILL", "TYPE", "replica"]);
+    eventually(DEADLINE, "the backup follows again", || {
+        primary.info().contains("state=online")
+    });
     bed.app().emit(&event("orders", "7", "1"));
     relay.wait_log("a replica lacks the last write");
     assert_eq!(relay.published(), 2);

@@ -46,8 +46,8 @@ struct SentinelView {
     epoch: u64,
     primary: HostPort,
     is_promoting: bool,
-    /// Whether the sentinel would promote a replica that lacks the write.
-    misses_replica: bool,
+    /// The replicas with their links, if the sentinel would promote one that lacks the write.
+    missed_replicas: Option<String>,
 }
 
 type Fields = HashMap<String, String>;
@@ -108,10 +108,10 @@ impl Sentinels {
             return Err(replaced(server));
         }
         let is_named = views.iter().any(|view| view.primary == *server);
-        if is_named && views.iter().any(|view| view.misses_replica) {
+        if is_named && let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
             return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
-                "a replica lacks the last write to Redis {server}, and the sentinels may promote it. Remedy: let it \
-                 catch up, stop it, or set its `replica-priority` to 0"
+                "a replica lacks the last write to Redis {server}, and the sentinels may promote it ({replicas}). \
+                 Remedy: let it catch up directly from that server, stop it, or set its `replica-priority` to 0"
             ))));
         }
         Ok(views.pop().filter(|_| !is_named).map(|view| view.primary))
@@ -158,20 +158,14 @@ impl Sentinels {
         let state: Fields = state
             .and_then(|state| redis::from_redis_value(state).ok())
             .unwrap_or_default();
-        let mut misses_replica = false;
+        let mut missed_replicas = None;
         if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < number(&state, "num-slaves")) {
             let replicas = self.list(&mut connection, "REPLICAS").await?;
-            let candidates = replicas.iter().filter(|replica| may_be_promoted(replica));
-            // One server can be listed under several addresses.
-            misses_replica = copies
-                < candidates
-                    .map(|replica| replica.get("runid"))
-                    .collect::<HashSet<_>>()
-                    .len();
+            missed_replicas = missed(&replicas, copies);
         }
         self.link(address, |link| link.idle.push(connection));
         Some(SentinelView {
-            misses_replica,
+            missed_replicas,
             epoch: number(&state, "config-epoch").unwrap_or(0),
             primary: node_in(&primary, address)?,
             is_promoting: state
@@ -223,6 +217,27 @@ impl Sentinels {
     }
 }
 
+/// Describes the replicas that must have a write, if there are more of them than `copies`.
+fn missed(replicas: &[Fields], copies: usize) -> Option<String> {
+    // A linked replica is among the copies, even if it cannot be promoted.
+    let is_linked = |replica| text(replica, "flags") == "slave" && text(replica, "master-link-status") == "ok";
+    let needed = replicas
+        .iter()
+        .filter(|replica| may_be_promoted(replica) || is_linked(replica));
+    // One server can be listed under several addresses.
+    let servers: HashSet<&str> = needed.clone().map(|replica| text(replica, "runid")).collect();
+    let line = |replica| {
+        let [name, host, port, link] =
+            ["name", "master-host", "master-port", "master-link-status"].map(|name| text(replica, name));
+        format!("the link of {name} to {host}:{port} is `{link}`")
+    };
+    (copies < servers.len()).then(|| Vec::from_iter(needed.map(line)).join(", "))
+}
+
+fn text<'a>(fields: &'a Fields, name: &str) -> &'a str {
+    fields.get(name).map_or("", String::as_str)
+}
+
 fn number(fields: &Fields, name: &str) -> Option<u64> {
     fields.get(name)?.parse().ok()
 }
@@ -230,7 +245,7 @@ fn number(fields: &Fields, name: &str) -> Option<u64> {
 /// A sentinel promotes a replica whose link has been down for up to ten times `down-after-milliseconds`. A replica that
 /// never had a link has a negative time, and is promoted too.
 fn may_be_promoted(replica: &Fields) -> bool {
-    let has = |name: &str, value: &str| replica.get(name).is_some_and(|found| found == value);
+    let has = |name, value| text(replica, name) == value;
     let longest = number(replica, "down-after-milliseconds")
         .unwrap_or(0)
         .saturating_mul(10);

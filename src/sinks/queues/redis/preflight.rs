@@ -92,8 +92,8 @@ async fn server_findings(
     }
     if replicas.is_some_and(|replicas| replicas > config.wait.replicas) {
         warn(
-            "has more replicas than `wait_for_replicas`, so a fail-over after a crash can lose acknowledged \
-             records. Remedy: raise `wait_for_replicas`",
+            "has more replicas than `wait_for_replicas`, so a fail-over after a crash, or to a replica that has \
+             not caught up, can lose acknowledged records. Remedy: raise `wait_for_replicas`",
         );
     }
     if matches!(config.topology, RedisTopology::Sentinel(_))
