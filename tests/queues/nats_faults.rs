@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{event, values};
 use crate::support::denial::ONE_ATTEMPT;
 use crate::support::queues::nats::{AS_RELAY, Nats, users};
-use crate::support::queues::{QUICK, Queue, relay};
+use crate::support::queues::{QUICK, Queue, pipeline, relay};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
 
 const IN_A_BUCKET: &str = "  checkpoint: {type: nats}\n";
@@ -179,4 +179,20 @@ fn core_nats_counts_no_refused_message_whose_subject_the_server_maps() {
         .unwrap();
     relay.wait_alert("denied");
     assert_eq!(relay.published(), 1);
+}
+
+#[test]
+fn a_server_without_a_way_to_the_stream_is_left_for_another() {
+    let (bed, [alone, other]) = (
+        Bed::new(Db::Postgres),
+        [(); 2].map(|()| Nats::start(&users(&["orders"]))),
+    );
+    let sink = (
+        "nats",
+        format!("url: 'nats://{},nats://{}'{AS_RELAY}", alone.address(), other.address()),
+    );
+    let mut relay = bed.relay(&pipeline(sink, &other.create("orders"), QUICK, ""));
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
 }

@@ -15,6 +15,7 @@ fn messages_are_routed_confirmed_and_never_dropped_silently() {
     a_message_that_no_queue_takes_becomes_a_dead_letter_and_can_be_replayed(&rabbitmq);
     a_full_queue_holds_its_messages_back(&rabbitmq);
     one_event_probes_a_full_queue_for_all(&rabbitmq);
+    a_silent_first_node_is_passed_over(&rabbitmq);
     an_event_that_never_fits_holds_no_other_key_back(&rabbitmq);
     tls_works_and_a_wrong_login_stops_the_pipeline(&rabbitmq);
     rabbitmq.bind("orders", "orders.#", &rabbitmq.create("billing"));
@@ -135,6 +136,27 @@ fn an_event_that_never_fits_holds_no_other_key_back(rabbitmq: &Rabbitmq) {
     relay.wait_log("(nack)");
     rabbitmq.server().client(&["purge_queue", "small"]);
     relay.wait_published(3);
+}
+
+fn a_silent_first_node_is_passed_over(rabbitmq: &Rabbitmq) {
+    let (bed, silent) = (
+        Bed::new(Db::Postgres),
+        std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let keys = format!(
+        "url: 'amqp://rabbit:rabbit-pw@{},{}'",
+        silent.local_addr().unwrap(),
+        rabbitmq.url()
+    );
+    let mut relay = bed.relay(&pipeline(
+        ("rabbitmq", keys),
+        &rabbitmq.create("second"),
+        &QUICK.replace("8s", "2s"),
+        "",
+    ));
+    relay.start_ready();
+    bed.app().emit(&event("second", "7", "1"));
+    relay.wait_published(1);
 }
 
 fn a_full_queue_holds_its_messages_back(rabbitmq: &Rabbitmq) {

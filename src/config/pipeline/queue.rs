@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rand::seq::SliceRandom;
 use reqwest::Url;
 use secrecy::SecretString;
 
@@ -65,6 +66,8 @@ pub struct QueueServers {
     pub addresses: Vec<HostPort>,
     /// Further servers that a cluster has named. They can be asked when the others are gone.
     pub announced: super::Remembered<Vec<HostPort>>,
+    /// Whether the first server that answers may be unfit. Each connection then begins with a random one.
+    pub is_order_in_doubt: super::Remembered<bool>,
     /// `None` for a connection without TLS.
     pub tls: Option<Ssl>,
     pub username: Option<String>,
@@ -82,7 +85,11 @@ impl QueueServers {
             .value()
             .into_iter()
             .filter(|server| !self.addresses.contains(server));
-        self.addresses.iter().cloned().chain(further).collect()
+        let mut all: Vec<HostPort> = self.addresses.iter().cloned().chain(further).collect();
+        if self.is_order_in_doubt.value() {
+            all.shuffle(&mut rand::rng());
+        }
+        all
     }
 }
 

@@ -142,6 +142,7 @@ pub(super) fn servers(form: UrlForm) -> Section<QueueServers> {
         Ok(QueueServers {
             addresses: url.addresses,
             announced: Default::default(),
+            is_order_in_doubt: Default::default(),
             tls: Some(keys.tls.value?).filter(|_| url.is_secure),
             username: keys.username.value?.or(url.username),
             password: keys.password.value?.or(url.password.map(SecretString::from)),

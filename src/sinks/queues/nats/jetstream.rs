@@ -59,8 +59,14 @@ impl TargetClient for JetstreamClient {
         error = connection.failed() => Some(error),
         };
         connection.learn_servers(&self.config);
+        // A server that is cut off from its cluster still takes connections.
+        let may_be_cut_off = answers
+            .iter()
+            .all(|answer| matches!(answer, None | Some(StreamAnswer::NoStream)))
+            && lookups.values().all(Result::is_err);
+        self.config.servers.is_order_in_doubt.set(may_be_cut_off);
         // The library would remember an unanswered request for as long as its connection lives.
-        if answers.iter().all(Option::is_some) {
+        if !may_be_cut_off && answers.iter().all(Option::is_some) {
             connection.keep();
         }
         let verdict = |(record, answer): (&Record, _)| match (answer, &failure) {

@@ -33,7 +33,9 @@ impl AmqpConnection {
     pub(super) async fn connect(servers: &QueueServers) -> Result<Self, DeliveryError> {
         let tls = tls::for_servers(servers)?;
         let mut failure = DeliveryError::unavailable(String::new());
-        for address in &servers.addresses {
+        for address in &servers.known() {
+            // Silent servers can use up the whole attempt, which is then cancelled.
+            servers.is_order_in_doubt.set(true);
             let opening = Box::pin(open(uri(servers, address), tls.clone()));
             let timed_out =
                 |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within `connect_timeout`").into());
@@ -41,7 +43,10 @@ impl AmqpConnection {
                 .await
                 .unwrap_or_else(timed_out)
             {
-                Ok(connection) => return Ok(Self::new(connection)),
+                Ok(connection) => {
+                    servers.is_order_in_doubt.set(false);
+                    return Ok(Self::new(connection));
+                }
                 Err(error) => failure = connect_failure(address, &error),
             }
             if failure.kind == DeliveryErrorKind::Refused {
