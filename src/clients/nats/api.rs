@@ -65,9 +65,9 @@ impl NatsConnection {
         let failed = |why: String| DeliveryError::unavailable(format!("JetStream does not answer {question}: {why}"));
         let request = Request::new().payload(body.to_string().into()).timeout(Some(PATIENCE));
         let answer = tokio::select! {
-        biased; // nothing is begun on a failed connection
-        error = self.failed() => return Err(error),
-        answer = self.client.send_request(format!("$JS.API.{question}"), request) => answer,
+            biased; // nothing is begun on a failed connection
+            error = self.failed() => return Err(error),
+            answer = self.client.send_request(format!("$JS.API.{question}"), request) => answer,
         };
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let answer: Value = serde_json::from_slice(&answer.payload).map_err(|error| failed(error.to_string()))?;

@@ -54,9 +54,9 @@ impl TargetClient for JetstreamClient {
         };
         let (mut answers, mut lookups) = (vec![None; job.items.len()], Lookups::new());
         let failure = tokio::select! {
-        biased; // answers that have arrived count, even if the connection failed after them
-        _ = timeout_at(end, self.store_all(&connection, job, &mut answers, &mut lookups)) => None,
-        error = connection.failed() => Some(error),
+            biased; // answers that have arrived count, even if the connection failed after them
+            _ = timeout_at(end, self.store_all(&connection, job, &mut answers, &mut lookups)) => None,
+            error = connection.failed() => Some(error),
         };
         connection.learn_servers(&self.config);
         // A server that is cut off from its cluster still takes connections.
