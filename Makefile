@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build dist test-dist check bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build dist test-dist check advisories bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -14,6 +14,7 @@ endif
 
 # Always build the whole workspace. A single package can have different features, and librdkafka would be compiled again.
 TEST := cargo test --workspace $(LOCKED)
+DENY := PATH="$$PATH:$(CURDIR)/target/deny/bin" cargo deny --log-level error $(LOCKED) check
 
 # A fixed seed gives property tests the same cases in each run, so they never fail by chance. Set another seed to try other cases.
 export PROPTEST_RNG_SEED ?= 1
@@ -37,12 +38,15 @@ test-dist: dist ## install the packages in a private Debian, and run a pipeline 
 	tools/servers.sh with pg kafka -- tools/test-dist.sh
 
 check: ## check format, lints and licences, and run the unit tests; needs no servers
-	@tools/setup.sh rust build
+	@tools/setup.sh rust build deny
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets $(LOCKED) -- -D warnings
 	$(TEST) --lib --bins
-	@if cargo deny --version >/dev/null 2>&1; then cargo deny check bans licenses sources; \
-	else echo 'cargo-deny is not installed: licences and sources are not checked'; fi
+	$(DENY) bans licenses sources
+
+advisories: ## look for known vulnerabilities of the dependencies; needs the network
+	@tools/setup.sh rust deny
+	$(DENY) advisories
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: check ## run check, then test each behaviour once on real servers, then run the demo
