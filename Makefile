@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build dist test-dist check advisories bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -33,6 +33,10 @@ ARCHITECTURES ?=
 
 dist: ## build static binaries, packages, the image and SBOMs into target/dist; ARCHITECTURES=x86_64 builds only one
 	tools/dist.sh $(ARCHITECTURES)
+
+release: test-chart dist ## run dist, and add the Helm chart to its files and checksums
+	target/chart-tools/bin/helm package deploy/helm/tailpost --destination target/dist
+	cd target/dist && sha256sum tailpost-*.tgz >>SHA256SUMS
 
 test-dist: dist ## install the packages in a private Debian, and run a pipeline under its systemd; needs root
 	tools/servers.sh with pg kafka -- tools/test-dist.sh

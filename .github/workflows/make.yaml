@@ -1,0 +1,26 @@
+# Runs one target of the Makefile for the other workflows. The test servers are unpacked from Debian's packages.
+name: make
+on:
+  workflow_call:
+    inputs:
+      target: {type: string, required: true}
+permissions: {contents: read}
+jobs:
+  make:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    container: {image: "rust:1-bookworm", options: --init}
+    env: {CARGO_INCREMENTAL: "0"}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+        with: {init-shell: none}
+      - run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update -qq
+          rustup toolchain install
+      - run: make "$GOAL"
+        env: {GOAL: "${{ inputs.target }}"}
+      - if: inputs.target == 'release'
+        uses: actions/upload-artifact@v4
+        with: {name: release, path: target/dist, if-no-files-found: error}

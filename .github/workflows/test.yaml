@@ -1,0 +1,9 @@
+name: test
+on:
+  push: {branches: [main]}
+  pull_request:
+permissions: {contents: read}
+jobs:
+  test:
+    uses: ./.github/workflows/make.yaml
+    with: {target: test}
