@@ -1,6 +1,6 @@
-//! What is wrong, and what to do about it.
+//! Splits an error message into its cause and its remedy.
 //!
-//! In one line, as errors and the log have it, the word `Remedy:` stands between the two. Only this module knows that.
+//! Errors and log lines have both in one text, with the word `Remedy:` between them.
 
 use std::fmt;
 

@@ -120,7 +120,7 @@ impl WorkerThread {
 
     fn waits_for(&self, error: &DeliveryError) -> bool {
         match error.kind {
-            // Of all destinations, only a shared store for dead letters has a login.
+            // Files and stdout have no login, so a refusal comes from the shared store for dead letters.
             DeliveryErrorKind::Refused => self.status.access_denied(Access::DeadLetters, &error.text),
             kind => kind == DeliveryErrorKind::Unavailable,
         }

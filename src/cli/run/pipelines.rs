@@ -189,7 +189,7 @@ impl RunningPipelines {
 
     fn start(&mut self, pipeline: &mut RunningPipeline) {
         let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
-        // A quorum that is refused at the start ends the process, unless that stays.
+        // Without `--watch` or `--group`, the sinks of a quorum must still halt if they are refused at the start.
         if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
             status.let_optional_sinks_wait();
         }

@@ -105,7 +105,7 @@ impl PipelineStatus {
         }
     }
 
-    /// For a refusal that comes again if it still holds.
+    /// Removes a refusal from the status. The next attempt reports it again if it still holds.
     pub(crate) fn forget_denial(&self, access: Access) {
         self.inner().access.denied.remove(&access);
     }

@@ -26,7 +26,7 @@ pub struct WaitingEvent {
 pub struct FailedAttempts {
     pub seq: Seq,
     pub count: u32,
-    /// The record's key, shortened.
+    /// The key of the retried record. A long key is cut for the status.
     pub key: Option<String>,
     pub last_error: Arc<str>,
 }

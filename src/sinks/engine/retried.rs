@@ -23,7 +23,7 @@ pub(super) struct RetriedJob {
     pub(super) why: Arc<str>,
     /// Sequence number of the job's earliest event.
     pub(super) first: Seq,
-    /// That event's key, shortened.
+    /// The record key of the job's earliest event. A long key is cut for the status.
     pub(super) key: Option<String>,
 }
 

@@ -50,7 +50,7 @@ impl Shelf {
     }
 }
 
-/// What a pipeline file keeps in a shared store.
+/// Says whether a shared store holds a pipeline's checkpoint or its dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreContent {
     Checkpoint,
