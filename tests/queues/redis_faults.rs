@@ -7,6 +7,7 @@ use crate::support::denial::ONE_ATTEMPT;
 use crate::support::load::{Load, Plan};
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{QUICK, Queue, pipeline, relay};
+use crate::support::relay::Relay;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
 
 #[test]
@@ -55,18 +56,19 @@ fn max_age_is_refused_on_a_server_that_lacks_it() {
     relay.wait_halted(&["Redis 6.2 or later"]);
 }
 
+/// Starts a relay that finds the primary through this sentinel, and writes to the stream `orders`.
+fn started_through(sentinel: &Redis, bed: &Bed) -> Relay {
+    let keys = format!("{QUICK}, sentinel: {{master: main}}");
+    let mut relay = relay(bed, sentinel, "orders", &keys, "");
+    relay.start_ready();
+    relay
+}
+
 #[test]
 fn a_planned_fail_over_and_back_loses_nothing() {
     let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
-    let mut relay = relay(
-        &bed,
-        &sentinel,
-        "orders",
-        &format!("{QUICK}, sentinel: {{master: main}}"),
-        "",
-    );
-    relay.start_ready();
+    let mut relay = started_through(&sentinel, &bed);
     let load = Load::start_held(
         &bed,
         Plan {
@@ -120,14 +122,7 @@ fn an_announced_address_may_have_the_certificate_of_the_configured_name() {
 fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
-    let mut relay = relay(
-        &bed,
-        &sentinel,
-        "orders",
-        &format!("{QUICK}, sentinel: {{master: main}}"),
-        "",
-    );
-    relay.start_ready();
+    let mut relay = started_through(&sentinel, &bed);
     for (before, (node, told)) in (0..).zip([(&replica, "0 of 1 replicas"), (&sentinel, "no sentinel confirms")]) {
         let frozen = node.server().freeze();
         bed.app().emit(&event("orders", "7", "1"));
