@@ -46,11 +46,12 @@ impl NoteKeeper {
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {
             let begun = Instant::now();
-            let session = self.shared.unwritten().new_session.take();
+            let session = self.shared.unwritten().take_session();
             if let Some(at) = session {
                 self.book.begin(at);
             }
             Box::pin(self.book.list()).await;
+            self.shared.unwritten().is_beginning = false;
             Box::pin(self.answer(request)).await;
             self.shared
                 .is_slow

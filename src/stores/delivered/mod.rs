@@ -54,11 +54,24 @@ struct Unwritten {
     has_overflown: bool,
     /// The text of the start position of a session that the keeper does not know yet.
     new_session: Option<Option<String>>,
+    /// Whether the keeper is looking for the notes that wait for the session's start position.
+    is_beginning: bool,
 }
 
 impl Unwritten {
     fn count(&self) -> usize {
         self.notes.len() + self.being_written
+    }
+
+    /// Whether the checkpoint may move. The notes of the last session's last commit count only while the checkpoint
+    /// is still that commit's position.
+    fn is_done(&self) -> bool {
+        self.count() == 0 && self.new_session.is_none() && !self.is_beginning
+    }
+
+    fn take_session(&mut self) -> Option<Option<String>> {
+        self.is_beginning = self.new_session.is_some();
+        self.new_session.take()
     }
 
     fn add(&mut self, receipt: &Receipt) {
@@ -129,7 +142,7 @@ impl DeliveryNotes {
     /// Waits a short time for the notes so far to be stored.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        if self.unwritten().count() > 0
+        if !self.unwritten().is_done()
             && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
             && !self.is_slow.load(Ordering::Relaxed)
             && timeout(PATIENCE, flushed).await.is_err()
@@ -148,7 +161,7 @@ impl DeliveryNotes {
     ) -> Option<PreparedNotes> {
         let mut notes = Vec::new();
         receipts.for_each(|receipt| note::append(&mut notes, receipt));
-        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.unwritten().count() == 0 {
+        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.unwritten().is_done() {
             return None;
         }
         let ((done, prepared), position) = (oneshot::channel(), position.to_string());
