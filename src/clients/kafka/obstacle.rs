@@ -24,6 +24,8 @@ pub(crate) struct KafkaWait {
     pub(crate) cause: Option<String>,
     /// Until when a quota explains the brokers' silence.
     pub(crate) throttled_until: Option<Instant>,
+    /// The text that the status shows. The same obstacle gets another text when a login's token expires.
+    pub(crate) shown: Option<String>,
 }
 
 impl KafkaWait {

@@ -229,12 +229,12 @@ impl SinkContext {
     /// Changes the reason for waiting. If its text changes, logs the text and updates the status.
     fn update(&self, change: impl FnOnce(&mut KafkaWait)) {
         let mut waiting = self.waiting();
-        let before = waiting.text(self.asking.brokers());
         change(&mut waiting);
         let text = waiting.text(self.asking.brokers());
-        if text == before {
+        if text == waiting.shown {
             return;
         }
+        waiting.shown.clone_from(&text);
         let (pipeline, sink) = (&self.status.name, &self.status.sink);
         match &text {
             Some(text) => tracing::warn!(pipeline, sink, error = %text, "waiting for Kafka"),
