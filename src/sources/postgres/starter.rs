@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rustls::ClientConfig;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::choice::identify;
 use super::client::ReplicationClient;
@@ -23,6 +23,9 @@ use crate::sources::ownership::Badge;
 
 /// The time limit for the server's answer to START_REPLICATION. The server answers before it reads any log.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the server may take to free the slot of a closed stream, and the pause between two checks.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const RELEASE_POLL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone)]
 pub(super) struct Starter {
@@ -43,6 +46,25 @@ impl Starter {
         let is_same =
             (found.system_identifier, found.timeline) == (self.server.system_identifier, self.server.timeline);
         Ok(is_same.then_some(client))
+    }
+
+    /// Closes a stream, and waits until the server has freed its slot. A pooler closes our connection before that.
+    pub(super) async fn release(&self, link: StreamLink, client: &mut ReplicationClient) -> Result<(), PostgresError> {
+        let holds_slot = format!(
+            "SELECT 1 FROM pg_catalog.pg_replication_slots WHERE active_pid = {}",
+            link.pid()
+        );
+        link.close().await;
+        let waiting = async {
+            while !client.query(&holds_slot).await?.is_empty() {
+                sleep(RELEASE_POLL).await;
+            }
+            Ok(())
+        };
+        let released = timeout(RELEASE_TIMEOUT, waiting).await;
+        released.unwrap_or(Err(PostgresError::Silent {
+            silence: RELEASE_TIMEOUT,
+        }))
     }
 
     /// Starts a stream at `from`, or at the slot's position for [`Lsn::ZERO`]. The confirmation `confirm` is sent

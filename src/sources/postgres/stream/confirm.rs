@@ -118,7 +118,7 @@ impl WalStream {
             return Ok(self);
         };
         let connected = timeout(CONNECT, starter.connect()).await;
-        let client = match connected.unwrap_or(Err(PostgresError::Silent { silence: CONNECT })) {
+        let mut client = match connected.unwrap_or(Err(PostgresError::Silent { silence: CONNECT })) {
             Ok(Some(client)) => client,
             // The address now leads to another server or timeline. Fail, so that a new connection checks it against the
             // checkpoint.
@@ -129,7 +129,7 @@ impl WalStream {
                 return Ok(self);
             }
         };
-        self.link.close().await;
+        starter.release(self.link, &mut client).await?;
         self.link = starter.start(client, self.assembler.received(), Some(offered)).await?;
         self.discard = 0;
         self.confirmations
