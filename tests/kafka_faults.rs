@@ -1,5 +1,7 @@
 //! Kafka: a hanging transaction, a quota, a topic that grows, and a compacted topic.
 
+use std::collections::HashSet;
+
 use rand::distr::{Alphanumeric, SampleString};
 
 use crate::support::kafka_wire::{leave_hanging_transaction, limit_rate};
@@ -102,4 +104,28 @@ fn a_record_that_is_larger_than_a_segment_is_too_large() {
     relay.wait_settled(3);
     assert_eq!(bed.values(2), ["1", "2"]);
     assert_eq!(relay.letters("dead.sqlite")[0].letter.detail, "too_large");
+}
+
+#[test]
+fn no_record_overtakes_a_refused_first_batch_of_a_partition() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.events(), 1, &[("max.message.bytes", "50000")]);
+    let pipeline = ANY_OUTBOX.replace("brokers:", "client_conf: {batch.num.messages: 2}, brokers:");
+    let mut relay = bed.relay(&format!("{pipeline}{DEAD_LETTERS}"));
+    relay.expect_error("librdkafka");
+    relay.start_ready();
+    let text = |bytes| format!("\"{}\"", "x".repeat(bytes));
+    // The sink learns the topic's limit without writing. Only the broker knows the lower limit that follows.
+    bed.app().emit(&Event::of(text(60_000)));
+    relay.wait_settled(1);
+    bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "5000")]);
+    bed.app()
+        .emit_all(&["1", &text(10_000), "2", "3"].map(Event::of))
+        .unwrap();
+    relay.wait_settled(5);
+    let (mut reader, mut seen) = (bed.reader(&["events"]), HashSet::new());
+    let values = reader.all().iter().filter_map(|record| record.value_text());
+    let first_copies: Vec<_> = values.filter(|value| seen.insert(*value)).collect();
+    assert_eq!(first_copies, ["1", "2", "3"]);
 }

@@ -14,6 +14,7 @@ mod compression;
 mod diagnosis;
 mod error;
 mod exactly_once;
+mod first_records;
 mod linger;
 pub mod parts;
 mod preflight;
@@ -55,6 +56,7 @@ use crate::clients::kafka::admin::AdminOnDemand;
 use client::{DEFAULT_BATCH_SIZE, wanted_batch_size};
 use committing::Transactions;
 use compression::Codec;
+use first_records::FirstRecords;
 use linger::Hurry;
 use producer::{ProducerSettings, SharedProducer};
 use reports::Reports;
@@ -102,6 +104,9 @@ pub struct KafkaSink {
     preparing: Option<Preparing>,
     /// Whether `send` handed a record back because librdkafka's queue was full.
     queue_full: bool,
+    first_records: FirstRecords,
+    /// Whether `send` handed a record back because the first record of its partition was in flight.
+    awaits_first: bool,
     /// Whether the topic was looked up again for the record that waits.
     is_rechecked: bool,
     /// Why the cluster does not let us write.
@@ -169,6 +174,8 @@ impl KafkaSink {
             timestamp_field,
             preparing: None,
             queue_full: false,
+            first_records: FirstRecords::default(),
+            awaits_first: false,
             is_rechecked: false,
             refused: None,
             hurry: (!has_fixed_linger).then(Hurry::default),
@@ -208,6 +215,11 @@ impl KafkaSink {
             SizeVerdict::Later => return Err(self.later()),
             SizeVerdict::TooLarge(error) => return Err(NotTaken::Rejected(error)),
         };
+        if self.first_records.holds_back(record) {
+            self.awaits_first = true;
+            self.flush();
+            return Err(NotTaken::NoRoom);
+        }
         // The sequence number travels in librdkafka's pointer-sized opaque value. On a 32-bit machine only 30 bits of
         // it fit.
         let context = self.producer.context();
@@ -219,6 +231,7 @@ impl KafkaSink {
             if let Some(transactions) = &mut self.transactions {
                 transactions.taken(size);
             }
+            self.first_records.sent(record);
             (self.lingers, self.is_rechecked) = (true, false);
             return Ok(());
         };
@@ -284,6 +297,10 @@ impl KafkaSink {
         if largest_batch < self.batch_size {
             self.next_batch_size = Some(largest_batch);
         }
+        // In a transaction, a refused record aborts the records behind it too.
+        if self.transactions.is_none() {
+            self.first_records.learn(&name, topic.partitions);
+        }
         self.topics.insert(name, topic);
     }
 
@@ -327,6 +344,7 @@ impl KafkaSink {
         self.fewer_outstanding_than(1).await;
         let (producer, reports) = self.settings.make(batch_size)?;
         self.reports = reports;
+        self.first_records.reset();
         let old = std::mem::replace(&mut self.producer, producer);
         self.producer.context().succeed(old.context());
         self.probe.abort();
@@ -421,6 +439,12 @@ impl Sink for KafkaSink {
             }
             if let Some(batch_size) = self.next_batch_size {
                 self.renew(batch_size).await?;
+                continue;
+            }
+            if self.awaits_first {
+                self.fewer_outstanding_than(1).await;
+                self.first_records.all_reported();
+                self.awaits_first = false;
                 continue;
             }
             if self.queue_full {

@@ -53,6 +53,7 @@ impl UnknownTopics {
 /// The limits of a topic that is ready for records.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Topic {
+    pub(super) partitions: usize,
     /// The largest record batch that the topic accepts, in bytes.
     pub(super) limit: u64,
     /// Whether `limit` is only Kafka's default, because the topic's settings could not be read.
@@ -130,8 +131,10 @@ pub(super) fn prepare(
     if let Some(topic) = partitions.filter(|_| !producer.context().destinations().topics.contains(name)) {
         super::risks::of(topic, &settings).iter().for_each(Finding::log);
     }
-    wait_online(admin, name, partitions.map_or(0, |topic| topic.partitions().len()));
+    let partitions = partitions.map_or(0, |topic| topic.partitions().len());
+    wait_online(admin, name, partitions);
     Ok(Topic {
+        partitions,
         limit: largest_batch(&settings).unwrap_or(DEFAULT_LIMIT),
         is_limit_assumed: settings.text("max.message.bytes").is_none(),
         request_limit,

@@ -87,3 +87,21 @@ pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, brokers: &str) -
     // SAFETY: the handle is valid while `client` is borrowed, any thread may use it, and librdkafka copies the text.
     unsafe { bindings::rd_kafka_brokers_add(client.native_ptr(), brokers.as_ptr()) }
 }
+
+/// The partition that the partitioner `murmur2_random` chooses for a key; `None` if there are no partitions.
+pub(crate) fn partition_of(key: &[u8], partitions: usize) -> Option<usize> {
+    let count = i32::try_from(partitions).ok().filter(|count| *count > 0)?;
+    let (no_topic, no_opaque) = (std::ptr::null(), std::ptr::null_mut());
+    // SAFETY: this partitioner reads only the key's bytes, and divides by a count that is not 0.
+    let partition = unsafe {
+        rdkafka::bindings::rd_kafka_msg_partitioner_murmur2(
+            no_topic,
+            key.as_ptr().cast(),
+            key.len(),
+            count,
+            no_opaque,
+            no_opaque,
+        )
+    };
+    usize::try_from(partition).ok()
+}
