@@ -15,7 +15,8 @@ pub mod processors;
 pub mod relay;
 pub mod sinks;
 pub mod sources;
+pub mod status;
 pub mod stores;
-
+pub mod supervisor;
 #[cfg(test)]
-mod layers;
+mod tests;

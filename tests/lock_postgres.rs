@@ -8,12 +8,12 @@ use tailpost::config::{self, Pipeline, ProcessEnvironment};
 use tailpost::model::batch::LogBatch;
 use tailpost::model::event::Change;
 use tailpost::model::position::Position;
-use tailpost::model::status::SourceView;
 use tailpost::sources::postgres::PostgresSource;
 use tailpost::sources::{
     BatchSender, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord, PipelineIdentity, Recovery,
     Source, SourceError, SourceOptions,
 };
+use tailpost::status::SourceView;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -68,7 +68,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         confirmed,
         stop: stop.clone(),
         claim: Claim::Ask(question),
-        view: SourceView::new(tailpost::relay::status_of(pipeline)),
+        view: SourceView::new(tailpost::supervisor::status_of(pipeline)),
         diversion: None,
     };
     ProcessRun {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use tailpost::config::{self, ProcessEnvironment};
 use tailpost::model::batch::LogBatch;
-use tailpost::model::status::SourceView;
 use tailpost::sources::mysql::{AcceptedLog, MysqlSource};
 use tailpost::sources::{
     BatchSender, CaptureReport, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord,
     PipelineIdentity, Source, SourceError, SourceOptions,
 };
+use tailpost::status::SourceView;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -71,7 +71,7 @@ impl Bench {
             confirmed,
             stop: CancellationToken::new(),
             claim: Claim::Ask(question),
-            view: SourceView::new(tailpost::relay::status_of(&pipeline)),
+            view: SourceView::new(tailpost::supervisor::status_of(&pipeline)),
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");

@@ -166,7 +166,7 @@ fn what_was_purged_before_the_first_start_counts_as_done(binlog: Binlog) {
             assert!(line.contains("the start position") && line.contains("purged"), "{line}");
             let purged: String = admin.query_first("SELECT @@GLOBAL.gtid_purged").unwrap().unwrap();
             assert!(!purged.is_empty());
-            let purged: tailpost::model::gtid::GtidSet = purged.parse().unwrap();
+            let purged: tailpost::model::position::gtid::GtidSet = purged.parse().unwrap();
             assert!(
                 matches!(&saved.base, MysqlBase::Gtids(done) if purged.is_subset(done)),
                 "{saved}"

@@ -10,10 +10,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::model::error_text::error_chain;
-use crate::stores::audit::{AuditVerifier, Hash, LineFault, full_files, is_in_use, number_of};
-
 use super::output;
+use crate::model::report::error_text::error_chain;
+use crate::stores::audit::{AuditVerifier, Hash, LineFault, full_files, is_in_use, number_of};
 
 #[derive(Debug, Args)]
 pub(super) struct AuditArguments {

@@ -8,14 +8,14 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::timeout;
 
-use super::group::{self, GroupArguments};
+use super::group_options::{self, GroupArguments};
 use super::output::say;
 use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
-use crate::model::error_text::error_chain;
 use crate::model::event::Flaw;
-use crate::model::finding::{Finding, Verdict};
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::{Finding, Verdict};
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::processors::Chain;
@@ -70,12 +70,12 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         };
         let identity = PipelineIdentity::checking(marks, file.path.clone());
         let mut findings = runtime.block_on(findings(&file.pipeline, &identity, &arguments.state_dir));
-        findings.extend(group::findings(&file.pipeline).filter(|_| place.is_some()));
+        findings.extend(group_options::findings(&file.pipeline).filter(|_| place.is_some()));
         findings.into_iter().for_each(&mut show);
     }
     if let Some(place) = &place {
         say(format!("group {}\n", place.name.as_str()));
-        let findings = kafka::group::preflight(place, &group::summaries(&loaded));
+        let findings = kafka::group::preflight(place, &group_options::summaries(&loaded));
         findings.into_iter().for_each(show);
     }
     // Do not wait for threads that are still blocked on a Kafka broker.

@@ -9,12 +9,13 @@ use tokio_util::task::AbortOnDropHandle;
 use super::output::say;
 use super::position::{PositionError, peek};
 use crate::config::Pipeline;
-use crate::model::error_text::error_chain;
 use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
-use crate::relay::{status_of, unpublished};
 use crate::sources::SourceError;
 use crate::sources::cleanup::{CleanupContext, Sweep};
+use crate::supervisor::status_of;
+use crate::supervisor::unpublished;
 
 #[derive(Debug, Args)]
 pub(super) struct CleanupArguments {

@@ -10,10 +10,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::convert::{self, Conversion, debezium};
-use crate::model::error_text::error_chain;
-
 use super::output;
+use crate::convert::{self, Conversion, debezium};
+use crate::model::report::error_text::error_chain;
 
 /// The size limit for an input file. A connector's configuration normally has only some kilobytes.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;

@@ -10,25 +10,20 @@ macro_rules! complain {
     };
 }
 
-mod alert;
 mod audit;
 mod check;
 mod cleanup;
-mod client;
 mod convert;
 mod demo;
 mod dlq;
-mod give_up;
-mod group;
+mod group_options;
 mod manual;
 mod output;
-mod pause;
 mod position;
-mod reload;
+mod remote;
 mod replay;
 mod run;
 mod schema;
-mod status;
 mod tail;
 mod validate;
 
@@ -39,8 +34,7 @@ use clap::{Parser, Subcommand};
 use tokio::runtime::Runtime;
 
 use crate::config::{self, Loaded, Pipeline, ProcessEnvironment};
-
-use pause::PauseAction;
+use remote::pause::PauseAction;
 
 const SUCCESS: ExitCode = ExitCode::SUCCESS;
 const FAILURE: u8 = 1;
@@ -85,27 +79,27 @@ enum Command {
         after_help = "Example:\n  tailpost status --http 10.0.0.5:9095\n\nExit codes: 0 all pipelines are ready; 1 a pipeline \
              is not ready, or the process does not answer."
     )]
-    Status(status::StatusArguments),
+    Status(remote::status::StatusArguments),
     /// Pause pipelines of a running process. They keep their position in the database's log, and publish nothing.
     #[command(
         after_help = "Example:\n  tailpost pause order-events\n\nThe pipeline finishes the events in flight and saves its \
              checkpoint. The pause lasts until `tailpost resume`, or until the process ends."
     )]
-    Pause(pause::PauseArguments),
+    Pause(remote::pause::PauseArguments),
     /// Resume paused pipelines.
-    Resume(pause::PauseArguments),
+    Resume(remote::pause::PauseArguments),
     /// Make a running process read its pipeline files again and start its failed pipelines, as SIGHUP does.
     #[command(
         after_help = "Example:\n  kubectl exec tailpost-0 -- tailpost reload\n\nExit codes: 0 all files are valid; 1 the \
          process does not answer, or refuses; 2 a file is invalid, so its change has no effect."
     )]
-    Reload(reload::ReloadArguments),
+    Reload(remote::reload::ReloadArguments),
     /// Turn one waiting event of a running pipeline into a dead letter, so that the events after it can continue.
     #[command(
         after_help = "Example:\n  tailpost give-up order-events 7f3a9c\n\n`tailpost status` shows the oldest waiting event. \
              `tailpost dlq replay` can send the dead letter later."
     )]
-    GiveUp(give_up::GiveUpArguments),
+    GiveUp(remote::give_up::GiveUpArguments),
     /// Print the records that a pipeline would publish, as JSON lines, without sending them or moving the checkpoint.
     #[command(
         after_help = "Example:\n  tailpost tail pipelines/orders-postgres.yaml | jq .value\n\nThe command starts at the \
@@ -128,7 +122,7 @@ enum Command {
     )]
     Cleanup(cleanup::CleanupArguments),
     /// Check a running process for alerts, for example from cron or CI.
-    Alert(alert::AlertArguments),
+    Alert(remote::alert::AlertArguments),
     /// Print the JSON Schema of pipeline files, for completion and validation in editors.
     #[command(
         after_help = "Example:\n  tailpost schema > tailpost.schema.json\n\nThen add this as the first line of a pipeline \
@@ -180,15 +174,15 @@ pub fn main() -> ExitCode {
         Command::Run(arguments) => run::run(arguments),
         Command::Validate(arguments) => validate::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),
-        Command::Status(arguments) => status::run(arguments),
-        Command::Pause(arguments) => pause::run(&arguments, PauseAction::Pause),
-        Command::Resume(arguments) => pause::run(&arguments, PauseAction::Resume),
-        Command::Reload(arguments) => reload::run(arguments),
-        Command::GiveUp(arguments) => give_up::run(arguments),
+        Command::Status(arguments) => remote::status::run(arguments),
+        Command::Pause(arguments) => remote::pause::run(&arguments, PauseAction::Pause),
+        Command::Resume(arguments) => remote::pause::run(&arguments, PauseAction::Resume),
+        Command::Reload(arguments) => remote::reload::run(arguments),
+        Command::GiveUp(arguments) => remote::give_up::run(arguments),
         Command::Tail(arguments) => tail::run(&arguments),
         Command::Cleanup(arguments) => cleanup::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
-        Command::Alert(arguments) => alert::run(arguments),
+        Command::Alert(arguments) => remote::alert::run(arguments),
         Command::Schema => schema::run(),
         Command::Position(arguments) => position::run(arguments),
         Command::Dlq(arguments) => dlq::run(arguments),

@@ -7,10 +7,10 @@ use clap::Args;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Pipeline;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::relay::tail;
+use crate::supervisor::tail;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {

@@ -1,7 +1,7 @@
 //! Managed database services. They refuse SET GLOBAL and ALTER SYSTEM and have no option file, so errors suggest other
 //! remedies.
 
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 /// The managed service that runs the database server, if tailpost recognises one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

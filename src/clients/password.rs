@@ -12,7 +12,7 @@ use tokio_postgres::config::Host;
 
 use super::aws;
 use crate::config::{MysqlDsn, MysqlHost, PasswordSource, PostgresDsn};
-use crate::model::error_text::shown_text;
+use crate::model::report::error_text::shown_text;
 
 /// The error code with which MySQL and MariaDB refuse a login: ER_ACCESS_DENIED_ERROR.
 pub(crate) const MYSQL_ACCESS_DENIED: u16 = 1045;

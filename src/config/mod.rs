@@ -21,21 +21,14 @@ mod file;
 mod inputs;
 mod key;
 mod outbox_fields;
-pub mod path;
-pub mod pattern;
 pub mod payload_schemas;
 pub mod pipeline;
-mod placeholder;
-pub(crate) mod quantity;
 mod reader;
 mod reload;
-pub mod route;
 mod schema;
-pub mod schema_version;
 mod shown;
 mod suggest;
-pub mod template;
-pub mod url;
+pub mod syntax;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _};
@@ -48,7 +41,6 @@ pub use error::{ConfigError, ConfigErrors, FilePlace, FileProblem, Note, Violati
 pub(crate) use file::RESERVED_HEADERS;
 pub use inputs::InputFiles;
 pub use outbox_fields::{LayoutOptions, MissingColumn, OutboxFields, OutboxTable, TableFields};
-pub use pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use pipeline::{
     Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,
     CheckpointTopic, Cleanup, CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig,
@@ -62,9 +54,10 @@ pub use pipeline::{
     hash_tag,
 };
 pub use reload::PipelineFiles;
-pub use route::{Rewrite, Route};
 pub use schema::json_schema;
-pub use template::{Part as TemplatePart, Template};
+pub use syntax::pattern::{NamePattern, OutboxPattern, PrefixPattern};
+pub use syntax::route::{Rewrite, Route};
+pub use syntax::template::{Part as TemplatePart, Template};
 
 use reader::{FileReader, UnplacedFinding};
 

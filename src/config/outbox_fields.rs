@@ -1,13 +1,13 @@
 //! Collects the columns that the outbox processors read, so that a source can check its tables before any row arrives.
 
-use super::pattern::OutboxPattern;
 use super::pipeline::{
     Cleanup, Columns, EventIdField, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout,
     is_same_column,
 };
 use super::suggest::nearest;
-use crate::model::moment::TimeForm;
+use super::syntax::pattern::OutboxPattern;
 use crate::model::row::{NameCase, Table};
+use crate::model::time::moment::TimeForm;
 
 /// The fields that each outbox processor reads, in the order of the pipeline file.
 #[derive(Debug, Clone, Default)]

@@ -12,10 +12,10 @@ use super::document::{Node, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
 use super::file::FileFacts;
-use super::placeholder::{self, Segment};
-use super::quantity::{self, show_duration, show_size};
 use super::shown::{describe, in_words, join, kind, names_secret, quoted};
 use super::suggest::nearest;
+use super::syntax::placeholder::{self, Segment};
+use super::syntax::quantity::{self, show_duration, show_size};
 
 /// The proof that a violation was recorded.
 #[derive(Debug, Clone, Copy)]

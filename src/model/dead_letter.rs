@@ -5,9 +5,9 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use crate::model::calendar::rfc3339;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::{Header, Record};
+use crate::model::time::calendar::rfc3339;
 
 /// An event that is put aside, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]

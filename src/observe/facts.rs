@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
-use crate::model::status::{OldestEvent, PipelinePart, RetainedLog, State};
+use crate::status::{OldestEvent, PipelinePart, RetainedLog, State};
 
 /// One status line: a label and its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -289,10 +289,10 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
-    use crate::model::status::{SinkRetry, SourceView};
     use crate::observe::ready::ReadyBounds;
     use crate::observe::report::Report;
     use crate::observe::report::tests::{eventful, retry};
+    use crate::status::{SinkRetry, SourceView};
 
     #[test]
     fn what_a_sink_tries_again_is_told_with_how_often_and_when() {

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::model::status::{NotGivenUp, PipelineStatus};
+use crate::status::{NotGivenUp, PipelineStatus};
 
 /// How long to wait for a relay's answer. A running relay checks for requests at least once a second, and the CLI
 /// commands wait longer than this.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::roster::Roster;
 use crate::model::histogram::Histogram;
-use crate::model::status::{PipelineStatus, Snapshot};
+use crate::status::{PipelineStatus, Snapshot};
 
 /// Time between two points.
 pub(super) const STEP: Duration = Duration::from_secs(10);

@@ -5,9 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::config::quantity::{self, parse_duration, parse_size, show_duration};
-
-use crate::model::status::{NotReady, PipelinePart, Snapshot};
+use crate::config::syntax::quantity::{self, parse_duration, parse_size, show_duration};
+use crate::status::{NotReady, PipelinePart, Snapshot};
 
 /// The readiness limits from the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -136,9 +135,9 @@ mod tests {
     use super::*;
     use crate::model::dead_letter::DeadLetterReason;
     use crate::model::progress::{Progress, Settled};
-    use crate::model::status::{PipelineStatus, SourceView};
     use crate::observe::report::Report;
     use crate::observe::report::tests::{eventful, retry};
+    use crate::status::{PipelineStatus, SourceView};
 
     /// The reason why the pipeline is not ready; `None` if it is ready.
     fn reason(status: &PipelineStatus, bounds: ReadyBounds) -> Option<String> {

@@ -9,11 +9,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::ready::ReadyBounds;
-use crate::model::diagnosis::Diagnosis;
-use crate::model::group::GroupView;
 use crate::model::position::Position;
+use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
-use crate::model::status::{
+use crate::status::group_view::GroupView;
+use crate::status::{
     KeptRows, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot,
     State,
 };
@@ -432,7 +432,7 @@ pub(super) mod tests {
     use super::*;
     use crate::model::acks::Seq;
     use crate::model::position::{LogPlace, Lsn, Position, PostgresPosition};
-    use crate::model::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceView, WaitingEvent};
+    use crate::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceView, WaitingEvent};
 
     fn position(base: u64) -> Position {
         Position::Postgres(PostgresPosition {

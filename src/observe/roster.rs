@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 
-use crate::model::group::GroupView;
-use crate::model::status::PipelineStatus;
+use crate::status::PipelineStatus;
+use crate::status::group_view::GroupView;
 
 #[derive(Debug, Clone, Default)]
 pub struct Roster {

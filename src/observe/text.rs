@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::facts::{facts, headline};
 use super::report::Report;
-use crate::model::group::GroupView;
+use crate::status::group_view::GroupView;
 
 /// Width of the label column, in characters.
 const WIDTH: usize = 18;

@@ -2,7 +2,7 @@
 
 use super::field::Text;
 use super::template::{Compiled, Rendering};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 use crate::json;
 
 /// Splits a JSON object into its members, and returns their number.

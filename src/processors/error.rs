@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::config::path::EventPath;
 use crate::config::pipeline::{ErrorPolicies, ErrorPolicy, OnFault, OnUpdate};
+use crate::config::syntax::path::EventPath;
 use crate::json::TextFault;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::event::{Change, ChangeEvent, Selection};

@@ -9,22 +9,19 @@ pub mod bench;
 mod dead_letter;
 mod envelope;
 mod error;
-mod exchange;
 mod field;
+mod field_lookup;
 mod filter;
 mod mask;
-mod ordering;
 mod outbox;
-mod place;
-mod sieve;
+mod replay_filter;
+mod routing;
 mod sink_payload;
 mod subject;
 mod table;
 mod template;
-mod topic;
 mod unknown;
 mod unreadable;
-mod url;
 mod validate;
 
 use std::collections::HashMap;
@@ -34,12 +31,12 @@ pub(crate) use dead_letter::Revived;
 pub use dead_letter::{DeadLetterError, DeadLetters};
 pub use error::{ErrorKind, Outline, Problem, ProcessError, Remedy, TopicRemedy};
 pub use outbox::OutboxProcessor;
-pub(crate) use sieve::RefusedEvents;
+pub(crate) use replay_filter::RefusedEvents;
 pub(crate) use unknown::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAnswer, SchemaQuestion};
 use crate::config::pipeline::{self, Pipeline};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 use crate::config::{QueueTarget, SchemaRegistry, SinkPayload};
 use crate::model::event::{Change, ChangeEvent, Selection};
 use crate::model::position::BareIds;
@@ -92,7 +89,7 @@ pub struct Chain {
     /// The storage for the sequence numbers of the `validate` processors.
     sequences: Option<Arc<Sequences>>,
     /// `None` unless this is the chain of a replay.
-    sieve: Option<Box<sieve::ReplaySieve>>,
+    sieve: Option<Box<replay_filter::ReplaySieve>>,
 }
 
 /// A processor of any type.
@@ -529,7 +526,5 @@ impl Chain {
     }
 }
 
-#[cfg(test)]
-mod sample;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::error::Problem;
 use super::field::{Field, named_text};
-use super::place::PlaceContent;
+use super::field_lookup::PlaceContent;
 use super::template::Compiled;
 use crate::json;
 

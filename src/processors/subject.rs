@@ -1,7 +1,7 @@
 //! The input of the filter, mask and validate processors: changes of ordinary tables, and outbox events.
 
 use super::outbox::OutboxChange;
-use crate::config::pattern::OutboxPattern;
+use crate::config::syntax::pattern::OutboxPattern;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
 
 /// A row's change or a message that a processor inspects.

@@ -2,7 +2,7 @@
 
 use super::error::Problem;
 use super::field::Text;
-use crate::config::template::{Part, Template};
+use crate::config::syntax::template::{Part, Template};
 
 /// A template whose placeholders are resolved in advance. `F` locates a field in an event.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::processors::sample;
+    use crate::processors::tests::sample;
 
     fn compiled(text: &str) -> Compiled<Vec<String>> {
         Compiled::new(&sample::template(text), <[String]>::to_vec)

@@ -2,7 +2,7 @@
 
 use crate::clients::schema_registry::RegistryError;
 use crate::model::delivery::DeliveryError;
-use crate::model::diagnosis::Diagnosis;
+use crate::model::report::diagnosis::Diagnosis;
 use crate::processors::{DeadLetterError, ProcessError};
 
 /// An event that stops the pipeline because it must not be skipped.
@@ -35,7 +35,7 @@ pub enum HaltError {
 
 impl HaltError {
     /// Whether the cause is the schema registry, and not the event.
-    pub(super) fn is_of_setup(&self) -> bool {
+    pub(crate) fn is_of_setup(&self) -> bool {
         match self {
             Self::Of { source, .. } => source.is_of_setup(),
             _ => matches!(self, Self::Schemas { .. } | Self::Schema { .. }),

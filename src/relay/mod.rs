@@ -13,43 +13,22 @@
 //! - A *boundary* is a position from which the source can resume. The last boundary that the watermark has reached is
 //!   saved as the checkpoint and then passed to the source.
 
-mod census;
-mod claim;
-mod clean_stop;
 mod committing;
-mod connect;
-mod errors;
 mod failures;
-mod fan_out;
 mod gates;
 mod halt;
 mod intake;
 mod listeners;
 mod news;
 mod operator;
-mod optional_sink;
-mod parts;
-mod pipeline_sink;
 mod policy;
 mod processing;
-mod reach;
-mod relays;
-pub(crate) mod replay;
 mod reports;
-mod saver;
 mod search;
 mod sending;
 mod sent_events;
-mod session;
-#[cfg(test)]
-mod simulation;
-mod source_maker;
-pub mod supervise;
-pub(crate) mod tail;
 mod transaction;
 mod turns;
-pub(crate) mod unpublished;
-mod upkeep;
 pub mod window;
 
 use std::sync::Arc;
@@ -58,12 +37,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::{Delivery, ErrorPolicies};
-use crate::model::status::PipelineStatus;
 use crate::processors::{Chain, DeadLetters};
 use crate::sinks::{Sink, SinkError};
+use crate::status::PipelineStatus;
 use crate::stores::audit::AuditPort;
 use crate::stores::delivered::DeliveryNotes;
-
 use failures::Failures;
 use gates::Gates;
 use intake::Intake;
@@ -79,8 +57,8 @@ use transaction::SinkTransaction;
 use window::{InFlightWindow, Unsettled};
 
 pub use halt::HaltError;
-pub use pipeline_sink::status_of;
 pub use policy::{Culprit, Refusal};
+pub(crate) use search::SearchProgress;
 pub use search::SearchState;
 
 /// The result of a relay's run.

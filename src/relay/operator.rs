@@ -7,16 +7,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::policy::{Culprit, Refusal};
+use super::sent_events::describe;
+use super::{Relay, RelayEnd};
 use crate::model::acks::Seq;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::EventPosition;
 use crate::model::progress::Fate;
-use crate::model::status::{NotGivenUp, PipelineStatus, WaitingEvent};
 use crate::sinks::Sink;
-
-use super::policy::{Culprit, Refusal};
-use super::sent_events::describe;
-use super::{Relay, RelayEnd};
+use crate::status::{NotGivenUp, PipelineStatus, WaitingEvent};
 
 /// The status shows an event once it has been the oldest for this long. Showing every event would slow a busy pipeline
 /// down.

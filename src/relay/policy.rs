@@ -9,25 +9,24 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
+use super::Relay;
+use super::halt::HaltError;
+use super::news::{News, SkippedEvent};
+use super::sending::UnsentRecord;
 use crate::clients::schema_registry::RegistryError;
 use crate::config::{ErrorPolicies, ErrorPolicy};
 use crate::model::acks::Seq;
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::diagnosis::Diagnosis;
 use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
-use crate::model::repeats::Repeats;
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::repeats::Repeats;
 use crate::model::skip::SkipReason;
-use crate::model::status::PipelineStatus;
 use crate::processors::{DeadLetters, ProcessError};
 use crate::sinks::Sink;
-
-use super::Relay;
-use super::halt::HaltError;
-use super::news::{News, SkippedEvent};
-use super::sending::UnsentRecord;
+use crate::status::PipelineStatus;
 
 /// An event whose record or dead letter the sink refused when it was sent alone. The next session applies the error
 /// policy to this event.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::clients::schema_registry::{RegistryError, SchemaLookups};
-use crate::model::repeats::Repeats;
-use crate::model::status::PipelineStatus;
+use crate::model::report::repeats::Repeats;
 use crate::processors::{Chain, UnknownColumn};
+use crate::status::PipelineStatus;
 
 #[derive(Debug)]
 pub(super) struct Processing {

@@ -7,20 +7,19 @@ use std::time::SystemTime;
 
 use tokio::sync::watch;
 
+use super::halt::HaltError;
+use super::news::{News, ReachedPoint, RefusedRecord};
+use super::{Relay, RelayEnd};
 use crate::config::ErrorPolicy;
 use crate::model::acks::{Failure, Refused, Seq};
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::diagnosis::Diagnosis;
 use crate::model::failpoint;
 use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{Fate, Progress};
+use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
 use crate::sinks::{NotTaken, Sink, report_now};
-
-use super::halt::HaltError;
-use super::news::{News, ReachedPoint, RefusedRecord};
-use super::{Relay, RelayEnd};
 
 impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.

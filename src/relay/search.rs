@@ -7,17 +7,16 @@
 
 use std::collections::HashMap;
 
-use crate::config::ErrorPolicy;
-use crate::model::delivery::DeliveryError;
-use crate::model::position::{EventPosition, LogHistory, Position};
-use crate::model::progress::Fate;
-use crate::sinks::Sink;
-
 use super::halt::HaltError;
 use super::policy::{Culprit, Refusal};
 use super::sending::UnsentRecord;
 use super::window::InFlightWindow;
 use super::{Relay, RelayEnd};
+use crate::config::ErrorPolicy;
+use crate::model::delivery::DeliveryError;
+use crate::model::position::{EventPosition, LogHistory, Position};
+use crate::model::progress::Fate;
+use crate::sinks::Sink;
 
 /// Up to this many suspect events are sent one by one, which is faster than narrowing them down in another session.
 const FEW: u64 = 64;
@@ -41,7 +40,7 @@ pub struct SearchState {
 impl SearchState {
     /// Adapts the state to a session that starts at `position`, by dropping the events that will not be delivered
     /// again.
-    pub(super) fn from(mut self, position: Option<&Position>) -> Self {
+    pub(crate) fn from(mut self, position: Option<&Position>) -> Self {
         let comes = |at: &EventPosition| position.is_none_or(|position| !position.covers(at));
         self.after = self.after.filter(|at| comes(at));
         self.culprits.retain(|culprit| comes(&culprit.at));
@@ -49,7 +48,7 @@ impl SearchState {
     }
 
     /// Logs how the search has progressed since the state `before`.
-    pub(super) fn log_progress(&self, before: &Self) {
+    pub(crate) fn log_progress(&self, before: &Self) {
         let is_known = |culprit: &&Culprit| before.culprits.iter().any(|known| known.at == culprit.at);
         let mut found = self.culprits.iter().filter(|culprit| !is_known(culprit)).peekable();
         if found.peek().is_none() && self.suspects > 0 && self != before {
@@ -70,15 +69,15 @@ impl SearchState {
 /// The best search progress of each sink since the pipeline's position last advanced. A session that narrows a search
 /// resets the back-off, because only a few more restarts are needed.
 #[derive(Debug)]
-pub(super) struct SearchProgress(Vec<(usize, u64)>);
+pub(crate) struct SearchProgress(Vec<(usize, u64)>);
 
 impl SearchProgress {
-    pub(super) fn new(sink_count: usize) -> Self {
+    pub(crate) fn new(sink_count: usize) -> Self {
         Self(vec![(0, u64::MAX); sink_count])
     }
 
     /// Whether the last session advanced any sink's search further than all earlier sessions did.
-    pub(super) fn advanced(&mut self, search_state: &[SearchState]) -> bool {
+    pub(crate) fn advanced(&mut self, search_state: &[SearchState]) -> bool {
         let mut further = false;
         for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
             let narrowed = search_state.suspects > 0 && search_state.suspects < *least;

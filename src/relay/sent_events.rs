@@ -8,7 +8,7 @@ use reqwest::Url;
 
 use crate::model::acks::Seq;
 use crate::model::position::EventPosition;
-use crate::model::status::WaitingEvent;
+use crate::status::WaitingEvent;
 
 /// Event ids are truncated to this many bytes.
 const LONGEST_ID: usize = 256;

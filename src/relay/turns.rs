@@ -6,18 +6,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::batch::LogBatch;
-use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
-use crate::model::position::Position;
-use crate::model::status::State;
-use crate::model::timer::until;
-use crate::sinks::{Sink, SinkError};
-
 use super::news::News;
 use super::transaction::SinkTransaction;
 use super::window::GATHER;
 use super::{Ended, Relay, RelayEnd};
+use crate::model::batch::LogBatch;
+use crate::model::delivery::DeliveryError;
+use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::model::time::timer::until;
+use crate::sinks::{Sink, SinkError};
+use crate::status::State;
 
 /// With this many records in flight, the sink may linger to fill its batches even while the relay waits for room.
 const LINGERING: usize = 1024;
@@ -56,7 +55,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Like `run`, but only borrows the channels, so that a new relay can continue with them afterwards.
-    pub(super) async fn relay(
+    pub(crate) async fn relay(
         mut self,
         batches: &mut mpsc::Receiver<LogBatch>,
         acked: &watch::Sender<Option<Position>>,

@@ -6,13 +6,6 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{self, Pipeline, QueueTarget};
-use crate::model::acks::{Acks, Seq};
-use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::Outgoing;
-use crate::model::status::PipelineStatus;
-use crate::sinks::kafka::parts::kafka_parts;
-
 use super::dead_letter_store::DeadLetterParts;
 use super::engine::EngineSink;
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopics};
@@ -20,6 +13,12 @@ use super::lines::{FileLines, StdoutLines};
 use super::queues::{self, AgedStreams, RedisTransactionParts, RedisTransactions};
 use super::worker::Worker;
 use super::{ExactlyOnce, GivenBack, Sink, SinkError, http};
+use crate::config::{self, Pipeline, QueueTarget};
+use crate::model::acks::{Acks, Seq};
+use crate::model::dead_letter::DeadLetter;
+use crate::model::outgoing::Outgoing;
+use crate::sinks::kafka::parts::kafka_parts;
+use crate::status::PipelineStatus;
 
 /// The settings from which a pipeline's sink is created for each session.
 pub(crate) struct SinkParts {

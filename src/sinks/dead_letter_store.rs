@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::worker::Medium;
 use crate::config::{DeadLetterFile, DeadLetterPlace, Pipeline, SharedPlace};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 use crate::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter};
 use crate::stores::shared;
-
-use super::worker::Medium;
 
 /// The settings of a store for dead letters that is not the sink's own target.
 #[derive(Debug, Clone)]

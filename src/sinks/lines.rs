@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::config;
-use crate::model::finding::Finding;
-use crate::model::record::Record;
-use crate::stores::disk::{DiskPlace, Needs};
-use crate::stores::line_end::whole_lines;
-
 use super::json_line;
 use super::worker::Medium;
+use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::record::Record;
+use crate::model::report::finding::Finding;
+use crate::stores::disk::{DiskPlace, Needs};
+use crate::stores::line_end::whole_lines;
 
 /// Writes records to standard output.
 #[derive(Debug, Default)]

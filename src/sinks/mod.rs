@@ -13,7 +13,7 @@ mod worker;
 
 use crate::config::{self, Pipeline};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 use crate::stores::dead_letters::DeadLetterStoreError;
 
 pub use crate::clients::http::HttpClientError;

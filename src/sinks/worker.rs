@@ -7,13 +7,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use super::{GivenBack, Sink, SinkError};
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::outgoing::Outgoing;
 use crate::model::record::Record;
-use crate::model::status::{Access, PipelineStatus};
-
-use super::{GivenBack, Sink, SinkError};
+use crate::status::{Access, PipelineStatus};
 
 /// Maximum number of records per write.
 const MOST: usize = 1000;

@@ -14,7 +14,7 @@ use crate::config::OutboxFields;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::model::skip::SkipReason;
-use crate::model::status::PipelineStatus;
+use crate::status::PipelineStatus;
 
 /// Sends batches to the relay. The channel is bounded: while it is full, the source stops reading from the server.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::config::{MissingColumn, NamePattern};
-use crate::model::finding::Finding;
-use crate::model::status::SourceView;
+use crate::model::report::finding::Finding;
+use crate::status::SourceView;
 
 /// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
 #[derive(Debug, Clone, Default)]

@@ -7,9 +7,9 @@ use crate::config::OutboxFields;
 use crate::config::pipeline::find_column;
 use crate::model::batch::LogBatch;
 use crate::model::event::{ChangeEvent, Selection};
-use crate::model::moment::EarliestTime;
 use crate::model::position::{EventPosition, FirstRun, ReadBy};
 use crate::model::row::{ColumnKind, Row, Table};
+use crate::model::time::moment::EarliestTime;
 
 /// The end of an outbox's rows moves in steps of this size, because each change of the facts writes the checkpoint's copy.
 const STEP_US: i64 = 10_000_000;

@@ -13,11 +13,11 @@ pub(crate) mod layouts;
 pub mod mysql;
 mod ownership;
 pub mod postgres;
+mod table_access;
 
 mod read_ahead;
 pub(crate) mod replay;
 mod select;
-mod stored;
 
 use std::future::Future;
 use std::mem;
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clients::mysql::MysqlClientError;
 use crate::model::position::{Position, RecoveryFlag};
-use crate::model::status::SourceView;
+use crate::status::SourceView;
 
 pub use crate::clients::hosting::Hosting;
 pub use crate::clients::tls::TlsSetupError;
@@ -41,8 +41,8 @@ pub(crate) use ownership::Beginning;
 pub use ownership::{GivenFlag, OwnershipError, PipelineIdentity};
 pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
-pub use stored::TableError;
-pub(crate) use stored::{LogEnd, TimeRange};
+pub use table_access::TableError;
+pub(crate) use table_access::{LogEnd, TimeRange};
 
 /// Tails one database's log.
 pub trait Source: Send + 'static {

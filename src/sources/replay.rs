@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::cleanup::KeptRowSet;
-use super::stored::TimeRange;
+use super::table_access::TimeRange;
 use crate::model::event::{Change, ChangeEvent};
 use crate::model::position::{FirstRun, Position, SelectionHistory};
 use crate::model::row::Table;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access, statvfs};
 
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 /// A disk with fewer free bytes than this is reported as almost full.
 const LITTLE_ROOM: u64 = 64 << 20;

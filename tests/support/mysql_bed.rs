@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::ops::Deref;
 
-use tailpost::model::gtid::{GtidSet, MariadbGtids};
 use tailpost::model::position::MysqlBase;
+use tailpost::model::position::gtid::{GtidSet, MariadbGtids};
 
 use super::app::Door;
 use super::mysql::{Database, Engine, Flavor, Mysql, Script};

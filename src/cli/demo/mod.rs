@@ -20,8 +20,7 @@ use std::process::ExitCode;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::model::error_text::error_chain;
-
+use crate::model::report::error_text::error_chain;
 use database::DemoDatabase;
 use error::DemoError;
 use page::Page;

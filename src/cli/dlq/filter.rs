@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 
-use crate::config::quantity::{DURATION, parse_duration};
-use crate::model::calendar::rfc3339;
+use crate::config::syntax::quantity::{DURATION, parse_duration};
+use crate::model::time::calendar::rfc3339;
 use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 /// The filters that select dead letters. A dead letter must match all of them.

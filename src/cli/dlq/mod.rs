@@ -6,13 +6,13 @@
 
 mod error;
 mod filter;
+mod letter_store;
 mod purge;
 mod remake;
 mod replay;
 mod sender;
 mod shown;
 mod stats;
-mod stored;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use crate::config::Pipeline;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::stores::dead_letters::DeadLetterId;
@@ -30,10 +30,10 @@ pub(super) use filter::moment;
 
 pub(super) use error::DlqError;
 use filter::FilterArguments;
+use letter_store::OpenedDeadLetters;
+pub(super) use letter_store::refused_events;
 use purge::PurgeArguments;
 use replay::ReplayArguments;
-use stored::OpenedDeadLetters;
-pub(super) use stored::refused_events;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {

@@ -5,15 +5,14 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 
-use crate::clients::kafka::admin::Admin;
-use crate::config::Kafka;
-use crate::model::calendar::rfc3339;
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
-
 use super::error::DlqError;
 use super::filter::FilterArguments;
-use super::stored::{OpenedDeadLetters, OpenedStore};
+use super::letter_store::{OpenedDeadLetters, OpenedStore};
 use super::{DlqTarget, print};
+use crate::clients::kafka::admin::Admin;
+use crate::config::Kafka;
+use crate::model::time::calendar::rfc3339;
+use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 #[derive(Debug, Args)]
 pub(super) struct PurgeArguments {

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use crate::clients::schema_registry::SchemaLookups;
 use crate::config::Pipeline;
-use crate::model::error_text::error_chain;
 use crate::model::record::Record;
-use crate::model::status::PipelineStatus;
+use crate::model::report::error_text::error_chain;
 use crate::processors::{Chain, Outcome, ProcessError, Revived};
 use crate::sources::layouts;
+use crate::status::PipelineStatus;
 use crate::stores::dead_letters::StoredDeadLetter;
 
 /// The command-line options that affect how the record is built.
@@ -70,7 +70,7 @@ pub(super) async fn remake(
     // them and has moved on.
     let mut chain = Chain::new(&pipeline);
     let mut outcome = chain.process(event);
-    let (mut lookups, status) = (SchemaLookups::new([]), crate::relay::status_of(&pipeline));
+    let (mut lookups, status) = (SchemaLookups::new([]), crate::supervisor::status_of(&pipeline));
     loop {
         match outcome {
             Ok(Outcome::Publish(mut record)) => {

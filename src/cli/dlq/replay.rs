@@ -11,21 +11,20 @@ use bytes::Bytes;
 use clap::Args;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use crate::cli::{self, output};
-use crate::config::quantity::{DURATION, parse_duration};
-use crate::config::{Dispatches, Pipeline, SinkConfig};
-use crate::model::calendar::rfc3339;
-use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
-use crate::model::trace::span::Parent;
-use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, marker};
-
 use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::{FilterArguments, YesNo};
+use super::letter_store::{OpenedDeadLetters, OpenedStore};
 use super::remake::{Remade, RemakeOptions, remake};
 use super::sender::{ReplayDelivery, Sender};
-use super::stored::{OpenedDeadLetters, OpenedStore};
+use crate::cli::{self, output};
+use crate::config::syntax::quantity::{DURATION, parse_duration};
+use crate::config::{Dispatches, Pipeline, SinkConfig};
+use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
+use crate::model::time::calendar::rfc3339;
+use crate::status::trace::span::Parent;
+use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
+use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, marker};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
@@ -392,7 +391,7 @@ async fn mark(
             "Kafka did not answer within {} s",
             patience.as_secs()
         ))),
-        Err(error) => Err(unmarked(crate::model::error_text::error_chain(&error))),
+        Err(error) => Err(unmarked(crate::model::report::error_text::error_chain(&error))),
     }
 }
 

@@ -8,9 +8,9 @@ use crate::model::delivery::DeliveryError;
 use crate::model::outgoing::Outgoing;
 use crate::model::progress::{Fate, Progress};
 use crate::model::record::Record;
-use crate::model::status::PipelineStatus;
 use crate::relay::window::{InFlightWindow, WindowLimits};
 use crate::sinks::{AnySink, GivenBack, NotTaken, Sink, SinkError, SinkParts, report_now};
+use crate::status::PipelineStatus;
 
 /// The outcome of sending one record.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Sender {
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
             parts: SinkParts::for_replay(pipeline),
-            status: crate::relay::status_of(pipeline),
+            status: crate::supervisor::status_of(pipeline),
             patience,
             session: None,
         }

@@ -3,11 +3,11 @@
 //! `show` and `export` only read, so the pipeline may be running. `import` and `set` first shut out all other writers,
 //! with the file's lock or with the Kafka transactional id.
 
+mod checkpoint_store;
 mod debezium;
 mod error;
 mod set;
 mod show;
-mod stored;
 
 use std::fmt::Display;
 use std::io::Read;
@@ -16,21 +16,19 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::output;
 use crate::config::{Pipeline, SourceConfig};
-use crate::model::error_text::error_chain;
 use crate::model::position::{LogPosition, Position};
+use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::sources;
 use crate::sources::SourceError;
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::{CheckpointError, Document};
-
-use super::output;
-
+use checkpoint_store::{Change, CheckpointLocation, Saved, StoredPosition};
 pub(super) use error::PositionError;
 use set::SetArguments;
-use stored::{Change, CheckpointLocation, Saved, StoredPosition};
 
 /// The size limit for an imported checkpoint. A typical one has a few hundred bytes, or some kilobytes with a large
 /// GTID set.

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use clap::Args;
 
+use super::checkpoint_store::{Change, Saved, StoredPosition};
+use super::error::PositionError;
+use super::{PositionOwner, print_change, show};
 use crate::config::{GtidStart, MysqlStart, SourceConfig};
 use crate::model::position::{BackfillPosition, LogPosition, Lsn, Position, PostgresPosition};
 use crate::sources;
 use crate::sources::SourceError;
-
-use super::error::PositionError;
-use super::stored::{Change, Saved, StoredPosition};
-use super::{PositionOwner, print_change, show};
 
 #[derive(Debug, Args)]
 pub(super) struct SetArguments {

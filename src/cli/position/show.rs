@@ -2,10 +2,9 @@
 
 use serde_json::json;
 
-use crate::model::position::{LogPosition, MysqlBase, MysqlPosition, Position, PostgresPosition};
-
+use super::checkpoint_store::{CheckpointLocation, StoredPosition};
 use super::error::PositionError;
-use super::stored::{CheckpointLocation, StoredPosition};
+use crate::model::position::{LogPosition, MysqlBase, MysqlPosition, Position, PostgresPosition};
 
 pub(super) const POSTGRES: &str = "PostgreSQL";
 pub(super) const MYSQL: &str = "MySQL or MariaDB";
@@ -16,7 +15,7 @@ pub(super) async fn run(stored: &StoredPosition<'_>, as_json: bool) -> Result<()
         true => json_text(stored, position.as_ref())?,
         false => lines(stored, position.as_ref()),
     };
-    super::super::output::print(text + "\n").map_err(PositionError::Output)
+    crate::cli::output::print(text + "\n").map_err(PositionError::Output)
 }
 
 fn json_text(stored: &StoredPosition<'_>, position: Option<&Position>) -> Result<String, PositionError> {

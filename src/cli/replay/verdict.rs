@@ -8,10 +8,10 @@ use jiff::Timestamp;
 
 use crate::cli::output::say;
 use crate::cli::{FAILURE, SUCCESS};
-use crate::model::status::Totals;
 use crate::processors::RefusedEvents;
 use crate::sources::TimeRange;
 use crate::sources::replay::ReplayTally;
+use crate::status::Totals;
 
 pub(super) struct ReplayVerdict {
     times: TimeRange,

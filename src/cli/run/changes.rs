@@ -12,8 +12,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::config::{InputFiles, Loaded, PipelineFiles, ProcessEnvironment};
-use crate::model::status::State;
 use crate::observe::roster::{InvalidFile, ReloadAnswer, Roster};
+use crate::status::State;
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes
 /// exchanges.

@@ -16,21 +16,20 @@ use clap::Args;
 use secrecy::SecretString;
 use tokio_util::sync::CancellationToken;
 
+use super::group_options::{self, GroupArguments};
+use super::remote::client::parse_token;
 use crate::clients::kafka::group::{GroupMembership, GroupPlace};
 use crate::clients::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
 use crate::config::{Loaded, PipelineFiles};
-use crate::model::error_text::error_chain;
 use crate::model::position::RecoveryFlag;
+use crate::model::report::error_text::error_chain;
 use crate::observe::http::{Access, Endpoints};
 use crate::observe::logs::LogFormat;
 use crate::observe::metrics::MetricPrefix;
 use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadyBounds};
 use crate::observe::{http, logs};
-use crate::relay::supervise::RunOptions;
 use crate::sources::{GivenFlag, ReadAhead};
-
-use super::client::parse_token;
-use super::group::{self, GroupArguments};
+use crate::supervisor::RunOptions;
 use pipelines::{RunningPipelines, StatusSettings};
 
 pub(super) use signals::stop_on_signals;
@@ -101,7 +100,7 @@ impl RunArguments {
         let mut place = self.group.place(files);
         if let Ok(Some(_)) = place {
             for file in files {
-                if let Some(obstacle) = group::obstacle(&file.pipeline) {
+                if let Some(obstacle) = group_options::obstacle(&file.pipeline) {
                     complain!("{}: {obstacle}", file.path.display());
                     place = Err(ExitCode::from(super::BAD_CONFIG));
                 }

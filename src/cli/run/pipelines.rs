@@ -10,17 +10,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::changes::Reloaded;
 use super::restarts::RestartPlan;
-use crate::cli::group;
+use crate::cli::group_options;
 use crate::clients::kafka::group::GroupLink;
 use crate::clients::otlp::{DispatchExporters, Exporter, OtlpError};
 use crate::config::{CommitPolicy, Loaded};
-use crate::model::error_text::error_chain;
-use crate::model::status::{PipelineStatus, State};
-use crate::model::timer::until;
+use crate::model::report::error_text::error_chain;
+use crate::model::time::timer::until;
 use crate::observe::ready::MaxDeadLetters;
 use crate::observe::roster::{InvalidFile, ReloadReport, Roster};
-use crate::relay::supervise::{self, PipelineError, RunOptions};
 use crate::sources::OperatorWord;
+use crate::status::{PipelineStatus, State};
+use crate::supervisor::{self, PipelineError, RunOptions};
 
 /// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
 pub(super) struct StatusSettings {
@@ -177,7 +177,7 @@ impl RunningPipelines {
 
     fn prepare(&self, file: Loaded) -> RunningPipeline {
         RunningPipeline {
-            status: crate::relay::status_of(&file.pipeline),
+            status: crate::supervisor::status_of(&file.pipeline),
             file,
             stop: self.stop.child_token(),
             is_outdated: false,
@@ -193,7 +193,7 @@ impl RunningPipelines {
         if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
             status.let_optional_sinks_wait();
         }
-        let running = supervise::run(
+        let running = supervisor::run(
             pipeline.file.pipeline.clone(),
             pipeline.file.path.clone(),
             self.options.clone(),
@@ -280,7 +280,7 @@ impl RunningPipelines {
 
     /// Returns the file, or its last accepted content if the new content cannot run in a group.
     fn fit_for_group(&self, file: Loaded, invalid: &mut Vec<InvalidFile>) -> Option<Loaded> {
-        let Some(obstacle) = group::obstacle(&file.pipeline) else {
+        let Some(obstacle) = group_options::obstacle(&file.pipeline) else {
             return Some(file);
         };
         invalid.push(InvalidFile {
@@ -292,8 +292,10 @@ impl RunningPipelines {
 
     fn set_files(&mut self, files: Vec<Loaded>) {
         if let Some(group) = &self.group {
-            group.offered.send_replace(group::summaries(&files));
-            group.kafka.send_if_modified(|kafka| group::renew_login(kafka, &files));
+            group.offered.send_replace(group_options::summaries(&files));
+            group
+                .kafka
+                .send_if_modified(|kafka| group_options::renew_login(kafka, &files));
         }
         self.options.neighbours = files.iter().map(|file| file.pipeline.name.clone()).collect();
         self.files = files;

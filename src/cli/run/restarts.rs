@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::clients::backoff::delay;
 use crate::config::Restart;
-use crate::model::status::PipelineStatus;
+use crate::status::PipelineStatus;
 
 const WAITS: Restart = Restart {
     base_delay: Duration::from_secs(1),

@@ -14,7 +14,7 @@ use reqwest::Url;
 use super::http as http_client;
 use crate::config::AwsConfig;
 use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 use search::CredentialSearch;
 
 pub(crate) use search::doubt;

@@ -13,7 +13,7 @@ use super::sources::CredentialSources;
 use crate::clients::http::{self as http_client, HttpClientError};
 use crate::config::{AwsIdentity, Ssl};
 use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 
 /// Temporary credentials are renewed this long before their end, or when half of their life is over.
 const AHEAD: Duration = Duration::from_secs(600);

@@ -13,7 +13,7 @@ use reqsign_core::{Context, ProvideCredential, Signer};
 use tokio::time::timeout;
 
 use crate::config::pipeline::Remembered;
-use crate::model::error_text::{error_chain, shown_text};
+use crate::model::report::error_text::{error_chain, shown_text};
 
 /// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.
 const PATIENCE: Duration = Duration::from_secs(15);

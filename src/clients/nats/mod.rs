@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::tls;
 use crate::config::{HostPort, NatsConfig, NatsLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 
 pub(crate) use api::{ApiError, StreamSettings};
 pub(crate) use publisher::{CorePublisher, header_bytes};

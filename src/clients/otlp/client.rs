@@ -11,11 +11,10 @@ use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use reqwest::Url;
 use reqwest::header::HeaderMap;
 
+use super::OtlpError;
 use crate::clients::{http, tls};
 use crate::config::{Ssl, SslMode};
-use crate::model::error_text::error_chain;
-
-use super::OtlpError;
+use crate::model::report::error_text::error_chain;
 
 /// Timeout for one export attempt. It equals the default of `OTEL_EXPORTER_OTLP_TIMEOUT`.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,11 +9,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{Dispatches, Pipeline};
-use crate::model::trace::dispatch::{Dispatch, DispatchOrigin, DispatchQueue};
-
 use super::{Collector, OtlpError, is_off};
-use crate::config::url::parse_url;
+use crate::config::syntax::url::parse_url;
+use crate::config::{Dispatches, Pipeline};
+use crate::status::trace::dispatch::{Dispatch, DispatchOrigin, DispatchQueue};
 
 /// Capacity of the export queue. It exceeds the default in-flight limit, because all events in flight can settle at
 /// once.
@@ -147,7 +146,7 @@ pub(crate) mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
-    use crate::model::trace::dispatch::Severity;
+    use crate::status::trace::dispatch::Severity;
     use std::time::Duration;
 
     /// A queue that holds `room` dispatch records, and its receiver.

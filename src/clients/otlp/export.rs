@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::OtlpError;
 use super::client::CollectorClient;
-use crate::model::trace::span::{Span, SpanContext, SpanKind};
+use crate::status::trace::span::{Span, SpanContext, SpanKind};
 
 /// Maximum number of spans per request.
 const MAX_SPANS: usize = 512;

@@ -18,17 +18,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::backoff::Backoff;
-use crate::clients::http::retry_after;
-use crate::config::Restart;
-use crate::config::url::parse_url;
-use crate::model::error_text::error_chain;
-
 use super::client::CollectorClient;
 use super::export::{resource, scope};
 use super::log_record::LogScope;
 use super::{FLUSH, OtlpError};
-use crate::model::trace::dispatch::Dispatch;
+use crate::clients::backoff::Backoff;
+use crate::clients::http::retry_after;
+use crate::config::Restart;
+use crate::config::syntax::url::parse_url;
+use crate::model::report::error_text::error_chain;
+use crate::status::trace::dispatch::Dispatch;
 
 /// Maximum number of records per request.
 const MAX_RECORDS: usize = 1024;

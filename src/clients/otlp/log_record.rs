@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, S
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_sdk::Resource as SdkResource;
 
-use crate::model::trace::dispatch::{Dispatch, Severity};
+use crate::status::trace::dispatch::{Dispatch, Severity};
 
 /// The OpenTelemetry event name of a dispatch record.
 const EVENT_NAME: &str = "tailpost.dispatch";
@@ -132,8 +132,8 @@ mod tests {
     use super::super::dispatches::tests::dispatch;
     use super::super::export::{resource, scope};
     use super::*;
-    use crate::model::trace::dispatch::DispatchOrigin;
-    use crate::model::trace::span::SpanContext;
+    use crate::status::trace::dispatch::DispatchOrigin;
+    use crate::status::trace::span::SpanContext;
 
     fn attributes(record: &LogRecord) -> Vec<(&str, String)> {
         let shown = |value: &AnyValue| match value.value.as_ref().unwrap() {

@@ -26,12 +26,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::pipeline::WITHOUT_OTLP;
-use crate::config::url::parse_url;
+use crate::config::syntax::url::parse_url;
 use crate::config::{AwsService, Pipeline, QueueTarget, SinkConfig};
-use crate::model::trace::tracer::Tracer;
-
-use crate::model::trace::sampling::Sampling;
-use crate::model::trace::span::{Span, SpanOrigin};
+use crate::status::trace::sampling::Sampling;
+use crate::status::trace::span::{Span, SpanOrigin};
+use crate::status::trace::tracer::Tracer;
 pub use dispatches::{DispatchExporter, DispatchExporters};
 
 /// Capacity of the span export queue: a few seconds' worth of spans, or a few MB.

@@ -212,7 +212,7 @@ fn derivation(error: impl std::error::Error + Send + Sync + 'static) -> ScramErr
 mod tests {
     use super::*;
     use crate::clients::postgres::PostgresClientError;
-    use crate::model::error_text::error_chain;
+    use crate::model::report::error_text::error_chain;
 
     /// The example of RFC 7677, section 3.
     const NONCE: &str = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";

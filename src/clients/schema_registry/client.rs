@@ -13,10 +13,10 @@ use super::resolve::{Assembly, Registered};
 use super::{Fetched, RegistryAnswer, RegistryError, SchemaId};
 use crate::clients::http;
 use crate::config::payload_schemas::MAX_BYTES;
-use crate::config::schema_version::SchemaVersion;
+use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{HttpAuth, Pipeline, SchemaRegistry};
-use crate::model::error_text::error_chain;
-use crate::model::finding::Finding;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
 
 /// The timeout for one request to the schema registry.
 const PATIENCE: Duration = Duration::from_secs(10);

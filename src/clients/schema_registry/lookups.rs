@@ -12,7 +12,7 @@ use super::client::RegistryClient;
 use super::{Known, RegistryAnswer, RegistryError, SchemaId, SchemaQuestion};
 use crate::clients::backoff::Backoff;
 use crate::config::{Restart, SchemaRegistry};
-use crate::model::status::{Access, PipelineStatus};
+use crate::status::{Access, PipelineStatus};
 
 /// After this time, answers that can change are fetched again: the `latest` version, and schemas that were missing.
 const AGE: Duration = Duration::from_secs(60);

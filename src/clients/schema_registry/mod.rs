@@ -17,7 +17,7 @@ use std::sync::Arc;
 use jsonschema::Validator;
 
 use crate::config::SchemaRegistry;
-use crate::config::schema_version::SchemaVersion;
+use crate::config::syntax::schema_version::SchemaVersion;
 
 pub(crate) use client::preflight;
 pub(crate) use lookups::SchemaLookups;

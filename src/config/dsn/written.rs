@@ -1,7 +1,7 @@
 //! Splits a DSN as it is written in the pipeline file, with its `${...}` placeholders still unresolved.
 
 use super::syntax::{Setting, pair_settings, url_settings};
-use crate::config::placeholder::{Segment, split};
+use crate::config::syntax::placeholder::{Segment, split};
 
 /// Characters that enclose a placeholder's number while the DSN is split. They are not separators in any DSN.
 const MARKS: [char; 2] = ['\u{E000}', '\u{E001}'];

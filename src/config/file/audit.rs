@@ -15,7 +15,7 @@ use crate::config::key::{
 use crate::config::pipeline::{Audit, AuditNames, Dispatches, LINK_NAMES, WITHOUT_OTLP};
 use crate::config::reader::{FileField, FileReader};
 use crate::config::shown::quoted;
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 keys! {
     struct AuditKeys -> Audit {

@@ -6,7 +6,7 @@ use crate::config::key::{
     Build, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
 };
 use crate::config::pipeline::{Delivery, Restart};
-use crate::config::quantity::show_duration;
+use crate::config::syntax::quantity::show_duration;
 
 keys! {
     struct DeliveryKeys -> Delivery {

@@ -16,7 +16,7 @@ use crate::config::pipeline::{
     DeadLetterConfig, DeadLetterFile, DeadLetterPlace, ErrorPolicies, ErrorPolicy, Notify, OversizedDeadLetter,
 };
 use crate::config::reader::{FileReader, Read};
-use crate::config::url::parse_url;
+use crate::config::syntax::url::parse_url;
 
 keys! {
     pub(super) struct PolicyKeys {

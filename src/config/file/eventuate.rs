@@ -1,7 +1,7 @@
 //! Keeps the paths into Eventuate's wrapper working: `payload.payload` means `payload`, and `payload.headers` means `headers`.
 
-use crate::config::path::EventPath;
 use crate::config::pipeline::{Mask, MaskRule, Processor, TableLayout};
+use crate::config::syntax::path::EventPath;
 
 const MEMBERS: [&str; 2] = ["payload", TableLayout::HEADERS];
 

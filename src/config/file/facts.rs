@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::order::Inspector;
-use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::{Backfill, OnUpdate, SinkConfig};
 use crate::config::reader::{KeyLocation, Read};
+use crate::config::syntax::pattern::OutboxPattern;
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use secrecy::SecretString;
 
 use crate::config::key::{Choice, Key, TypeKey, ValueType, entries, file_path, filled, fixed, keys, mapping, secret};
 use crate::config::pipeline::{HttpAuth, Ssl, SslMode};
-use crate::config::url::parse_url;
+use crate::config::syntax::url::parse_url;
 
 keys! {
     struct BasicAuthKeys {

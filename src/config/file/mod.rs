@@ -10,12 +10,9 @@ mod envelope;
 mod errors;
 mod eventuate;
 mod facts;
-mod filter;
 mod http_client;
 mod login;
-mod mask;
 mod order;
-mod outbox;
 mod past;
 mod processors;
 mod shared;
@@ -25,7 +22,6 @@ mod source;
 mod spec;
 mod template;
 mod transactions;
-mod validate;
 
 use std::collections::BTreeMap;
 

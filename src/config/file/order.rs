@@ -1,8 +1,8 @@
 //! Checks the order of processors. An outbox processor consumes its events, so later processors never see them.
 
-use crate::config::pattern::OutboxPattern;
 use crate::config::pipeline::SourceConfig;
 use crate::config::reader::{FileReader, KeyLocation};
+use crate::config::syntax::pattern::OutboxPattern;
 
 /// A `mask` or `validate` processor, which must see outbox events before an outbox processor consumes them.
 pub(super) struct Inspector {

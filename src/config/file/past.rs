@@ -6,9 +6,9 @@ use crate::config::key::{
     DAY, KeyValue, SECOND, ValueType, boolean, duration, filled, integer, is_mapping, keys, list, mapping, patterns,
     size, words,
 };
-use crate::config::pattern::NamePattern;
 use crate::config::pipeline::{Backfill, Cleanup, ExistingRows, Postgres, SourceConfig, TimeUnit};
 use crate::config::reader::{FileReader, Read};
+use crate::config::syntax::pattern::NamePattern;
 
 /// A hundred years.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * DAY.as_secs());

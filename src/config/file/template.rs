@@ -2,11 +2,11 @@
 
 use crate::config::error::FileProblem;
 use crate::config::key::{Takes, ValueType, checked, like};
-use crate::config::placeholder::{self, Segment, is_in_capitals};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe;
 use crate::config::suggest::nearest;
-use crate::config::template::{Part, Template, TemplateError, asks_environment};
+use crate::config::syntax::placeholder::{self, Segment, is_in_capitals};
+use crate::config::syntax::template::{Part, Template, TemplateError, asks_environment};
 
 /// A text with placeholders for the fields of an event.
 pub(super) fn template() -> ValueType<Template> {

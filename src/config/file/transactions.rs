@@ -9,8 +9,8 @@ use super::checkpoint::CheckpointReading;
 use super::facts::SinkFacts;
 use super::sink::{SinkKind, SinkReading};
 use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery, SharedPlace};
-use crate::config::quantity::show_duration;
 use crate::config::reader::{FileReader, Read};
+use crate::config::syntax::quantity::show_duration;
 
 /// Runs all checks for the leading sink, and returns where the checkpoint is stored.
 pub(super) fn check(

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::config::quantity::{show_duration, show_size};
 use crate::config::shown::in_words;
+use crate::config::syntax::quantity::{show_duration, show_size};
 
 /// The description of one key in a YAML mapping.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::description::{Form, KeyDescription, List, OpenMapping, Takes};
 use crate::config::document::NodeValue;
-use crate::config::pattern::PatternError;
 use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::syntax::pattern::PatternError;
 
 pub(in crate::config) const MILLISECOND: Duration = Duration::from_millis(1);
 pub(in crate::config) const SECOND: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 /// The settings of the audit log (`spec.audit`), a file that records the outcome of each event.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use crate::config::pattern::OutboxPattern;
+use crate::config::syntax::pattern::OutboxPattern;
 use crate::model::event::Operation;
 
 /// A processor that decides which changes continue through the pipeline. A change is kept unless a setting here

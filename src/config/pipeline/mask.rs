@@ -2,8 +2,8 @@
 
 use secrecy::SecretString;
 
-use crate::config::path::EventPath;
-use crate::config::pattern::OutboxPattern;
+use crate::config::syntax::path::EventPath;
+use crate::config::syntax::pattern::OutboxPattern;
 
 /// A processor that removes or changes sensitive values in an event before later steps see them.
 #[derive(Debug, Clone)]

@@ -3,12 +3,12 @@
 use jiff::tz::TimeZone;
 
 use super::TableLayout;
-use crate::config::pattern::OutboxPattern;
-use crate::config::route::Route;
-use crate::config::template::Template;
-use crate::model::moment::TimeForm;
-pub use crate::model::moment::TimeUnit;
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::config::syntax::route::Route;
+use crate::config::syntax::template::Template;
 use crate::model::row::Table;
+use crate::model::time::moment::TimeForm;
+pub use crate::model::time::moment::TimeUnit;
 
 /// A processor that turns outbox events into records. By default it handles every outbox.
 #[derive(Debug, Clone)]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config::pattern::NamePattern;
-use crate::model::moment::TimeUnit;
+use crate::config::syntax::pattern::NamePattern;
+use crate::model::time::moment::TimeUnit;
 
 /// Publishes the rows that the selected tables have at the first start.
 #[derive(Debug, Clone, Default)]

@@ -9,7 +9,7 @@ use reqwest::Url;
 use secrecy::SecretString;
 
 use super::{Envelope, Ordering, Retry, SinkPayload, Ssl};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 /// A sink of type `nats`, `rabbitmq`, `sqs`, `sns` or `redis`.
 #[derive(Debug, Clone)]

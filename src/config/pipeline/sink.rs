@@ -6,7 +6,7 @@ use std::time::Duration;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::{Envelope, QueueConfig, QueueTarget, RedisConfig, Restart, Ssl};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 /// A sink other than the leading sink, [`Pipeline::sink`](super::Pipeline::sink).
 #[derive(Debug, Clone)]

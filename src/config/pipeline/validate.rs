@@ -5,10 +5,10 @@ use std::sync::Arc;
 use reqwest::Url;
 
 use super::{HttpAuth, Ssl};
-use crate::config::path::EventPath;
-use crate::config::pattern::{OutboxPattern, PrefixPattern};
 use crate::config::payload_schemas::PayloadSchemas;
-use crate::config::template::Template;
+use crate::config::syntax::path::EventPath;
+use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
+use crate::config::syntax::template::Template;
 
 /// A processor that lets an event continue only if the event meets the configured rules.
 #[derive(Debug, Clone)]

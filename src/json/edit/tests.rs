@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::path::EventPath;
+use crate::config::syntax::path::EventPath;
 
 /// The edit to apply to the value at a path.
 #[derive(Debug, Clone, Copy)]

@@ -207,7 +207,7 @@ proptest! {
     fn any_text_is_expanded_or_not(text in "[\\[{]\\PC{0,40}", null_members: bool, empty_arrays: bool) {
         let left_out = LeftOut { null_members, empty_arrays };
         if let Some(expanded) = text_of(&text, left_out) {
-            prop_assert!(super::super::is_value(&expanded));
+            prop_assert!(crate::json::is_value(&expanded));
         }
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use super::{Add, CountTo, DeadLetterReason, Metric, MetricReading, RetainedLog, SinkSnapshot, Snapshot, State};
 use crate::model::sequence_fault::SequenceFault;
 use crate::model::skip::SkipReason;
-use crate::model::status::OutboxSize;
+use crate::status::OutboxSize;
 
 /// The definitions of all metrics.
 pub const METRICS: &[Metric] = &[

@@ -20,7 +20,7 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let mut backfill = BackfillPosition::before(status.snapshot().saved.unwrap());
     backfill.total = Some(5);
     status.saved(&Position::Backfill(Box::new(backfill)));
-    status.keeps_rows(Some(crate::model::status::KeptRows { rows: 0, text: None }));
+    status.keeps_rows(Some(crate::status::KeptRows { rows: 0, text: None }));
     status.notes_take(0);
     status.replay_keeps(Some(1 << 20));
     let roster = Roster {

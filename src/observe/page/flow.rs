@@ -3,8 +3,8 @@
 use super::PipelineView;
 use super::figures::{bytes, count, counted, duration};
 use super::html::Escaped;
-use crate::model::status::{PipelinePart, RetainedLog, State};
 use crate::observe::report::{PipelineReport, SinkReport};
+use crate::status::{PipelinePart, RetainedLog, State};
 
 /// One box of the picture.
 struct FlowBox {

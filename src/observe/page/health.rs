@@ -1,10 +1,10 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
 use crate::model::skip::SkipReason;
-use crate::model::status::{NotReady, PipelinePart, State};
 use crate::observe::facts::{Mood, mood};
 use crate::observe::history::Trend;
 use crate::observe::report::PipelineReport;
+use crate::status::{NotReady, PipelinePart, State};
 
 /// A ready pipeline is late if its oldest unpublished event is this old.
 const LATE_SECONDS: f64 = 60.0;

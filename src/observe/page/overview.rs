@@ -4,7 +4,7 @@ use super::figures::{counted, duration, rate};
 use super::health::Urgency;
 use super::html::Escaped;
 use super::{PageQuery, PipelineView, graph, remedy};
-use crate::model::status::PipelinePart;
+use crate::status::PipelinePart;
 
 /// With more pipelines than this, tiles are small enough that a hundred fit on one screen.
 const MAX_LARGE_TILES: usize = 24;

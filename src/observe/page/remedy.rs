@@ -1,7 +1,7 @@
 //! Shows an error as what happened and what to do.
 
 use super::html::message;
-use crate::model::diagnosis::Diagnosis;
+use crate::model::report::diagnosis::Diagnosis;
 
 pub(super) fn render(error: &str) -> String {
     let Diagnosis { cause, remedy } = Diagnosis::of(error);

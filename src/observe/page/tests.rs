@@ -1,10 +1,10 @@
 use super::health::Urgency;
 use super::*;
-use crate::model::status::{PipelineStatus, RetainedLog, SourceView, State};
 use crate::observe::facts::facts;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadyBounds;
 use crate::observe::report::tests::eventful;
+use crate::status::{PipelineStatus, RetainedLog, SourceView, State};
 
 /// The report of a pipeline that streams, after this change to its status.
 fn streaming(name: &str, change: impl FnOnce(&PipelineStatus)) -> PipelineReport {

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::event_position::PlaceDetails;
 use super::masks::AppliedMasks;
-use super::place::PlaceDetails;
 use super::rows::RowShape;
 use crate::model::event::Change;
 use crate::processors::{Problem, ProcessError};

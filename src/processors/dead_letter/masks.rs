@@ -3,8 +3,8 @@
 //! A dead letter holds the masked event, and lists the rules that it has been through. A replay leaves those rules out and applies
 //! all others, also new ones. A rule is known by its action and path, so it may move within the file.
 
-use crate::config::path::PathStep;
 use crate::config::pipeline::{Mask, MaskAction, MaskRule, Processor};
+use crate::config::syntax::path::PathStep;
 use crate::model::event::{Change, ChangeEvent};
 use crate::processors::ProcessError;
 use crate::processors::subject::Subject;

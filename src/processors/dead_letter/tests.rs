@@ -9,7 +9,7 @@ use crate::model::event::{Operation, Oversized};
 use crate::model::record::Header;
 use crate::model::row::{ColumnKind, Value};
 use crate::processors::Chain;
-use crate::processors::sample::*;
+use crate::processors::tests::sample::*;
 use crate::stores::dead_letters::StoredDeadLetter;
 
 const POSITION_TEXT: &str = "00000016B374D848-00000016B374D800-2";

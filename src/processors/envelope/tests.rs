@@ -5,7 +5,7 @@ use crate::config::pipeline::Envelope as Config;
 use crate::model::event::{Operation, Selection};
 use crate::model::position::{EventPosition, Lsn};
 use crate::model::row::{ColumnKind, Value};
-use crate::processors::sample::*;
+use crate::processors::tests::sample::*;
 
 const TIMES: &str = r#""ts_ms":1700000000123,"ts_us":1700000000123456,"ts_ns":1700000000123456000"#;
 

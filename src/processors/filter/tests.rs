@@ -2,11 +2,12 @@ use bytes::Bytes;
 use regex::Regex;
 
 use super::*;
-use crate::config::pattern::OutboxPattern;
+use crate::config::syntax::pattern::OutboxPattern;
 use crate::model::event::{Change, Origin, Oversized};
 use crate::model::row::{ColumnKind, Value};
-use crate::processors::sample::*;
-use crate::processors::{Chain, sample};
+use crate::processors::Chain;
+use crate::processors::tests::sample;
+use crate::processors::tests::sample::*;
 
 fn filter() -> pipeline::Filter {
     pipeline::Filter {

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
     use crate::config::pipeline;
     use crate::model::row::{ColumnKind, Value};
-    use crate::processors::sample::*;
+    use crate::processors::tests::sample::*;
 
     fn with(key: IdempotencyKey) -> pipeline::Outbox {
         pipeline::Outbox {

@@ -5,7 +5,7 @@ use crate::config::pipeline;
 use crate::model::event::Selection;
 use crate::model::row::{ColumnKind, Table, Value};
 use crate::processors::ErrorKind;
-use crate::processors::sample::*;
+use crate::processors::tests::sample::*;
 
 fn orders() -> Arc<Table> {
     table(
@@ -120,7 +120,7 @@ fn a_topic_or_url_without_its_field_says_what_helps() {
         let (kind, text) = failed(chain(vec![], &sink(Some(template), None)).process(event.clone()));
         assert_eq!(kind, ErrorKind::Unroutable);
         assert!(text.contains(helps) && !text.contains("default_topic"), "{text}");
-        let url = crate::processors::sample::template(&format!("http://h/{template}"));
+        let url = crate::processors::tests::sample::template(&format!("http://h/{template}"));
         let (kind, text) = failed(chain_to_url(&[], &url).process(event));
         assert_eq!(kind, ErrorKind::Unroutable);
         assert!(text.contains("no URL") && text.contains(helps), "{text}");
@@ -291,7 +291,7 @@ fn an_outbox_event_has_the_same_facts_as_a_row() {
         (&*record.topic, record.key.as_deref()),
         (expected, Some(expected.as_bytes()))
     );
-    let url = crate::processors::sample::template("http://h/${source.table}");
+    let url = crate::processors::tests::sample::template("http://h/${source.table}");
     let outboxes = [pipeline::Processor::Outbox(Box::new(outbox()))];
     let record = published(chain_to_url(&outboxes, &url).process(event()));
     assert_eq!(&*record.topic, "http://h/orders_outbox");
@@ -304,7 +304,7 @@ fn an_outbox_event_has_the_same_facts_as_a_row() {
     let (kind, _) = failed(chain(vec![outbox()], &sink(Some("${source.schema}"), None)).process(message()));
     assert_eq!(kind, ErrorKind::Unroutable);
     // An application's field with the same name takes precedence.
-    let own = crate::processors::sample::message(r#"{"payload":1,"op":"mine","source":{"table":"theirs"}}"#);
+    let own = crate::processors::tests::sample::message(r#"{"payload":1,"op":"mine","source":{"table":"theirs"}}"#);
     let record = published(chain(vec![outbox()], &sink(Some("${op}.${source.table}"), None)).process(own));
     assert_eq!(&*record.topic, "mine.theirs");
 }

@@ -5,7 +5,7 @@ use super::*;
 use crate::model::event::{Change, Origin, Oversized, Selection};
 use crate::model::row::{ColumnKind, Value as Cell};
 use crate::processors::ErrorKind;
-use crate::processors::sample::*;
+use crate::processors::tests::sample::*;
 
 const ORDER: &str = r##"{
     "type": "object",

@@ -10,8 +10,8 @@ use crate::model::outgoing::Outgoing;
 use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{Fate, Progress};
 use crate::model::record::{About, Record};
-use crate::model::trace::span::{Parent, SpanContext};
 use crate::relay::news::{News, RefusedRecord, SentRecord, SkippedEvent};
+use crate::status::trace::span::{Parent, SpanContext};
 use crate::stores::audit::{AuditEntry, AuditOutcome, AuditPort};
 
 /// The watermark stops once this many entries are waiting to be written. The in-flight limits then bound the memory

@@ -9,9 +9,8 @@ mod status;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::model::status::PipelineStatus;
-
 use super::news::News;
+use crate::status::PipelineStatus;
 use notices::PendingNotices;
 use spans::Spans;
 use status::StatusUpdater;

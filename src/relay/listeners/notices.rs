@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
+use super::Listener;
 use crate::model::acks::Seq;
 use crate::model::dead_letter::DeadLetter;
-use crate::model::notices::{self, Notice, Notices};
 use crate::model::outgoing::Outgoing;
 use crate::model::progress::Progress;
 use crate::relay::news::News;
-
-use super::Listener;
+use crate::status::notices::{self, Notice, Notices};
 
 /// The pending webhook notifications for dead letters in flight.
 #[derive(Debug)]

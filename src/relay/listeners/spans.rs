@@ -4,15 +4,14 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::SystemTime;
 
+use super::Listener;
 use crate::model::acks::Seq;
 use crate::model::batch::LogBatch;
 use crate::model::progress::Fate;
-use crate::model::trace::span::{Span, SpanContext};
-use crate::model::trace::tracer::Tracer;
 use crate::relay::news::{News, SentRecord};
 use crate::relay::window::InFlightWindow;
-
-use super::Listener;
+use crate::status::trace::span::{Span, SpanContext};
+use crate::status::trace::tracer::Tracer;
 
 /// The error label for spans that are still open when the relay ends. The next session sends their events again.
 const ABANDONED: &str = "not_acknowledged";
@@ -169,8 +168,8 @@ mod tests {
     use crate::model::outgoing::Outgoing;
     use crate::model::progress::Progress;
     use crate::model::record::{Header, Record};
-    use crate::model::trace::span::SpanKind;
     use crate::relay::window::WindowLimits;
+    use crate::status::trace::span::SpanKind;
 
     /// A record whose event was written in the span with this number.
     fn record(parent: u8) -> Record {

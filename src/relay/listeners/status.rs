@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::model::batch::LogBatch;
-use crate::model::status::PipelineStatus;
-use crate::relay::news::{News, ReachedPoint};
-
 use super::{Listener, ListenerSettings};
+use crate::model::batch::LogBatch;
+use crate::relay::news::{News, ReachedPoint};
+use crate::status::PipelineStatus;
 
 #[derive(Debug)]
 pub(super) struct StatusUpdater {

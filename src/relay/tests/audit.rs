@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::model::status::State;
 use crate::processors::Outcome;
+use crate::status::State;
 use crate::stores::audit::{AuditVerifier, Journal};
 
 /// A relay that writes an audit log.
@@ -21,7 +21,7 @@ impl Audited {
         let folder = tempfile::tempdir().unwrap();
         prepare(folder.path());
         let pipeline = pipeline_with("invalid: skip", ", audit: {path: l.jsonl}");
-        let status = crate::relay::status_of(&pipeline);
+        let status = crate::supervisor::status_of(&pipeline);
         let journal = Journal::start(&pipeline, folder.path(), &status);
         let bench = start_with(&pipeline, &journal, status, SearchState::default(), script, true);
         Self {
@@ -153,7 +153,7 @@ async fn what_was_settled_before_is_told() {
     audited.bench.acks.acked(Seq(0));
     audited.bench.acks.acked(Seq(1));
     audited.bench.acked_change().await;
-    let status = crate::relay::status_of(&audited.pipeline);
+    let status = crate::supervisor::status_of(&audited.pipeline);
     // Another process starts at a position before the end of the audit log.
     let Audited {
         bench,
@@ -208,7 +208,7 @@ async fn a_commit_begins_when_its_lines_are_written_down_beside() {
         bench: start_with(
             &pipeline,
             &journal,
-            crate::relay::status_of(&pipeline),
+            crate::supervisor::status_of(&pipeline),
             SearchState::default(),
             Script::default(),
             true,

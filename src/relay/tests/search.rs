@@ -88,7 +88,7 @@ impl Run {
     /// Runs a session that begins after event `from`.
     async fn live(&self, from: u64, search_state: SearchState, mut cut: Option<usize>) -> Session {
         let pipeline = with_dead_letters(DEAD_LETTERS, OversizedDeadLetter::Halt);
-        let status = crate::relay::status_of(&pipeline);
+        let status = crate::supervisor::status_of(&pipeline);
         let mut bench = start_with(
             &pipeline,
             &Journal::default(),

@@ -223,7 +223,7 @@ async fn each_group_is_a_transaction_while_the_culprit_is_searched_among_many() 
 #[tokio::test(start_paused = true)]
 async fn what_is_searched_begins_at_the_last_commit_also_beside_other_sinks() {
     let pipeline = pipeline("");
-    let status = crate::relay::status_of(&pipeline);
+    let status = crate::supervisor::status_of(&pipeline);
     let bench = start_with(&pipeline, &Journal::default(), status, among(81), committing(), false);
     bench.give(batch(1..=90, None)).await;
     bench.commit(0).await;

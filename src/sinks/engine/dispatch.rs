@@ -9,23 +9,22 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::clients::backoff::delay;
-use crate::clients::tls;
-use crate::config::Retry;
-use crate::config::quantity::show_duration;
-use crate::model::acks::{Acks, Refused, Seq};
-use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::diagnosis::Diagnosis;
-use crate::model::error_text::shown_text;
-use crate::model::status::{Access, PipelineStatus};
-use crate::model::timer::until;
-
 use super::dropped::DroppedRepeats;
 use super::ordering_queues::{Job, OrderingQueues, QueuedRecord};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
 use super::verdict::{AnswerVerdict, Failed, Verdicts};
 use super::{EngineSettings, TargetClient, schedule};
+use crate::clients::backoff::delay;
+use crate::clients::tls;
+use crate::config::Retry;
+use crate::config::syntax::quantity::show_duration;
+use crate::model::acks::{Acks, Refused, Seq};
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::error_text::shown_text;
+use crate::model::time::timer::until;
+use crate::status::{Access, PipelineStatus};
 
 /// If attempts are unlimited, a failing batch is split into single events after this many attempts.
 const BATCH_ATTEMPTS: u32 = 5;

@@ -4,10 +4,10 @@ use tokio::time::Instant;
 
 use super::Job;
 use crate::model::acks::Acks;
-use crate::model::error_text::shown_text;
 use crate::model::record::{REPLAYED_AT, Record};
-use crate::model::repeats::Repeats;
-use crate::model::status::PipelineStatus;
+use crate::model::report::error_text::shown_text;
+use crate::model::report::repeats::Repeats;
+use crate::status::PipelineStatus;
 
 #[derive(Debug, Default)]
 pub(super) struct DroppedRepeats {

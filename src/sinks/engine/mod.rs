@@ -23,14 +23,13 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use super::{GivenBack, Sink, SinkError};
 use crate::config::Retry;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryError;
 use crate::model::outgoing::Outgoing;
 use crate::model::record::Record;
-use crate::model::status::PipelineStatus;
-
-use super::{GivenBack, Sink, SinkError};
+use crate::status::PipelineStatus;
 use dispatch::{DispatchCommand, Dispatcher};
 
 pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord};

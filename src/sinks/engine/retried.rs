@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::model::acks::Seq;
-use crate::model::status::{FailedAttempts, SinkRetry};
+use crate::status::{FailedAttempts, SinkRetry};
 
 /// The retry state of a failed job. The status shows the job that sorts first: a denied one, or the most tried one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -66,7 +66,7 @@ pub(super) fn window_and_status() -> (InFlightWindow, Arc<PipelineStatus>) {
     std::fs::write(&path, text).unwrap();
     let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
     let window = InFlightWindow::new(WindowLimits::of(&pipeline.delivery, false));
-    (window, crate::relay::status_of(&pipeline))
+    (window, crate::supervisor::status_of(&pipeline))
 }
 
 /// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::error_text::shown_text;
-use crate::model::status::Access;
+use crate::model::report::error_text::shown_text;
+use crate::status::Access;
 
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use reqwest::header::{HeaderMap, LOCATION};
 use crate::clients::http::retry_after;
 use crate::config;
 use crate::model::delivery::RecordFault;
-use crate::model::error_text::shown_text;
+use crate::model::report::error_text::shown_text;
 use crate::sinks::engine::{AnswerVerdict, Failed};
 
 /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be

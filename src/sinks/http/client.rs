@@ -8,7 +8,7 @@ use reqwest::Client;
 use crate::clients::http::{self, HttpClientError};
 use crate::clients::renewal::CertificateFiles;
 use crate::config;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 
 /// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
 const IDLE: Duration = Duration::from_secs(30);

@@ -14,15 +14,14 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
 use crate::clients::http;
 use crate::clients::http::HttpClientError;
 use crate::config;
 use crate::model::acks::Acks;
-use crate::model::error_text::error_chain;
-use crate::model::finding::Finding;
-use crate::model::status::PipelineStatus;
-
-use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::status::PipelineStatus;
 use answer::Rules;
 use client::RenewedClient;
 use request::RequestMaker;

@@ -5,16 +5,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use reqwest::Url;
 
+use super::answer::{Rules, of_possible_repeat};
 use super::client::RenewedClient;
+use super::request::{NotBatchable, RequestMaker};
 use crate::clients::tls;
 use crate::config::Method;
 use crate::model::delivery::RecordFault;
-use crate::model::error_text::error_chain;
 use crate::model::record::Record;
+use crate::model::report::error_text::error_chain;
 use crate::sinks::engine::{AnswerVerdict, Failed, Job, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient, Verdicts};
-
-use super::answer::{Rules, of_possible_repeat};
-use super::request::{NotBatchable, RequestMaker};
 
 /// Maximum number of response bytes to read. A longer response closes its connection.
 const MAX_ANSWER: usize = 64 * 1024;

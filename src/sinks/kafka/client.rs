@@ -11,19 +11,18 @@ use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 use secrecy::ExposeSecret;
 
-use super::statistics::{self, ProducerStatistics};
+use super::diagnosis::Destinations;
+use super::diagnosis::pulse::{POSITION, Pulse, SEQ};
+use super::diagnosis::statistics::{self, ProducerStatistics};
+use super::error::{delivery_error, no_key, no_partition, position_error};
+use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
+use crate::clients::kafka::metadata::unavailable;
+use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::status::{Access, PipelineStatus};
-
-use super::diagnosis::Destinations;
-use super::error::{delivery_error, no_key, no_partition, position_error};
-use super::pulse::{POSITION, Pulse, SEQ};
-use crate::clients::kafka::asking::Asking;
-use crate::clients::kafka::metadata::unavailable;
-use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled};
+use crate::status::{Access, PipelineStatus};
 
 /// librdkafka's default for `batch.size`.
 pub(super) const DEFAULT_BATCH_SIZE: u64 = 1_000_000;

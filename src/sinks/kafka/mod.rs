@@ -7,9 +7,7 @@
 //! readers of committed records see both or neither. Those readers wait for an open transaction, so the sink commits
 //! before any slow step, such as looking up a topic or replacing the producer.
 
-mod budget;
 mod client;
-mod committing;
 mod compression;
 mod diagnosis;
 mod error;
@@ -19,13 +17,10 @@ mod linger;
 pub mod parts;
 mod preflight;
 mod producer;
-mod pulse;
-mod reach;
 mod reports;
 mod request_limit;
 mod risks;
 mod size;
-mod statistics;
 mod timestamps;
 mod topics;
 
@@ -43,32 +38,29 @@ use rdkafka::producer::{BaseRecord, Producer as _, PurgeConfig};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::{ExactlyOnce, GivenBack, NotTaken, Sink, SinkError, send_as_record};
+use crate::clients::kafka::admin::AdminOnDemand;
+use crate::clients::kafka::obstacle::LookupError;
+use crate::clients::kafka::transaction::is_fenced;
 use crate::config;
 use crate::model::acks::{Acks, Seq};
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::outgoing::Outgoing;
 use crate::model::record::Record;
-use crate::model::status::PipelineStatus;
-
-use super::{ExactlyOnce, GivenBack, NotTaken, Sink, SinkError, send_as_record};
-use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-
-use crate::clients::kafka::admin::AdminOnDemand;
+use crate::status::PipelineStatus;
 use client::{DEFAULT_BATCH_SIZE, wanted_batch_size};
-use committing::Transactions;
 use compression::Codec;
+pub use error::KafkaSinkError;
+pub use exactly_once::committing::PositionTarget;
+use exactly_once::committing::Transactions;
 use first_records::FirstRecords;
 use linger::Hurry;
+pub use preflight::preflight;
 use producer::{ProducerSettings, SharedProducer};
 use reports::Reports;
 use size::{Measurement, SizeVerdict};
-use topics::{Topic, prepare};
-
-use crate::clients::kafka::obstacle::LookupError;
-use crate::clients::kafka::transaction::is_fenced;
-pub use committing::PositionTarget;
-pub use error::KafkaSinkError;
-pub use preflight::preflight;
 pub use topics::UnknownTopics;
+use topics::{Topic, prepare};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY: Duration = Duration::from_secs(1);

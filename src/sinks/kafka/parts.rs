@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use super::budget::TransactionBudget;
 use super::client::transaction_timeout;
+use super::exactly_once::budget::TransactionBudget;
 use crate::config;
 use crate::config::{Checkpoint, ErrorPolicy, Pipeline, Processor};
 use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, UnknownTopics};

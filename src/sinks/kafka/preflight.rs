@@ -5,13 +5,11 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::BaseProducer;
 
-use crate::config;
-use crate::model::finding::Finding;
-
 use super::client::{producer_config, transaction_timeout, wanted_batch_size};
+use super::diagnosis::reachability;
 use super::error::client_error;
+use super::request_limit;
 use super::topics;
-use super::{reach, request_limit};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::metadata::{REQUEST, first_broker};
 use crate::clients::kafka::native::creation::Creation;
@@ -19,6 +17,8 @@ use crate::clients::kafka::remedies::refusal_remedy;
 use crate::clients::kafka::replicas::Shortage;
 use crate::clients::kafka::settings::{SettingsOf, describe};
 use crate::clients::kafka::{checkpoint_topic, replicas};
+use crate::config;
+use crate::model::report::finding::Finding;
 
 /// Limits how many further topics are checked for missing replicas. Each costs a request, and a cluster that lost a
 /// broker can have thousands of degraded topics.
@@ -46,7 +46,7 @@ fn look(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Resu
         .set_log_level(RDKafkaLogLevel::Emerg)
         .create::<BaseProducer>()
         .map_err(unusable)?;
-    reach::metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
+    reachability::metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
     let admin = Admin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
     let metadata = admin.cluster(None).map_err(|error| error.to_string())?;

@@ -8,19 +8,18 @@ use rdkafka::producer::{BaseProducer, Producer as _};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::clients::kafka::login::TokenClient;
-use crate::config;
-use crate::model::acks::Acks;
-use crate::model::status::PipelineStatus;
-
 use super::client::{SinkContext, producer_config};
+use super::diagnosis::pulse::Pulse;
 use super::error::{KafkaSinkError, client_error};
-use super::pulse::Pulse;
 use super::reports::Reports;
 use super::{RETRY, diagnosis};
 use crate::clients::kafka::admin::AdminOnDemand;
 use crate::clients::kafka::asking::Asking;
+use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::obstacle::Obstacle;
+use crate::config;
+use crate::model::acks::Acks;
+use crate::status::PipelineStatus;
 
 const PROBE: Duration = Duration::from_secs(3);
 /// The brokers are probed after this long without a delivery report.

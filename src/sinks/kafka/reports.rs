@@ -108,7 +108,7 @@ mod tests {
              sinks: [{type: kafka, config: {id: k, brokers: '127.0.0.1:1'}}]}}";
         std::fs::write(&path, text).unwrap();
         let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-        let status = crate::relay::status_of(&pipeline);
+        let status = crate::supervisor::status_of(&pipeline);
         let config::SinkConfig::Kafka(kafka) = pipeline.sink else {
             panic!("a sink of type kafka")
         };

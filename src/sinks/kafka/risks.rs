@@ -3,7 +3,7 @@
 use rdkafka::metadata::MetadataTopic;
 
 use crate::clients::kafka::settings::KafkaSettings;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 

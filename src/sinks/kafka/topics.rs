@@ -7,19 +7,18 @@ use std::time::{Duration, Instant};
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::Producer as _;
 
-use crate::clients::kafka::metadata::{REQUEST, first_broker, lists, unavailable};
-use crate::config;
-use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::finding::Finding;
-use crate::model::record::Record;
-
 use super::producer::Producer;
 use super::request_limit;
 use super::timestamps::{TimestampRange, now_ms};
 use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::metadata::{REQUEST, first_broker, lists, unavailable};
 use crate::clients::kafka::native::creation::{Creation, CreationError, WantedTopic, create_topic};
 use crate::clients::kafka::obstacle::LookupError;
 use crate::clients::kafka::settings::{KafkaSettings, SettingsOf, describe};
+use crate::config;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::record::Record;
+use crate::model::report::finding::Finding;
 
 /// How often to look for a missing topic. A broker that creates topics automatically needs a moment to do so.
 const AUTO_CREATION_TRIES: u32 = 10;

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
 use crate::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use crate::model::acks::Acks;
-use crate::model::finding::{Finding, Verdict};
-use crate::model::status::PipelineStatus;
-
-use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
+use crate::model::report::finding::{Finding, Verdict};
+use crate::status::PipelineStatus;
 
 pub(super) use redis::{AgedStreams, RedisTransactionParts, RedisTransactions};
 

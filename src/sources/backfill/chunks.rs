@@ -9,7 +9,7 @@ use super::plan::PlannedTable;
 use crate::model::event::{Change, Flaw, Operation, Origin, Oversized, RowChange};
 use crate::model::row::{ColumnKind, Row, Value};
 use crate::sources::SourceError;
-use crate::sources::stored::{Cells, TableConnection};
+use crate::sources::table_access::{Cells, TableConnection};
 
 /// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;

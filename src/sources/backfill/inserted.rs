@@ -8,7 +8,7 @@ use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::RowIdentity;
 use crate::model::row::Value;
-use crate::sources::stored::{StoredTable, TableError, temporary_database};
+use crate::sources::table_access::{StoredTable, TableError, temporary_database};
 
 #[derive(Debug)]
 pub(super) struct InsertedRows {

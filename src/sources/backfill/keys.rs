@@ -12,7 +12,7 @@ use super::plan::PlannedTable;
 use crate::model::position::{RowIdentity, TableCursor, TiedRows};
 use crate::model::row::Value;
 use crate::sources::SourceError;
-use crate::sources::stored::{Cells, Dialect, TableConnection, TableError};
+use crate::sources::table_access::{Cells, Dialect, TableConnection, TableError};
 
 /// The number of keys in one query. A larger group of rows with the same time is sorted in parts.
 pub(super) const PAGE_ROWS: usize = 16_384;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::stored::TableError;
+use super::table_access::TableError;
 use super::{LogChannel, OperatorWord, SourceError, SourceOptions};
 use crate::model::batch::LogBatch;
 use crate::model::position::{BackfillPosition, Position};

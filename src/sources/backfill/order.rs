@@ -7,7 +7,7 @@ use crate::config::TableFields;
 use crate::config::pipeline::find_column;
 use crate::model::event::Selection;
 use crate::sources::SourceError;
-use crate::sources::stored::{ColumnUse, Dialect, StoredTable, TableConnection, TableError};
+use crate::sources::table_access::{ColumnUse, Dialect, StoredTable, TableConnection, TableError};
 
 /// The most rows that are searched for a doubtful order.
 const MOST_SEARCHED: u64 = 1_000_000;

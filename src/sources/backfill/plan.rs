@@ -7,7 +7,7 @@ use crate::config::{Backfill, NamePattern, Pipeline, SourceConfig};
 use crate::model::event::Selection;
 use crate::model::position::{BackfillScope, TableCursor, TiedRows};
 use crate::sources::SourceError;
-use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, all_of};
+use crate::sources::table_access::{StoredTable, TableConnection, TableError, TimeColumn, all_of};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";

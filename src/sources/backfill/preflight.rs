@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::OldRows;
 use super::plan::{BackfillPlan, BackfillPurpose, PlannedTable};
 use crate::config::Pipeline;
-use crate::model::error_text::error_chain;
-use crate::model::finding::Finding;
 use crate::model::position::Position;
-use crate::sources::stored::{StoredTable, TableConnection};
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::sources::table_access::{StoredTable, TableConnection};
 use crate::sources::{OperatorWord, SourceError};
 
 const BACKFILL: &str = "backfill";

@@ -17,7 +17,7 @@ use super::{empty_batch, position_of};
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
 use crate::model::position::{BackfillPosition, BackfilledRow, EventPosition, Position};
-use crate::sources::stored::{TableConnection, TableError};
+use crate::sources::table_access::{TableConnection, TableError};
 use crate::sources::{BatchSender, Recovery, SourceError};
 
 const BATCH_EVENTS: usize = 1024;

@@ -4,12 +4,12 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::plan::matches;
 use crate::config::{Backfill, TableFields};
-use crate::model::moment::TimeForm;
 use crate::model::position::OutboxHistory;
 use crate::model::row::ColumnKind;
+use crate::model::time::moment::TimeForm;
 use crate::sources::chronicle::integer_key;
 use crate::sources::replay::{PipelinePast, ReplayTally, ReplayedTable, whole_second};
-use crate::sources::stored::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
+use crate::sources::table_access::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
 use crate::sources::{SourceError, layouts};
 
 /// Clocks may differ by this much. No zone is this near to UTC.

@@ -7,8 +7,8 @@ use secrecy::ExposeSecret;
 use sha2::{Digest, Sha256};
 
 use crate::config::Processor;
-use crate::config::path::PathStep;
 use crate::config::pipeline::{Mask, MaskAction};
+use crate::config::syntax::path::PathStep;
 use crate::model::row::Table;
 
 const NONCE_BYTES: usize = 12;

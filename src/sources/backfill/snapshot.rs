@@ -6,7 +6,7 @@ use super::plan::{BackfillPlan, PlannedTable};
 use crate::model::position::{BackfillPosition, BackfillScope};
 use crate::model::row::NameCase;
 use crate::sources::SourceError;
-use crate::sources::stored::{LogEnd, StoredTable, TableConnection, TableError};
+use crate::sources::table_access::{LogEnd, StoredTable, TableConnection, TableError};
 
 /// An open snapshot, with the tables that remain to be read.
 pub(super) struct Snapshot {

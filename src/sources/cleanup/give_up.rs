@@ -9,9 +9,9 @@ use tokio::time::timeout;
 
 use super::CleanupContext;
 use super::table::{CleanedTable, Scan};
-use crate::model::error_text::error_chain;
 use crate::model::receipt::{Receipt, RowTimes};
-use crate::sources::stored::TableConnection;
+use crate::model::report::error_text::error_chain;
+use crate::sources::table_access::TableConnection;
 use crate::sources::{OperatorWord, SourceError};
 
 /// How long the start waits for the notes. Larger tables are read beside the stream.

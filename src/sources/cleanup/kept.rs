@@ -7,12 +7,12 @@ use super::table::CleanedTable;
 use super::unnoted::UnnotedRows;
 use super::{Cleaner, CleanupContext, ago, index_of};
 use crate::model::batch::LogBatch;
-use crate::model::error_text::error_chain;
 use crate::model::position::{Position, ReadBy};
 use crate::model::receipt::Receipt;
-use crate::model::status::KeptRows;
+use crate::model::report::error_text::error_chain;
 use crate::sources::SourceError;
-use crate::sources::stored::{StoredTable, TableConnection};
+use crate::sources::table_access::{StoredTable, TableConnection};
+use crate::status::KeptRows;
 
 /// The most old rows of a table that are compared with the notes one by one.
 const MOST_COMPARED: u64 = 100_000;

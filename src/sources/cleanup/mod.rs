@@ -22,12 +22,12 @@ use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::SourceError;
-use super::stored::{TableConnection, TableError};
+use super::table_access::{TableConnection, TableError};
 use crate::config::{Cleanup, Pipeline, SourceConfig};
-use crate::model::error_text::error_chain;
 use crate::model::position::Position;
-use crate::model::status::Access;
-use crate::model::status::{PipelineStatus, State};
+use crate::model::report::error_text::error_chain;
+use crate::status::Access;
+use crate::status::{PipelineStatus, State};
 use crate::stores::delivered::{DeliveryNotes, NoteId};
 use table::CleanedTable;
 

@@ -9,7 +9,7 @@ use super::unnoted::UnnotedRows;
 use super::{Cleaner, ago};
 use crate::sources::SourceError;
 use crate::sources::postgres::{Attachment, OldPartition};
-use crate::sources::stored::{TableConnection, TableError};
+use crate::sources::table_access::{TableConnection, TableError};
 
 impl Cleaner {
     /// Also decides whether the table's rows wait for the drop of their partitions.

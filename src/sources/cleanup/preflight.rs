@@ -3,9 +3,9 @@
 use super::ago;
 use super::table::CleanedTable;
 use crate::config::{Checkpoint, Cleanup, CommitPolicy, DeadLetterPlace, Pipeline};
-use crate::model::error_text::error_chain;
-use crate::model::finding::Finding;
-use crate::sources::stored::{TableConnection, TableError};
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::sources::table_access::{TableConnection, TableError};
 use crate::sources::{SourceError, layouts};
 
 const SUBJECT: &str = "clean-up";

@@ -7,9 +7,9 @@ use crate::config::OutboxFields;
 use crate::config::pipeline::find_column;
 use crate::model::batch::LogBatch;
 use crate::model::event::{ChangeEvent, Selection};
-use crate::model::moment::EarliestTime;
 use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes};
 use crate::model::row::{Table, Value};
+use crate::model::time::moment::EarliestTime;
 use crate::sources::layouts;
 
 /// MariaDB adds this hidden column to the key of a table with system versioning.

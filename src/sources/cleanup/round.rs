@@ -12,7 +12,7 @@ use super::{Cleaner, ago, index_of};
 use crate::model::receipt::{RowPrint, RowTimes};
 use crate::model::row::NameCase;
 use crate::sources::SourceError;
-use crate::sources::stored::{TableConnection, TableError};
+use crate::sources::table_access::{TableConnection, TableError};
 use crate::stores::delivered::{DeliveryNote, NoteId, NoteSection};
 
 /// A round has the rows for about this many seconds of deleting, because each round waits for a checkpoint.

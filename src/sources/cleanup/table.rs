@@ -10,7 +10,7 @@ use crate::config::{Cleanup, OutboxFields, SourceConfig};
 use crate::model::event::Selection;
 use crate::model::receipt::RowPrint;
 use crate::model::row::Value;
-use crate::sources::stored::{
+use crate::sources::table_access::{
     Cells, Deletion, StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of,
 };
 use crate::sources::{SourceError, layouts};

@@ -9,7 +9,7 @@ use super::index_of;
 use super::table::{CleanedTable, FoundRow, Scan};
 use crate::model::receipt::RowPrint;
 use crate::sources::SourceError;
-use crate::sources::stored::{TableConnection, TableError, temporary_database};
+use crate::sources::table_access::{TableConnection, TableError, temporary_database};
 use crate::stores::delivered::DeliveryNotes;
 
 #[derive(Debug)]

@@ -9,14 +9,13 @@ mod wolverine;
 
 use std::sync::Arc;
 
-use super::stored::{StoredTable, TableError};
+use super::table_access::{StoredTable, TableError};
 use crate::config::{LayoutOptions, OutboxFields, TableLayout};
 use crate::model::batch::LogBatch;
 use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selection};
 use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
 use crate::model::row::{Table, Value};
 use crate::model::skip::SkipReason;
-
 use message::{LayoutError, LibraryMessage, LibraryRow, own_fields, unpacked_table};
 
 /// A table's layout, and the tables of its unpacked events.

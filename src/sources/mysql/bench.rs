@@ -3,16 +3,15 @@
 
 use bytes::Bytes;
 
-use crate::config;
-use crate::model::batch::LogBatch;
-use crate::model::gtid::GtidSet;
-use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition, ServerIdentity};
-use crate::sources::select::Selector;
-
+use super::assemble::held::MAX_HELD_BYTES;
 use super::assemble::{AssemblerOptions, BATCH_EVENTS, BinlogAssembler, MAX_PREPARED_BYTES, UnknownTable};
 use super::error::MysqlError;
-use super::held::MAX_HELD_BYTES;
 use super::rows::{JsonbError, render_json};
+use crate::config;
+use crate::model::batch::LogBatch;
+use crate::model::position::gtid::GtidSet;
+use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition, ServerIdentity};
+use crate::sources::select::Selector;
 
 /// Writes a document in MySQL's binary JSON format as text.
 ///

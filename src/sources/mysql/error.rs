@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use super::binlog::BinlogError;
+use super::binlog::xid::XidError;
+use super::connection::endpoint::TriedServer;
+use super::connection::managed;
+use super::rows::{PlanError, RowError, TableMapError};
 use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 use crate::model::position::{BinlogPlace, MysqlPosition, ServerIdentity};
 use crate::sources::{Hosting, REUSED_IDS, Recovery};
-
-use super::binlog::BinlogError;
-use super::endpoint::TriedServer;
-use super::managed;
-use super::rows::{PlanError, RowError, TableMapError};
-use super::xid::XidError;
-use crate::clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
 /// person must act.

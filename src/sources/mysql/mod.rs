@@ -1,62 +1,19 @@
 //! The source that reads the row binlog of MySQL 8.0 and later, or MariaDB 10.6 and later.
-//!
-//! | module | its part |
-//! |---|---|
-//! | `client`, `packet` | a connection, its TLS and log-in, statements |
-//! | `endpoint` | which of the DSN's servers is read |
-//! | `server`, `setup`, `identity`, `session`, `dump` | what is asked and compared before the stream starts |
-//! | `managed` | managed services and their remedies |
-//! | `stream`, `refusal` | the socket's owner: packets in, batches out |
-//! | `binlog`, `rows`, `statement`, `xid` | bytes to events and rows, pure |
-//! | `assemble`, `group`, `held`, `tables`, `xa` | events to change events with positions, pure |
-//! | `ddl`, `history`, `log_reader` | the columns of rows in a binlog that does not name them |
-//! | `coverage` | selected tables whose changes the binlog cannot carry |
-//! | `semi_sync` | transactions that are in the binlog and not committed yet |
-//! | `stored` | the rows that the tables store, for a backfill, a replay or the clean-up |
-//! | `lock` | keeps other instances of the pipeline out |
-//! | `ownership` | whose checkpoint this is, and whether a start is the first |
-//! | `progress` | a log that grows while nothing comes |
-//! | `monitor`, `schema` | the server beside the stream: the lock, the log's end, tables that the log does not describe |
 
 mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod binlog;
-mod counter;
-mod coverage;
-mod ddl;
-mod dump;
-mod endpoint;
+mod connection;
 mod error;
-mod group;
-mod held;
 mod history;
-mod identity;
-mod lock;
-mod lock_watch;
-mod log_reader;
-mod managed;
 mod monitor;
-mod outbox_size;
-mod ownership;
-mod pace;
-mod place;
 mod preflight;
-mod progress;
-mod refusal;
 mod rows;
-mod schema;
-mod semi_sync;
-mod server;
-mod session;
-mod setup;
-mod statement;
-mod stored;
+mod sql;
+mod start;
 mod stream;
-mod swap_watch;
-mod tables;
-mod xa;
-mod xid;
+mod table_access;
 
 use std::sync::{Arc, OnceLock};
 
@@ -71,18 +28,18 @@ use crate::sources::select::Selector;
 use crate::sources::{
     CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions, own_position,
 };
-
 use assemble::{AssemblerOptions, BinlogAssembler};
+use connection::server::Flavor;
 use monitor::MysqlMonitor;
-use ownership::{BinlogAdmission, BinlogClaimant, EarlierRun};
-use semi_sync::WaitPoint;
-use server::Flavor;
-use session::MysqlConnection;
+use start::ownership::{BinlogAdmission, BinlogClaimant, EarlierRun};
+use start::session::MysqlConnection;
+use stream::semi_sync::WaitPoint;
 use stream::{BinlogStream, BinlogStreamOptions};
 
 pub use crate::clients::mysql::packet::MysqlServerError;
+pub use binlog::xid::XidError;
 pub use binlog::{BinlogError, EventKind, RowsHead, RowsKind};
-pub use endpoint::TriedServer;
+pub use connection::endpoint::TriedServer;
 pub use error::MysqlError;
 pub use preflight::FirstStart;
 pub(crate) use preflight::preflight;
@@ -90,14 +47,13 @@ pub use rows::{
     CellError, CharsetError, CompressedError, DecimalError, JsonbError, MetadataError, OpaqueError, PlanError,
     ReadError, RowError, TableMapError, TemporalError, TypeError,
 };
-pub use xid::XidError;
 
 pub(super) use crate::clients::mysql::quote_escaped;
-pub(super) use lock_watch::LockWatch;
-pub(crate) use outbox_size::outbox_sizes;
-pub(crate) use place::{file_at, position_at};
+pub(crate) use monitor::outbox_size::outbox_sizes;
 pub(super) use rows::write_float;
-pub(super) use stored::MysqlTables;
+pub(crate) use start::given_position::{file_at, position_at};
+pub(super) use table_access::MysqlTables;
+pub(super) use table_access::lock_watch::LockWatch;
 
 /// Reads one server's binlog.
 #[derive(Debug)]
@@ -181,7 +137,7 @@ impl MysqlSource {
         let assembler_options = AssemblerOptions {
             max_message_bytes: self.config.max_message_bytes,
             accepted_until: self.accepted.0.get().cloned(),
-            max_held_bytes: held::MAX_HELD_BYTES,
+            max_held_bytes: assemble::held::MAX_HELD_BYTES,
             max_prepared_bytes: assemble::MAX_PREPARED_BYTES,
             batch_events: assemble::BATCH_EVENTS,
         };
@@ -212,7 +168,7 @@ impl MysqlSource {
         };
         match result {
             Ok(_) => Ok(()),
-            Err(error) => Err(Box::pin(identity::explain(error, &options.endpoint, saved))
+            Err(error) => Err(Box::pin(start::identity::explain(error, &options.endpoint, saved))
                 .await
                 .into()),
         }
@@ -226,7 +182,7 @@ impl MysqlSource {
         log: &LogChannel,
         stop: CancellationToken,
     ) -> JoinHandle<()> {
-        let comparing = Box::pin(coverage::watch(
+        let comparing = Box::pin(monitor::coverage::watch(
             options.endpoint.clone(),
             Arc::clone(&self.config),
             Arc::clone(&options.ddl_seen),
@@ -253,7 +209,7 @@ impl MysqlSource {
         log: &mut LogChannel,
     ) -> Result<(MysqlConnection, OperatorWord, Scope), SourceError> {
         let (identity, word) = (self.identity.as_ref(), self.options.word);
-        let mut locked = Box::pin(session::lock(&self.config, identity, word, log)).await?;
+        let mut locked = Box::pin(start::session::lock(&self.config, identity, word, log)).await?;
         if !log.is_claimed() {
             log.view.starting();
         }
@@ -293,10 +249,18 @@ impl MysqlSource {
         }
         let options = SourceOptions { word, ..self.options };
         let refused = refused.filter(|_| word == OperatorWord::AcceptGap);
-        let mut connection = Box::pin(session::open(&self.config, locked, from.as_ref(), options, refused)).await?;
+        let mut connection = Box::pin(start::session::open(
+            &self.config,
+            locked,
+            from.as_ref(),
+            options,
+            refused,
+        ))
+        .await?;
         connection.gap = connection.gap.or(skipped);
         if from.is_none() && connection.gap.is_none() && !identity.is_visitor() {
-            let notice = ownership::first_start_notice(&connection.endpoint, &self.config.start, &connection.position);
+            let notice =
+                start::ownership::first_start_notice(&connection.endpoint, &self.config.start, &connection.position);
             let notice = connection.held.keep_during(Box::pin(notice)).await?;
             tracing::warn!("{notice}");
         }

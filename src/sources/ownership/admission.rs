@@ -7,12 +7,12 @@ use jiff::Timestamp;
 
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
-use crate::model::finding::Finding;
 use crate::model::position::{BareIds, FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity};
+use crate::model::report::finding::Finding;
 use crate::model::scope::Scope;
-use crate::model::status::SourceView;
 use crate::sources::OperatorWord;
 use crate::sources::replay::whole_second;
+use crate::status::SourceView;
 use crate::stores::marks::Mark;
 
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \

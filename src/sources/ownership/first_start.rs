@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use super::{Evidence, OwnershipError, PipelineIdentity};
 use crate::config::Checkpoint;
-use crate::model::finding::Finding;
 use crate::model::position::{Position, ReadBy, SlotIdentity};
+use crate::model::report::finding::Finding;
 use crate::stores::marks::{Mark, MarkPlace, NoteKind};
 
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.

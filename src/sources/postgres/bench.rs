@@ -3,16 +3,15 @@
 
 use bytes::{Buf, BytesMut};
 
+use super::assemble::PgoutputAssembler;
+use super::error::PostgresError;
+use super::pgoutput::wire::ReplicationMessage;
+use super::stream::BATCH_EVENTS;
+use super::stream::socket::frame_header;
 use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::{Lsn, PostgresPosition};
 use crate::sources::select::Selector;
-
-use super::assemble::PgoutputAssembler;
-use super::error::PostgresError;
-use super::link::frame_header;
-use super::stream::BATCH_EVENTS;
-use super::wire::ReplicationMessage;
 
 /// Reads a whole stream from LSN 0 on.
 ///

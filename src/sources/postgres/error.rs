@@ -4,16 +4,15 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use super::connection::managed;
+use super::pgoutput::DecodeError;
+use super::pgoutput::relation::UnknownRelation;
+use super::pgoutput::tuple::TupleError;
+use super::pgoutput::wire::WireError;
 use crate::clients::postgres::{PostgresClientError, PostgresServerError};
+use crate::clients::tls::{TlsSetupError, is_tls_verdict};
 use crate::model::position::{Lsn, PostgresPosition};
 use crate::sources::{Hosting, OwnershipError, REUSED_IDS, Recovery};
-
-use super::managed;
-use super::pgoutput::DecodeError;
-use super::relation::UnknownRelation;
-use super::tuple::TupleError;
-use super::wire::WireError;
-use crate::clients::tls::{TlsSetupError, is_tls_verdict};
 
 /// An error of the PostgreSQL source. [`PostgresError::recovery`] says whether to retry or stop.
 #[derive(Debug, thiserror::Error)]

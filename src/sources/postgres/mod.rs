@@ -1,68 +1,19 @@
 //! PostgreSQL 14 and later, by logical replication with pgoutput.
-//!
-//! | module | its part |
-//! |---|---|
-//! | `endpoint`, `login`, `scram`, `backend`, `handover` | any connection: its socket, log-in and messages |
-//! | `client`, `starter` | the replication connection up to START_REPLICATION |
-//! | `choice`, `session`, `control`, `publication`, `setup`, `slot_creation`, `timeline` | the checks before the stream starts, and the creation of publication and slot |
-//! | `ownership`, `start_notice` | whose slot and checkpoint these are, and whether a start is the first |
-//! | `recognition`, `trial` | whether the log before the position is the one that was read; `trial` reads a copy of the slot |
-//! | `pooler` | a pooler between us and the server |
-//! | `wal_level`, `managed` | whether the log can be decoded, and the remedies of managed services |
-//! | `hold` | holds the slot while the checkpoint is read |
-//! | `link` | the stream's socket: reads bytes and sends status updates |
-//! | `stream` | frames in, batches out |
-//! | `wire`, `pgoutput`, `tuple`, `relation`, `oversized`, `encoding` | bytes to messages and rows, pure |
-//! | `assemble` | messages to change events with positions, pure |
-//! | `synchronous` | keeps tailpost from acting as a synchronous standby |
-//! | `monitor`, `table_watch`, `lookup` | queries while the stream runs: log end, slot, process, publication, shutdown |
-//! | `stored` | the rows that the tables store, for a backfill, a replay or the clean-up |
-//! | `replay_slot` | the second slot, which keeps the log for replays |
-//! | `progress` | whether the stream makes progress while the log advances, pure |
 
 mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
-mod bytea;
-mod choice;
-mod client;
-mod control;
-mod encoding;
+mod connection;
 mod error;
-#[cfg(test)]
-mod golden;
-mod hold;
-mod link;
-mod log_end;
-mod lookup;
-mod managed;
 mod monitor;
-mod outbox_size;
-mod oversized;
-mod ownership;
 mod pgoutput;
-mod pooler;
 mod preflight;
-mod progress;
 mod publication;
-mod reader;
-mod recognition;
-mod relation;
-mod replay_slot;
-mod session;
-mod setup;
-mod slot_creation;
-mod start_notice;
-mod starter;
-mod stored;
+mod start;
 mod stream;
-mod synchronous;
-mod table_watch;
-mod timeline;
-mod trial;
-mod tuple;
-mod wal_level;
-mod wire;
+mod table_access;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -72,28 +23,27 @@ use tracing::Instrument;
 
 use crate::config;
 use crate::model::position::Position;
-use crate::sources::{CaptureReport, LogChannel, PipelineIdentity, Source, SourceError, SourceOptions};
-
 use crate::sources::select::Selector;
+use crate::sources::{CaptureReport, LogChannel, PipelineIdentity, Source, SourceError, SourceOptions};
 use assemble::PgoutputAssembler;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
-use session::{PostgresConnection, StreamStart};
+use start::session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 
-pub use bytea::ByteaError;
 pub use error::PostgresError;
 pub use pgoutput::DecodeError;
+pub use pgoutput::bytea::ByteaError;
+pub use pgoutput::relation::UnknownRelation;
+pub use pgoutput::tuple::TupleError;
+pub use pgoutput::wire::{MessageTag, WireError};
 pub(crate) use preflight::preflight;
-pub use relation::UnknownRelation;
-pub use tuple::TupleError;
-pub use wire::{MessageTag, WireError};
 
-pub(super) use bytea::parse as parse_bytea;
-pub(super) use control::quote_literal;
-pub(crate) use log_end::log_end;
-pub(crate) use outbox_size::outbox_sizes;
-pub(crate) use replay_slot::ReplaySlot;
-pub(super) use stored::{Attachment, OldPartition, PostgresTables};
+pub(super) use connection::control::quote_literal;
+pub(crate) use monitor::outbox_size::outbox_sizes;
+pub(crate) use monitor::replay_slot::ReplaySlot;
+pub(super) use pgoutput::bytea::parse as parse_bytea;
+pub(crate) use start::log_end::log_end;
+pub(super) use table_access::{Attachment, OldPartition, PostgresTables};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
 const OLDEST_VERSION: u32 = 140_000;
@@ -136,7 +86,7 @@ impl PostgresSource {
         let session = tokio::select! {
             biased; // a stop ends a connection attempt, which has handed over nothing yet
             () = stop.cancelled() => return Ok(()),
-            session = Box::pin(session::open(self, &selector, log)) => session?,
+            session = Box::pin(start::session::open(self, &selector, log)) => session?,
         };
         let PostgresConnection {
             control,
@@ -172,7 +122,7 @@ impl PostgresSource {
         log.view.starting();
         let is_diverted = log.opened(&Position::Postgres(position.clone()), word);
         let (observed_sender, observed) = watch::channel(PostgresObservation::default());
-        let (lookups, requests) = lookup::channel();
+        let (lookups, requests) = monitor::lookup::channel();
         let (state, stream) = watch::channel(StreamState {
             pid: link.pid(),
             ..StreamState::default()

@@ -6,12 +6,11 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::clients::otlp::{DispatchExporter, OtlpError};
-use crate::config;
-use crate::model::trace::dispatch::DispatchQueue;
-
 use super::entry::AuditEntry;
 use super::files::{folder_of, is_at};
+use crate::clients::otlp::{DispatchExporter, OtlpError};
+use crate::config;
+use crate::status::trace::dispatch::DispatchQueue;
 
 /// A destination for dispatch records. It receives audit entries in batches, in their order.
 pub(super) trait DispatchTarget: Send {
@@ -199,7 +198,7 @@ mod tests {
     use crate::clients::otlp::tests::queue;
     use crate::model::dead_letter::DeadLetterReason;
     use crate::model::skip::SkipReason;
-    use crate::model::trace::dispatch::Severity;
+    use crate::status::trace::dispatch::Severity;
 
     #[test]
     fn a_line_that_was_cut_off_is_ended_and_skips_are_no_dispatches() {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::config::AuditNames;
-use crate::model::calendar::rfc3339;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::record::About;
 use crate::model::skip::SkipReason;
-use crate::model::trace::dispatch::{Dispatch, DispatchOrigin, Severity};
-use crate::model::trace::span::SpanContext;
+use crate::model::time::calendar::rfc3339;
+use crate::status::trace::dispatch::{Dispatch, DispatchOrigin, Severity};
+use crate::status::trace::span::SpanContext;
 
 /// One event and the outcome of its delivery, as input for the audit log and the dispatch records.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,17 +11,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::config::Pipeline;
-use crate::model::acks::Acks;
-use crate::model::position::{EventPosition, Position};
-use crate::model::status::PipelineStatus;
-
 use super::book::Book;
 use super::dispatches::DispatchOutput;
 use super::entry::AuditEntry;
 use super::furthest::FurthestFile;
 use super::log_file::AuditLogError;
 use super::writer::{AuditJob, AuditWriter};
+use crate::config::Pipeline;
+use crate::model::acks::Acks;
+use crate::model::position::{EventPosition, Position};
+use crate::status::PipelineStatus;
 
 /// How long shutdown waits for the audit writer thread, which only has to sync one file and remove another.
 const LONGEST_END: Duration = Duration::from_secs(5);

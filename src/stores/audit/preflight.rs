@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use crate::config::{Dispatches, Pipeline};
-use crate::model::finding::Finding;
-use crate::stores::disk::{DiskPlace, Needs};
-
 use super::files::beside;
+use crate::config::{Dispatches, Pipeline};
+use crate::model::report::finding::Finding;
+use crate::stores::disk::{DiskPlace, Needs};
 
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {

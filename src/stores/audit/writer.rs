@@ -10,16 +10,15 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::model::error_text::error_chain;
-use crate::model::position::Position;
-use crate::model::status::PipelineStatus;
-
 use super::book::Book;
 use super::dispatches::{DispatchOutput, DispatchTarget};
 use super::entry::AuditEntry;
 use super::journal::{PortState, SinkState};
 use super::log_file::AuditLogError;
 use super::prepared::PreparedFile;
+use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::status::PipelineStatus;
 
 /// The first delay before a failed audit log write is retried. The delay doubles up to `LONGEST_RETRY`.
 const RETRY: Duration = Duration::from_millis(100);

@@ -13,11 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::config::{Checkpoint, Pipeline};
-use crate::model::finding::Finding;
 use crate::model::position::Position;
+use crate::model::report::finding::Finding;
 use crate::stores::audit::AuditLogError;
 use crate::stores::disk::{DiskPlace, Needs};
-
 use file::FileStore;
 use kafka::{KafkaStore, WrittenBy};
 use shared::SharedStore;

@@ -8,7 +8,7 @@ use super::topic::{self, Meaning};
 use super::{DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, FieldNames, SharedDeadLetters};
 use crate::config::{self, DeadLetterPlace, Pipeline, SharedPlace};
 use crate::model::delivery::DeliveryError;
-use crate::model::status::DeadLetterCounts;
+use crate::status::DeadLetterCounts;
 use crate::stores::shared;
 
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::{DeadLetterPlace, Pipeline};
-use crate::model::calendar::rfc3339;
 use crate::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as names};
-use crate::model::finding::Finding;
 use crate::model::record::{About, Header, OrderingKey, Record};
+use crate::model::report::finding::Finding;
+use crate::model::time::calendar::rfc3339;
 use crate::stores::disk::DiskPlace;
 
 pub(crate) use census::DeadLetterCensus;

@@ -17,12 +17,12 @@ use tracing::Instrument;
 
 use super::{FieldNames, StoredDeadLetter};
 use crate::clients::http;
-use crate::config::url::parse_url;
+use crate::config::syntax::url::parse_url;
 use crate::config::{Notify, Pipeline};
 use crate::model::dead_letter::DeadLetter;
-use crate::model::error_text::error_chain;
-use crate::model::notices::{Notice, Notices, UnreportedDeadLetters};
-use crate::model::status::PipelineStatus;
+use crate::model::report::error_text::error_chain;
+use crate::status::PipelineStatus;
+use crate::status::notices::{Notice, Notices, UnreportedDeadLetters};
 
 /// The timeout of a webhook request.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -11,9 +11,9 @@ use sha2::{Digest, Sha256};
 use super::store::{StoredBytes, StoredHeader};
 use super::{DeadLetterId, ListedDeadLetter, PUBLISHED, Replay, StoredDeadLetter};
 use crate::config::SharedPlace;
-use crate::model::calendar::rfc3339;
 use crate::model::delivery::DeliveryError;
-use crate::model::status::DeadLetterCounts;
+use crate::model::time::calendar::rfc3339;
+use crate::status::DeadLetterCounts;
 use crate::stores::shared::{SharedState, Shelf};
 
 const VERSION: u32 = 1;

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{PUBLISHED, StoredDeadLetter};
 use crate::config::DeadLetterFile;
-use crate::model::calendar::rfc3339;
 use crate::model::record::Header;
-use crate::model::status::DeadLetterCounts;
+use crate::model::time::calendar::rfc3339;
+use crate::status::DeadLetterCounts;
 
 /// The schema version of the dead-letter file, stored as SQLite's `user_version`.
 const VERSION: i64 = 1;

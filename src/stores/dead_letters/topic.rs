@@ -22,9 +22,9 @@ use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::client_reason;
 use crate::config::pipeline::{HeaderNames, HeadersAs, Processor};
 use crate::config::{self, Pipeline};
-use crate::model::calendar::rfc3339;
 use crate::model::dead_letter::dead_letter_headers as names;
 use crate::model::record::{About, Header, OrderingKey, Record};
+use crate::model::time::calendar::rfc3339;
 
 const REQUEST: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);

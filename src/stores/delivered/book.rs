@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::note::{BLOCK_BYTES, DeliveryNote, NoteId};
-use super::place::NotePlace;
+use super::storage::NotePlace;
 use crate::config::{Cleanup, Pipeline};
 use crate::model::delivery::DeliveryError;
 

@@ -12,7 +12,7 @@ use super::book::NoteBook;
 use super::note::{DeliveryNote, NoteId};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
-use crate::model::status::PipelineStatus;
+use crate::status::PipelineStatus;
 
 /// The time between two warnings about the same failure.
 const REMINDER: Duration = Duration::from_secs(600);

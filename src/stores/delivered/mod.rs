@@ -7,7 +7,7 @@ mod book;
 mod checkpoint;
 mod keeper;
 mod note;
-mod place;
+mod storage;
 mod topic;
 
 use std::path::Path;
@@ -21,10 +21,10 @@ use tokio::time::{Instant, timeout};
 use crate::config::{Checkpoint, Cleanup, CommitPolicy, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
 use crate::model::position::Position;
 use crate::model::receipt::Receipt;
-use crate::model::status::PipelineStatus;
+use crate::model::report::finding::Finding;
+use crate::status::PipelineStatus;
 use crate::stores::shared::{SharedState, Shelf};
 use keeper::{NoteKeeper, NoteRequest};
 

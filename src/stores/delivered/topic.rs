@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, ProducerContext, ThreadedPro
 use rdkafka::{ClientContext, Message};
 use tokio::sync::oneshot;
 
-use super::place::blocking;
+use super::storage::blocking;
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::checkpoint_topic::{check, ensure_checkpoint_topic};
 use crate::clients::kafka::connection::client_config;

@@ -12,7 +12,7 @@ use crate::config::pipeline::{NatsBucket, StateTable};
 use crate::config::{
     self, Checkpoint, CheckpointTopic, DeadLetterPlace, Pipeline, QueueTarget, SharedPlace, SinkConfig, SourceConfig,
 };
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::{Document, kafka};
 use crate::stores::dead_letters::DeadLetterCensus;
 use crate::stores::shared::SharedState;

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::config::Pipeline;
-use crate::model::error_text::error_chain;
-use crate::model::finding::Finding;
 use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
 use crate::stores::disk::DiskPlace;
 
 pub(crate) use checkpoint::WithSequences;

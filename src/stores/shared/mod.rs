@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::config::{Checkpoint, DeadLetterPlace, Pipeline, SharedPlace};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 pub(crate) use redis::RedisCheckpoint;
 

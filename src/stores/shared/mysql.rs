@@ -10,7 +10,7 @@ use crate::clients::mysql::{MysqlClientError, quote_escaped, takes_writes};
 use crate::clients::tls;
 use crate::config::{MysqlDsn, MysqlHost, StateTable};
 use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \

@@ -18,7 +18,7 @@ use super::{Shelf, StateServer, StoreContent};
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsBucket, NatsConfig};
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 /// How often a change is tried. A replica of the bucket can answer with an older revision for a moment.
 const TRIES: u32 = 5;

@@ -16,7 +16,7 @@ use crate::clients::postgres::login::{self, ConnectionKind};
 use crate::clients::tls;
 use crate::config::{PostgresDsn, StateTable};
 use crate::model::delivery::DeliveryError;
-use crate::model::error_text::error_chain;
+use crate::model::report::error_text::error_chain;
 
 const GRANT: &str =
     "grant the user CREATE on the table's schema, or create the table and grant SELECT, INSERT, UPDATE and DELETE";

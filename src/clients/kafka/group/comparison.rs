@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::announcement::{Announcements, MachineId};
-use crate::model::group::{FileDifference, FileVersion};
 use crate::model::scope::Scope;
+use crate::status::group_view::{FileDifference, FileVersion};
 
 /// The content of a file, as far as the group knows it: the digest of its text, and its patterns if they are known.
 pub(super) type FileContent = (u32, Option<Scope>);
@@ -130,7 +130,7 @@ pub(super) mod tests {
     use super::*;
 
     /// A scope with the prefixes in this text, which spaces separate.
-    pub(in super::super) fn scope(prefixes: &str) -> Scope {
+    pub(crate) fn scope(prefixes: &str) -> Scope {
         Scope {
             prefixes: prefixes.split_whitespace().map(str::to_owned).collect(),
             ..Scope::default()

@@ -13,7 +13,7 @@ use super::{GroupName, GroupPlace};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::connection::no_answer;
 use crate::clients::kafka::metadata::REQUEST;
-use crate::model::group::{GroupMember, PipelineNames};
+use crate::status::group_view::{GroupMember, PipelineNames};
 
 #[derive(Debug, Default)]
 pub(super) struct GroupDescription {

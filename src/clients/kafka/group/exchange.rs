@@ -20,7 +20,7 @@ use super::share::Standing;
 use super::{GroupPlace, offsets};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::login::TokenClient;
-use crate::model::group::{FileDifference, FileSummaries, PipelineNames};
+use crate::status::group_view::{FileDifference, FileSummaries, PipelineNames};
 
 /// The pause between two reads just after a rebalance or a changed file. It doubles up to [`LONGEST_PAUSE`].
 const SHORTEST_PAUSE: Duration = Duration::from_millis(25);

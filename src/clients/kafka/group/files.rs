@@ -7,7 +7,7 @@ use super::announcement::{Announcement, Announcements, MachineId, encode};
 use super::comparison::{FileVersions, scopes, substitute};
 use super::description::DescribedMember;
 use super::share::Standing;
-use crate::model::group::FileSummary;
+use crate::status::group_view::FileSummary;
 
 /// How long a new member's announcement is awaited. It never comes if Kafka refuses that member's write.
 const AWAITED: Duration = Duration::from_secs(3);
@@ -181,7 +181,7 @@ mod tests {
     use super::super::announcement::decode;
     use super::super::comparison::tests::scope;
     use super::*;
-    use crate::model::group::GroupMember;
+    use crate::status::group_view::GroupMember;
 
     /// Members with a file of the pipeline `p`, which Kafka has assigned to the first. The id 0 is an older version.
     fn members(ids: &[u64]) -> Vec<DescribedMember> {

@@ -27,7 +27,7 @@ use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::REQUEST;
 use crate::clients::kafka::remedies::client_reason;
-use crate::model::group::{FileSummaries, GroupView, PipelineNames};
+use crate::status::group_view::{FileSummaries, GroupView, PipelineNames};
 
 /// Kafka gives the pipelines of a silent machine to the others after this time. The databases free a silent client's
 /// lock after the same time.

@@ -12,7 +12,7 @@ use super::member::{MemberChannels, MemberTasks};
 use super::{GroupLink, GroupPlace};
 use crate::clients::renewal::CertificateFiles;
 use crate::config;
-use crate::model::group::GroupView;
+use crate::status::group_view::GroupView;
 
 const LOOK: Duration = Duration::from_secs(2);
 /// How long the process waits for Kafka to hear that it leaves.

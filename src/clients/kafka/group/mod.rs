@@ -30,7 +30,7 @@ use tokio::sync::watch;
 
 use self::share::Proposals;
 use crate::config;
-use crate::model::group::{FileSummaries, GroupView, PipelineNames};
+use crate::status::group_view::{FileSummaries, GroupView, PipelineNames};
 
 pub(crate) use membership::GroupMembership;
 pub(crate) use preflight::preflight;

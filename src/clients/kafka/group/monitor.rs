@@ -13,7 +13,7 @@ use super::exchange::Compared;
 use super::{GroupPlace, topics};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::native::creation::Creation;
-use crate::model::group::{FileSummaries, GroupMember, GroupView, PipelineNames};
+use crate::status::group_view::{FileSummaries, GroupMember, GroupView, PipelineNames};
 
 pub(super) const JOINING: &str = "this machine has not joined the group yet";
 /// How often Kafka is asked while the group works. Each rebalance also causes a request.

@@ -12,7 +12,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use super::GroupName;
 use super::announcement::{Announcements, decode};
 use crate::clients::kafka::metadata::REQUEST;
-use crate::model::group::PipelineNames;
+use crate::status::group_view::PipelineNames;
 
 /// The announcements for each pipeline that has any. This call blocks.
 pub(super) fn read<C: ConsumerContext>(

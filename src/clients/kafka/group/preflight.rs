@@ -15,8 +15,8 @@ use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::native::creation::Creation;
 use crate::clients::kafka::remedies::client_reason;
-use crate::model::finding::Finding;
-use crate::model::group::{FileDifference, FileSummaries};
+use crate::model::report::finding::Finding;
+use crate::status::group_view::{FileDifference, FileSummaries};
 
 /// Stands for the checked files among the names of the machines.
 const CHECKED: &str = "this check";

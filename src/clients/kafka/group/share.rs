@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::model::group::PipelineNames;
 use crate::model::scope::Scope;
+use crate::status::group_view::PipelineNames;
 
 /// How long a machine that has joined again keeps the pipelines that it had before. Kafka assigns in several rounds, and
 /// a later round often gives these pipelines back.

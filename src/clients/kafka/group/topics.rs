@@ -9,7 +9,7 @@ use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::metadata::{first_broker, lists};
 use crate::clients::kafka::native::creation::{Creation, WantedTopic, create_topic};
 use crate::model::delivery::DeliveryError;
-use crate::model::group::PipelineNames;
+use crate::status::group_view::PipelineNames;
 
 /// Creates the missing topics of these pipelines, and returns their number. This call blocks.
 ///

@@ -13,8 +13,8 @@ use serde_json::Value;
 use crate::clients::http::{self as http_client, RESERVED};
 use crate::config::OauthClient;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::error_text::error_chain;
-use crate::model::error_text::shown_text;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::error_text::shown_text;
 
 const REQUEST: Duration = Duration::from_secs(10);
 /// The life of a token whose provider does not name one.

@@ -17,7 +17,7 @@ use crate::config::pipeline::{
 };
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe;
-use crate::config::template::{Part, Template};
+use crate::config::syntax::template::{Part, Template};
 
 keys! {
     struct HttpKeys -> Http {

@@ -10,7 +10,7 @@ use crate::config::file::template::{change_topic, record_topic};
 use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
 use crate::config::pipeline::{CreateTopics, Envelope, Kafka, KafkaLogin, OnFenced, SinkConfig, SinkPayload};
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 keys! {
     struct KafkaKeys -> Kafka {

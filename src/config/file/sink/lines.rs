@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::config::file::template::change_topic;
 use crate::config::key::{Section, file_path, keys};
 use crate::config::pipeline::{Envelope, File, SinkConfig, SinkPayload, Stdout};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 keys! {
     struct LinesKeys -> Stdout {

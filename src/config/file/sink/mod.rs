@@ -19,7 +19,7 @@ use super::template::change_template;
 use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
 use crate::config::pipeline::{Envelope, SinkConfig, SinkPayload};
 use crate::config::reader::{KeyLocation, Read};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 /// Lists all sink types: the value of `type`, the sink's capabilities, and the keys of its `config`.
 fn sink_types() -> Vec<Choice<SinkReading>> {

@@ -15,7 +15,7 @@ use crate::config::pipeline::{
     SinkPayload, Ssl,
 };
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 keys! {
     struct QueueKeys(target: Section<QueueTarget>, topic: Key<Option<Template>>, sizes: RequestSizes) -> QueueConfig {

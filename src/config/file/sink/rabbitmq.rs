@@ -4,7 +4,7 @@ use super::queue::{self, RequestSizes, UrlForm};
 use crate::config::file::template::change_template;
 use crate::config::key::{Section, ValueType, boolean, checked, keys, like};
 use crate::config::pipeline::{QueueServers, QueueTarget, RabbitmqConfig, SinkConfig};
-use crate::config::template::{Part, Template};
+use crate::config::syntax::template::{Part, Template};
 
 const URLS: UrlForm = UrlForm {
     plain: ("amqp", 5672),

@@ -11,7 +11,7 @@ use crate::config::key::{
 use crate::config::pipeline::{Ordering, Restart, Retry};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe;
-use crate::config::template::Template;
+use crate::config::syntax::template::Template;
 
 keys! {
     struct OrderingKeys {

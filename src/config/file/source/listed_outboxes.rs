@@ -1,7 +1,7 @@
 //! Gives `outbox.tables` of a DeltaForge file its meaning there: it marks the outboxes among `tables`, and adds none.
 
-use crate::config::pattern::NamePattern;
 use crate::config::reader::{FileReader, KeyLocation};
+use crate::config::syntax::pattern::NamePattern;
 
 /// Narrows each outbox pattern to the tables that `tables` lists. Returns the replaced patterns, as they were written.
 /// A pattern that marks no listed table stays, because the file can only mean that its tables are read.

@@ -14,9 +14,9 @@ use crate::config::error::FileProblem;
 use crate::config::key::{
     Choice, Key, Section, SectionPart, Takes, TypeKey, ValueType, filled, is_mapping, is_text, patterns, secret, size,
 };
-use crate::config::pattern::NamePattern;
 use crate::config::pipeline::SourceConfig;
 use crate::config::reader::{FileField, FileReader, Read, Reported};
+use crate::config::syntax::pattern::NamePattern;
 
 pub(super) fn source() -> ValueType<SourceConfig> {
     const CONFIG: &str = "a mapping with id, dsn, and outbox or tables";

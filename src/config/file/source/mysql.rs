@@ -8,9 +8,9 @@ use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
     Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
 };
-use crate::config::pattern::NamePattern;
 use crate::config::pipeline::{GtidStart, Mysql, MysqlStart, OnUpdate, SourceConfig, StateTable};
 use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::syntax::pattern::NamePattern;
 
 keys! {
     struct MysqlKeys -> Mysql {

@@ -8,8 +8,8 @@ use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
     Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
 };
-use crate::config::pattern::{NamePattern, PrefixPattern};
 use crate::config::pipeline::{OnUpdate, OutboxSelection, Postgres, SourceConfig, Start, StateTable};
+use crate::config::syntax::pattern::{NamePattern, PrefixPattern};
 use crate::model::position::Lsn;
 
 keys! {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::super::json_schema;
+use crate::config::schema::json_schema;
 
 /// The paths of properties without one.
 fn undescribed(schema: &Value, path: &str, found: &mut Vec<String>) {

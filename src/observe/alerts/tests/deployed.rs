@@ -8,8 +8,8 @@ use promql_parser::parser::{self, Expr, VectorSelector};
 use serde_json::Value;
 
 use super::*;
-use crate::model::status::State;
 use crate::observe::metrics::tests::rendered;
+use crate::status::State;
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()

@@ -11,7 +11,7 @@ use crate::model::event::Operation;
 use crate::model::record::Record;
 use crate::model::row::{ColumnKind, Value};
 use crate::processors::envelope::ChangeWriter;
-use crate::processors::sample::{message, outbox_row, published, row, table, text};
+use crate::processors::tests::sample::{message, outbox_row, published, row, table, text};
 use crate::processors::{Chain, DeadLetters};
 use crate::stores::dead_letters::StoredDeadLetter;
 

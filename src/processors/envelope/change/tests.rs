@@ -5,7 +5,7 @@ use super::*;
 use crate::model::event::{Change, Selection};
 use crate::model::row::ColumnKind;
 use crate::processors::ErrorKind;
-use crate::processors::sample::*;
+use crate::processors::tests::sample::*;
 
 fn envelope(event: ChangeEvent) -> String {
     let record = published(chain(vec![], &sink(Some("t"), None)).process(event));

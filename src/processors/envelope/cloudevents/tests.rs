@@ -7,7 +7,7 @@ use crate::model::event::{Change, Selection};
 use crate::model::record::Record;
 use crate::model::row::Value;
 use crate::processors::ErrorKind;
-use crate::processors::sample::*;
+use crate::processors::tests::sample::*;
 
 const TIME: &str = "2023-11-14T22:13:20.123456Z";
 const ID: &str = "00000016B374D848-00000016B374D800-2";

@@ -3,8 +3,8 @@ use serde_json::json;
 use super::*;
 use crate::clients::schema_registry::Fetched;
 use crate::config::pipeline::{self, OnMissingSchema, SchemaPlace, Ssl, SslMode};
-use crate::config::template::Template;
-use crate::processors::sample::message;
+use crate::config::syntax::template::Template;
+use crate::processors::tests::sample::message;
 use crate::processors::validate::ValidateProcessor;
 use crate::processors::{ProcessEvent, Step};
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::config::pipeline::Sequence;
-use crate::processors::sample::message;
+use crate::processors::tests::sample::message;
 use crate::processors::validate::ValidateProcessor;
 use crate::processors::{ProcessEvent, Step};
 

@@ -4,7 +4,7 @@
 
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;
-use crate::model::error_text::shown_text;
+use crate::model::report::error_text::shown_text;
 use crate::sinks::engine::{AnswerVerdict, Failed};
 
 /// Why a request failed as a whole.

@@ -5,7 +5,7 @@ use super::{AwsSender, connect, entry, sns, sqs};
 use crate::clients::aws::AwsClient;
 use crate::config::{AwsConfig, AwsService, Pipeline};
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 pub(in crate::sinks::queues) async fn preflight(
     config: &AwsConfig,

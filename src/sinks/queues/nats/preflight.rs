@@ -7,7 +7,7 @@ use super::no_stream;
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 /// The most streams that are checked for one template.
 const MOST_STREAMS: usize = 100;

@@ -11,7 +11,7 @@ use super::SHORT;
 use super::connection::AmqpConnection;
 use crate::config::RabbitmqConfig;
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 pub(in crate::sinks::queues) async fn preflight(
     config: &RabbitmqConfig,

@@ -7,7 +7,7 @@ use super::{entry, trim};
 use crate::clients::redis::{RedisConnection, RedisNodes, slot_of, text_of};
 use crate::config::{RedisConfig, RedisTopology};
 use crate::model::delivery::DeliveryError;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 
 const SAMPLE_NAMES: u32 = 1000;
 

@@ -3,16 +3,16 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::super::binlog::{EventHeader, EventKind, Query, RowsEvent, RowsHead, RowsKind};
-use super::super::error::MysqlError;
-use super::super::group::Group;
-use super::super::rows::{RowError, RowPair, Rows, count_rows};
-use super::super::statement::{Statement, TableName, Verb};
 use super::BinlogAssembler;
 use super::columns::PlannedTable;
+use super::open_transaction::Group;
 use crate::model::event::{Change, ChangeEvent, Operation, Origin, Oversized, RowChange, Selection};
 use crate::model::row::{NameCase, Row, Table, Value};
 use crate::model::skip::SkipReason;
+use crate::sources::mysql::binlog::{EventHeader, EventKind, Query, RowsEvent, RowsHead, RowsKind};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::rows::{RowError, RowPair, Rows, count_rows};
+use crate::sources::mysql::sql::statement::{Statement, TableName, Verb};
 
 impl BinlogAssembler {
     pub(super) fn query(&mut self, header: &EventHeader, query: &Query) -> Result<(), MysqlError> {

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::binlog::{EventHeader, Query, RowsHead, RowsKind};
-use super::super::ddl::{Ddl, Dialect, folded, split_name};
-use super::super::error::MysqlError;
-use super::super::group::Group;
-use super::super::history::{NamelessMap, Resolved, Seed};
-use super::super::rows::{GuessedColumn, RetypedColumn, TableMap, TablePlan};
-use super::super::tables::{Missing, PlanFailure, TableAnswer};
 use super::BinlogAssembler;
+use super::open_transaction::Group;
+use super::tables::{Missing, PlanFailure, TableAnswer};
 use crate::model::event::Selection;
 use crate::model::position::{KeptTable, TableId};
 use crate::sources::capture::RenamedOutbox;
+use crate::sources::mysql::binlog::{EventHeader, Query, RowsHead, RowsKind};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::{NamelessMap, Resolved, Seed};
+use crate::sources::mysql::rows::{GuessedColumn, RetypedColumn, TableMap, TablePlan};
+use crate::sources::mysql::sql::ddl::{Ddl, Dialect, folded, split_name};
 
 const MAX_FORMER_OUTBOXES: usize = 256;
 

@@ -4,7 +4,7 @@
 use std::mem;
 
 use super::BinlogAssembler;
-use crate::model::gtid::GtidSet;
+use crate::model::position::gtid::GtidSet;
 use crate::model::position::{LogPlace, MysqlBase};
 
 /// A snapshot of the server's executed GTIDs, taken after the stream started. They all lie before `end`, and every

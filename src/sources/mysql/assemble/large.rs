@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::super::binlog::{EventHeader, LargeBody, RowsEvent};
-use super::super::error::MysqlError;
-use super::super::group::Group;
-use super::super::rows::{CutRow, RowCutter};
 use super::columns::PlannedTable;
+use super::open_transaction::Group;
 use super::{BinlogAssembler, event_limit};
+use crate::sources::mysql::binlog::{EventHeader, LargeBody, RowsEvent};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::rows::{CutRow, RowCutter};
 
 #[derive(Debug)]
 pub(super) struct LargeRows {

@@ -3,16 +3,16 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::super::binlog::{EventHeader, GtidEvent, MariadbGtidEvent};
-use super::super::error::MysqlError;
-use super::super::group::{Beginning, Group};
-use super::super::held::{TooLate, kept_bytes};
-use super::super::xa::PreparedTransaction;
-use super::super::xid::{XaPrepareEvent, Xid};
 use super::BinlogAssembler;
+use super::held::{TooLate, kept_bytes};
+use super::open_transaction::{Beginning, Group};
+use super::xa::PreparedTransaction;
 use crate::model::position::{
     BinlogPlace, EventPosition, LastTransaction, MysqlBase, MysqlTransaction, RereadFrom, TransactionId,
 };
+use crate::sources::mysql::binlog::xid::{XaPrepareEvent, Xid};
+use crate::sources::mysql::binlog::{EventHeader, GtidEvent, MariadbGtidEvent};
+use crate::sources::mysql::error::MysqlError;
 
 impl BinlogAssembler {
     pub(super) fn begin_mysql(&mut self, header: &EventHeader, event: &GtidEvent) -> Result<(), MysqlError> {

@@ -2,11 +2,10 @@
 
 use std::io;
 
-use crate::model::gtid::ParseGtidError;
-use crate::sources::mysql::xid::XidError;
-
 use super::kind::EventKind;
 use super::rows::RowsHead;
+use crate::model::position::gtid::ParseGtidError;
+use crate::sources::mysql::binlog::xid::XidError;
 
 /// Why a binlog event cannot be decoded. A retry cannot help, so an operator must act. The exception is
 /// [`Expands`](Self::Expands), which the pipeline's policy for large events may handle.

@@ -2,18 +2,17 @@
 
 use bytes::Bytes;
 
-use crate::model::gtid::MariadbGtid;
-use crate::sources::mysql::xid::XaPrepareEvent;
-
 use super::error::BinlogError;
 use super::format::FormatDescription;
 use super::gtid::GtidEvent;
 use super::mariadb::MariadbGtidEvent;
 use super::payload::Payload;
-use super::place::{Heartbeat, Rotate};
+use super::position_events::{Heartbeat, Rotate};
 use super::reader::EventReader;
 use super::rows::{RowsEvent, TableMapEvent};
 use super::statement::Query;
+use crate::model::position::gtid::MariadbGtid;
+use crate::sources::mysql::binlog::xid::XaPrepareEvent;
 
 /// A decoded binlog event, without its header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +20,7 @@ pub(crate) enum BinlogEvent {
     Rotate(Rotate),
     FormatDescription(FormatDescription),
     /// The GTIDs of all transactions before this binlog file, in the encoding that
-    /// [`GtidSet::decode`](crate::model::gtid::GtidSet) reads.
+    /// [`GtidSet::decode`](crate::model::position::gtid::GtidSet) reads.
     PreviousGtids(Bytes),
     Gtid(GtidEvent),
     MariadbGtid(MariadbGtidEvent),

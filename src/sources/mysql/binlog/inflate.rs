@@ -116,7 +116,7 @@ impl<'e> Compressed<'e> {
 mod tests {
     use super::*;
     use crate::sources::mysql::binlog::BinlogEvent;
-    use crate::sources::mysql::binlog::sample::{MAX_EVENT_BYTES, compressed, decode, mariadb, zlib};
+    use crate::sources::mysql::binlog::tests::sample::{MAX_EVENT_BYTES, compressed, decode, mariadb, zlib};
 
     fn write_compressed(columns: &[u8], part: &[u8]) -> Result<BinlogEvent, BinlogError> {
         let data = [[0; 8].as_slice(), columns, part].concat();

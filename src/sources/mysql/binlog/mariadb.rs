@@ -3,12 +3,11 @@
 //!
 //! For the layouts, see `Gtid_log_event` and `Gtid_list_log_event` in MariaDB's `sql/log_event.cc`.
 
-use crate::model::gtid::MariadbGtid;
-use crate::sources::mysql::xid::Xid;
-
 use super::error::BinlogError;
 use super::header::EventHeader;
 use super::reader::EventReader;
+use crate::model::position::gtid::MariadbGtid;
+use crate::sources::mysql::binlog::xid::Xid;
 
 /// The mask for the count in a GTID list's first 32 bits. The top four bits are flags for the replica.
 const COUNT_BITS: u32 = (1 << 28) - 1;
@@ -112,7 +111,7 @@ pub(super) fn gtid_list(reader: &mut EventReader<'_>) -> Result<Vec<MariadbGtid>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sources::mysql::binlog::sample::{decode, mariadb};
+    use crate::sources::mysql::binlog::tests::sample::{decode, mariadb};
     use crate::sources::mysql::binlog::{BinlogEvent, EventKind};
 
     /// Decodes a GTID event with sequence 7 in domain 5. Sample events have the server id 3.

@@ -20,8 +20,6 @@ mod decoder;
 mod error;
 mod event;
 mod format;
-#[cfg(test)]
-mod golden;
 mod gtid;
 mod header;
 mod inflate;
@@ -29,13 +27,14 @@ mod kind;
 mod large;
 mod mariadb;
 mod payload;
-mod place;
+mod position_events;
 mod reader;
 mod rows;
-#[cfg(test)]
-mod sample;
 mod statement;
+#[cfg(test)]
+mod tests;
 mod varlen;
+pub(super) mod xid;
 
 pub(crate) use decoder::EventDecoder;
 pub(crate) use event::BinlogEvent;
@@ -44,7 +43,7 @@ pub(crate) use header::EventHeader;
 pub(crate) use large::LargeBody;
 pub(crate) use mariadb::MariadbGtidEvent;
 pub(crate) use payload::{PayloadEvent, PayloadReader};
-pub(crate) use place::{Heartbeat, HeartbeatPosition};
+pub(crate) use position_events::{Heartbeat, HeartbeatPosition};
 pub(crate) use rows::RowsEvent;
 pub(crate) use statement::Query;
 

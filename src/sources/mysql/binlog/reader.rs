@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::error::BinlogError;
 use super::kind::EventKind;
-use crate::sources::mysql::xid::XidError;
+use crate::sources::mysql::binlog::xid::XidError;
 
 /// A cursor over the bytes of a binlog event. Integers are little-endian. Each read takes the field's name for error
 /// messages.

@@ -163,7 +163,7 @@ impl Query {
 mod tests {
     use super::*;
     use crate::sources::mysql::binlog::BinlogEvent;
-    use crate::sources::mysql::binlog::sample::{MAX_EVENT_BYTES, compressed, decode, mariadb, mysql, zlib};
+    use crate::sources::mysql::binlog::tests::sample::{MAX_EVENT_BYTES, compressed, decode, mariadb, mysql, zlib};
 
     /// Thread, duration, schema's length, error, length of variables.
     fn post_header(schema_len: u8, variables_len: u16) -> Vec<u8> {

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::ddl::{Clause, Ddl, split_name};
-use super::super::rows::TableMap;
 use super::Resolved;
 use crate::model::position::{BinlogPlace, DescribedColumn, KeptTable};
+use crate::sources::mysql::rows::TableMap;
+use crate::sources::mysql::sql::ddl::{Clause, Ddl, split_name};
 
 /// The facts that are certain about a table's former columns.
 #[derive(Debug, Clone)]

@@ -1,7 +1,7 @@
 //! Applies DDL statements to the known columns of tables.
 
-use super::super::ddl::{Clause, ColumnPlace, Ddl, TableDefinition};
 use crate::model::position::{CheckpointTables, DescribedColumn, KeptTable};
+use crate::sources::mysql::sql::ddl::{Clause, ColumnPlace, Ddl, TableDefinition};
 
 /// Applies one DDL statement to the known tables. Removes a table if its new columns cannot be determined.
 pub(super) fn apply(tables: &mut CheckpointTables, ddl: &Ddl) {

@@ -3,19 +3,19 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::ddl::Ddl;
-use super::super::endpoint::MysqlEndpoint;
-use super::super::error::MysqlError;
-use super::super::log_reader::LogReader;
-use super::super::schema::{Presence, SchemaConnection};
 use super::backward::{Sketch, inheritance, undo};
 use super::decide::{Afterwards, decide};
+use super::log_reader::LogReader;
 use super::scan::Scan;
+use super::schema::{Presence, SchemaConnection};
 use super::{NamelessMap, Resolved, forward};
-use crate::model::error_text::error_chain;
 use crate::model::event::Flaw;
 use crate::model::position::{BinlogPlace, CheckpointTables, KeptTable, LogPlace, TableId};
+use crate::model::report::error_text::error_chain;
 use crate::sources::Recovery;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::sql::ddl::Ddl;
 use crate::sources::select::Selector;
 
 /// Finds column names for the table maps of one stream, which must come in binlog order. Caches its binlog scans for

@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use super::super::binlog::BinlogEvent;
-use super::super::ddl::{Ddl, Dialect, folded, split_name};
-use super::super::error::MysqlError;
-use super::super::log_reader::LogReader;
-use super::super::rows::{MapFlavor, TableMap};
-use super::super::statement::Statement;
 use super::NamelessMap;
+use super::log_reader::LogReader;
 use crate::model::position::{BinlogPlace, LogPlace};
+use crate::sources::mysql::binlog::BinlogEvent;
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::rows::{MapFlavor, TableMap};
+use crate::sources::mysql::sql::ddl::{Ddl, Dialect, folded, split_name};
+use crate::sources::mysql::sql::statement::Statement;
 use crate::sources::select::Selector;
 
 /// These two limits bound the memory of a binlog scan.

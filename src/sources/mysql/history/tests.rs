@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::super::ddl::{Ddl, Dialect};
-use super::super::rows::MapFlavor;
 use super::*;
 use crate::config::NamePattern;
 use crate::model::position::CheckpointTables;
+use crate::sources::mysql::rows::MapFlavor;
+use crate::sources::mysql::sql::ddl::{Ddl, Dialect};
 use crate::sources::select::Selector;
 
 const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a DATE, b DATE, n INT)";

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::super::ddl::{Ddl, split_name};
 use super::forward;
 use crate::model::event::Selection;
 use crate::model::position::{BinlogPlace, CheckpointTables, KeptTable, LogPlace};
+use crate::sources::mysql::sql::ddl::{Ddl, split_name};
 use crate::sources::select::Selector;
 
 /// Maximum number of unselected tables to track. Each online schema change needs one or two.

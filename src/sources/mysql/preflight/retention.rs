@@ -1,12 +1,12 @@
 //! Checks how long the server keeps its binlog, which limits how long tailpost may be stopped.
 
-use super::super::error::MysqlError;
-use super::super::managed::{SET_RDS_RETENTION, keep_binlog_longer};
-use super::super::server::Variables;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
-use crate::model::finding::Finding;
+use crate::model::report::finding::Finding;
 use crate::sources::Hosting;
+use crate::sources::mysql::connection::managed::{SET_RDS_RETENTION, keep_binlog_longer};
+use crate::sources::mysql::connection::server::Variables;
+use crate::sources::mysql::error::MysqlError;
 
 const DAY_SECONDS: f64 = 86_400.0;
 

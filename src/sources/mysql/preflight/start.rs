@@ -1,16 +1,16 @@
 //! Predicts what a start would decide about the lock, the checkpoint and the binlog.
 
-use super::super::error::MysqlError;
-use super::super::identity::compare;
-use super::super::lock::Lock;
-use super::super::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
-use super::super::place::position_at;
-use super::super::server::MysqlFacts;
-use super::super::setup::{plan, plan_in_other_log};
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::{self, MysqlStart};
-use crate::model::finding::Finding;
 use crate::model::position::LogPosition;
+use crate::model::report::finding::Finding;
+use crate::sources::mysql::connection::server::MysqlFacts;
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::monitor::lock::Lock;
+use crate::sources::mysql::start::given_position::position_at;
+use crate::sources::mysql::start::identity::compare;
+use crate::sources::mysql::start::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
+use crate::sources::mysql::start::setup::{plan, plan_in_other_log};
 use crate::sources::{Beginning, OperatorWord, Recovery};
 
 /// Adds the findings about where the pipeline would begin.

@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::super::counter;
-use super::super::coverage::{self, ListedTable};
-use super::super::ddl::split_name;
-use super::super::endpoint::MysqlEndpoint;
-use super::super::error::MysqlError;
-use super::super::history::Resolver;
-use super::super::identity::next_transaction;
-use super::super::log_reader::LogReader;
-use super::super::place::position_at;
-use super::super::schema::quoted_table;
-use super::super::server::MysqlFacts;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::pipeline::EventIdField;
 use crate::config::{self, MysqlStart};
-use crate::model::diagnosis::Diagnosis;
-use crate::model::error_text::error_chain;
 use crate::model::event::{Flaw, Selection};
-use crate::model::finding::{Finding, Verdict};
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::{Finding, Verdict};
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::MysqlFacts;
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::Resolver;
+use crate::sources::mysql::history::log_reader::LogReader;
+use crate::sources::mysql::history::schema::quoted_table;
+use crate::sources::mysql::monitor::auto_increment;
+use crate::sources::mysql::monitor::coverage::{self, ListedTable};
+use crate::sources::mysql::sql::ddl::split_name;
+use crate::sources::mysql::start::given_position::position_at;
+use crate::sources::mysql::start::identity::next_transaction;
 use crate::sources::select::Selector;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
@@ -177,7 +177,7 @@ async fn restarting_id(
     id: &EventIdField,
 ) -> Result<Option<Finding>, MysqlError> {
     let Some(column) = id.name() else { return Ok(None) };
-    let restart = counter::restart_of(client, &table.full_name(), column).await?;
+    let restart = auto_increment::restart_of(client, &table.full_name(), column).await?;
     Ok(restart.map(|restart| {
         let subject = format!("event ids of {}", table.full_name());
         let found = format!("the AUTO_INCREMENT column `{column}` restarts {}", restart.when());

@@ -35,6 +35,8 @@ mod plan;
 mod reader;
 mod table_map;
 mod temporal;
+#[cfg(test)]
+mod tests;
 mod walk;
 
 pub use cell::CellError;
@@ -58,10 +60,3 @@ pub(super) use jsonb::render as render_json;
 pub(crate) use plan::TablePlan;
 pub(crate) use table_map::{GuessedColumn, GuessedTable, MapFlavor, RetypedColumn, TableMap};
 pub(crate) use walk::{CutRow, RowCutter, RowPair, Rows, count_rows};
-
-#[cfg(test)]
-mod golden;
-#[cfg(test)]
-mod model;
-#[cfg(test)]
-mod sample;

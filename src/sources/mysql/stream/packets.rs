@@ -2,12 +2,12 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::super::binlog::EventHeader;
-use super::super::error::MysqlError;
-use super::super::refusal::refusal;
 use super::{BinlogStream, BinlogStreamOptions, HEAD_BYTES, LargeEventReader, MAX_COMMENT, TURN_BYTES, WHOLE_PACKET};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
+use crate::sources::mysql::binlog::EventHeader;
+use crate::sources::mysql::connection::refusal::refusal;
+use crate::sources::mysql::error::MysqlError;
 
 impl BinlogStream {
     /// Processes the complete events in the buffer until a batch is full or the reader must pause. Returns `true` if

@@ -1,4 +1,4 @@
-//! The stream's part of an [adoption](super::super::publication::adoption), which adds a new table to the publication.
+//! The stream's part of an [adoption](crate::sources::postgres::publication::adoption), which adds a new table to the publication.
 //! The table's copied rows are emitted first, then the changes that were held back meanwhile. No row is emitted twice.
 //!
 //! The checkpoint does not store this state. Instead, the slot is not confirmed past the start of an adoption until the
@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::error::PostgresError;
-use super::super::lookup::Lookup;
-use super::super::pgoutput::{LogicalMessage, RelationColumn, RelationMessage, ReplicaIdentity, decode};
-use super::super::publication::adoption::{AdoptionStep, CopiedColumn, CopySnapshot, Marker, ROW_PREFIX};
-use super::super::relation::RelationName;
 use super::rows::{RowOutcome, RowParts};
 use super::{PgoutputAssembler, unexpected};
 use crate::model::event::{Change, Operation, Origin, Selection};
 use crate::model::position::{Lsn, PostgresPosition};
 use crate::model::row::{Table, Value};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::monitor::lookup::Lookup;
+use crate::sources::postgres::pgoutput::relation::RelationName;
+use crate::sources::postgres::pgoutput::{LogicalMessage, RelationColumn, RelationMessage, ReplicaIdentity, decode};
+use crate::sources::postgres::publication::adoption::{AdoptionStep, CopiedColumn, CopySnapshot, Marker, ROW_PREFIX};
 
 /// The memory limit for changes that wait for the copy of a new table, summed over all tables.
 const MAX_HELD_BYTES: usize = 64 << 20;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::mem;
 
-use crate::model::error_text::shown_text;
+use crate::model::report::error_text::shown_text;
 use crate::sources::select::Selector;
 
 /// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory

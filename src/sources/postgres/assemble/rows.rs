@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::super::error::PostgresError;
-use super::super::tuple::{OldTuple, Tuple, TupleError};
 use super::PgoutputAssembler;
 use super::tables::TableChoice;
 use crate::model::event::{Change, Flaw, Operation, RowChange, Selection};
 use crate::model::position::Lsn;
 use crate::model::row::Table;
 use crate::model::skip::SkipReason;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::tuple::{OldTuple, Tuple, TupleError};
 
 /// A row change as pgoutput sends it.
 pub(super) struct RowParts {

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use super::super::lookup::{CatalogEntry, Lookup};
-use super::super::pgoutput::{RelationMessage, ReplicaIdentity};
-use super::super::relation::{RelationName, Relations, UnknownRelation};
 use crate::model::event::{Flaw, Operation, Selection};
 use crate::model::row::Table;
 use crate::sources::capture::RenamedOutbox;
+use crate::sources::postgres::monitor::lookup::{CatalogEntry, Lookup};
+use crate::sources::postgres::pgoutput::relation::{RelationName, Relations, UnknownRelation};
+use crate::sources::postgres::pgoutput::{RelationMessage, ReplicaIdentity};
 use crate::sources::select::Selector;
 
 /// Facts about selected tables that the catalog forgets when a table is renamed or dropped.

@@ -520,7 +520,7 @@ fn a_change_that_cannot_be_read_is_not_passed_by() {
 
 #[test]
 fn how_old_a_transaction_is_shows_by_the_server_s_own_clock() {
-    let committed_us = super::super::wire::unix_us(5);
+    let committed_us = crate::sources::postgres::pgoutput::wire::unix_us(5);
     for (sent_us, lag) in [
         (committed_us + 80_000, Duration::from_millis(80)),
         (committed_us - 1, Duration::ZERO),

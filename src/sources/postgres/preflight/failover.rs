@@ -1,10 +1,9 @@
 //! Checks whether the replication slot would survive the promotion of a standby.
 
 use crate::config;
-use crate::model::finding::Finding;
-
-use super::super::control::{Control, SLOTS_FOLLOW, SlotFacts, quote_identifier};
-use super::super::error::PostgresError;
+use crate::model::report::finding::Finding;
+use crate::sources::postgres::connection::control::{Control, SLOTS_FOLLOW, SlotFacts, quote_identifier};
+use crate::sources::postgres::error::PostgresError;
 
 const SUBJECT: &str = "failover";
 

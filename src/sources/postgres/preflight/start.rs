@@ -1,18 +1,18 @@
 //! Predicts what a start would decide about the slot and the checkpoint.
 
-use super::super::client::ReplicationClient;
-use super::super::control::SlotFacts;
-use super::super::error::PostgresError;
-use super::super::ownership::SlotClaimant;
-use super::super::publication::Survey;
-use super::super::publication::age::too_young;
-use super::super::recognition::Recognition;
-use super::super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
-use super::super::{start_notice, trial};
 use crate::config::Start;
-use crate::model::error_text::error_chain;
-use crate::model::finding::Finding;
 use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition};
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::sources::postgres::connection::client::ReplicationClient;
+use crate::sources::postgres::connection::control::SlotFacts;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::publication::Survey;
+use crate::sources::postgres::publication::age::too_young;
+use crate::sources::postgres::start::ownership::SlotClaimant;
+use crate::sources::postgres::start::recognition::Recognition;
+use crate::sources::postgres::start::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
+use crate::sources::postgres::start::{notice, trial};
 use crate::sources::select::Selector;
 use crate::sources::{Beginning, OperatorWord, Recovery};
 
@@ -67,7 +67,7 @@ pub(super) async fn look(
             }));
         }
         if from.is_none() && reader.is_none() {
-            let notice = start_notice::without_checkpoint(config, &survey, &admission, slot, wanted.start);
+            let notice = notice::without_checkpoint(config, &survey, &admission, slot, wanted.start);
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }

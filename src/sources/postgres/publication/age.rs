@@ -4,15 +4,15 @@
 //! The catalog gives only a hint: a new slot looks as old as the older slots on its server, and ALTER PUBLICATION makes
 //! a publication look new. So the start of the slot's log is decoded on a temporary copy of the slot.
 
-use super::super::client::ReplicationClient;
-use super::super::control::Control;
-use super::super::error::PostgresError;
-use super::super::trial::decode_a_copy;
 use super::catalog::PublicationFacts;
 use crate::clients::postgres::PostgresClientError;
 use crate::config;
-use crate::model::error_text::error_chain;
 use crate::model::position::Lsn;
+use crate::model::report::error_text::error_chain;
+use crate::sources::postgres::connection::client::ReplicationClient;
+use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::start::trial::decode_a_copy;
 
 /// The number of changes that the trial decodes. Rows older than the publication come first, so a short trial is
 /// enough.

@@ -2,14 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::journal::AdoptionJournal;
 use crate::config::NamePattern;
 use crate::model::row::NameCase;
+use crate::sources::postgres::connection::control::{Control, column, first};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::select::Selector;
-
-use super::super::control::{Control, column, first};
-use super::super::error::PostgresError;
-use super::super::relation::RelationName;
-use super::journal::AdoptionJournal;
 
 /// From this version on a publication can leave out rows and columns, and have the tables of a schema.
 pub(super) const PARTS_OF_TABLES: u32 = 150_000;

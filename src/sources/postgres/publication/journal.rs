@@ -8,11 +8,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::super::control::{Control, first, quote_identifier, quote_literal};
-use super::super::error::PostgresError;
-use super::super::relation::RelationName;
 use super::catalog::PublicationFacts;
 use crate::model::position::Lsn;
+use crate::sources::postgres::connection::control::{Control, first, quote_identifier, quote_literal};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::relation::RelationName;
 
 const LINE_START: &str = "tailpost: ";
 const COMMIT_POLL: Duration = Duration::from_millis(10);

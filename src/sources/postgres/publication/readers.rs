@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::control::{Control, column, quote_identifier, quote_literal};
-use super::super::error::PostgresError;
 use crate::model::position::ReadBy;
+use crate::sources::postgres::connection::control::{Control, column, quote_identifier, quote_literal};
+use crate::sources::postgres::error::PostgresError;
 use crate::stores::marks::{Mark, MarkPlace};
 
 const LINE_START: &str = "tailpost reader: ";

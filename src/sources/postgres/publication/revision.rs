@@ -3,15 +3,15 @@
 //! The server decodes each row with the publication as it was at that time, and says nothing about the rows that it leaves
 //! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
 
-use super::super::control::{Control, column};
-use super::super::error::PostgresError;
-use super::super::relation::RelationName;
 use super::catalog::PARTS_OF_TABLES;
 use super::statements::names;
 use super::survey::Survey;
 use crate::model::position::PublicationRevision;
 use crate::model::row::NameCase;
 use crate::model::scope::Scope;
+use crate::sources::postgres::connection::control::{Control, column};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::relation::RelationName;
 
 /// A publication's row in the catalog, and its entries.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Builds the SQL that creates or repairs a publication. tailpost runs it, or shows it to the operator.
 
-use super::super::control::quote_identifier;
-use super::super::error::PostgresError;
 use super::catalog::{GENERATED_COLUMNS, PublicationFacts, TableFacts};
 use super::survey::Survey;
+use crate::sources::postgres::connection::control::quote_identifier;
+use crate::sources::postgres::error::PostgresError;
 
 impl Survey<'_> {
     /// # Errors

@@ -1,9 +1,5 @@
 //! Compares the tables that the pipeline selects with the publication, at one moment.
 
-use super::super::assemble::KnownTables;
-use super::super::control::Control;
-use super::super::error::PostgresError;
-use super::super::relation::RelationName;
 use super::catalog::{MatchedRelations, PublicationFacts, Published, PublishedTables, TableFacts, UNLOGGED};
 use super::revision::PublicationRows;
 use super::statements::names;
@@ -12,6 +8,10 @@ use crate::model::event::Selection;
 use crate::model::position::Lsn;
 use crate::model::row::NameCase;
 use crate::sources::capture::CaptureComparison;
+use crate::sources::postgres::assemble::KnownTables;
+use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::select::Selector;
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Confirms saved positions to the server, without ever acting as a [synchronous standby](super::super::synchronous).
+//! Confirms saved positions to the server, without ever acting as a [synchronous standby](super::synchronous).
 //!
 //! The stream first offers a position to the monitor, which checks `synchronous_standby_names` and then allows the
 //! confirmation. If the monitor does not allow it, a new stream confirms the position later.
@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::super::error::PostgresError;
-use super::super::monitor::{PostgresObservation, StreamState};
-use super::super::synchronous::Unconfirmed;
+use super::synchronous::Unconfirmed;
 use super::{WalStream, WalStreamOptions, leave_if_shutting_down};
 use crate::clients::postgres::PostgresClientError;
-use crate::model::error_text::error_chain;
 use crate::model::failpoint;
 use crate::model::position::{LogPosition, Lsn, Position, ShownPlace};
+use crate::model::report::error_text::error_chain;
 use crate::sources::LogChannel;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::monitor::{PostgresObservation, StreamState};
 
 /// How long a stopping stream waits for the monitor to check the last position.
 const FINAL_CHECK_WAIT: Duration = Duration::from_secs(2);

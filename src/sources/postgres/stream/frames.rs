@@ -2,15 +2,15 @@
 
 use bytes::Buf;
 
-use super::super::error::PostgresError;
-use super::super::link::frame_header;
-use super::super::oversized::{self, HEAD_BYTES, OversizedHead};
-use super::super::publication::adoption::MARKER_PREFIX;
-use super::super::wire::ReplicationMessage;
+use super::socket::frame_header;
 use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::PostgresServerError;
 use crate::clients::postgres::backend::{parse_report, show_notice};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::oversized::{self, HEAD_BYTES, OversizedHead};
+use crate::sources::postgres::pgoutput::wire::ReplicationMessage;
+use crate::sources::postgres::publication::adoption::MARKER_PREFIX;
 
 impl WalStream {
     /// Parses complete frames until the batch is full. Returns true if more complete frames may be in the buffer.

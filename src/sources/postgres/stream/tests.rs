@@ -16,11 +16,11 @@ use crate::config::PrefixPattern;
 use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::{Position, PostgresPosition};
-use crate::model::status::{PipelineStatus, SourceView, State};
 use crate::sources::BatchSender;
-use crate::sources::postgres::lookup;
-use crate::sources::postgres::oversized::HEAD_BYTES;
+use crate::sources::postgres::monitor::lookup;
+use crate::sources::postgres::pgoutput::oversized::HEAD_BYTES;
 use crate::sources::select::Selector;
+use crate::status::{PipelineStatus, SourceView, State};
 
 const LIMIT: u64 = 100_000;
 
@@ -350,7 +350,7 @@ async fn what_is_not_the_protocol_halts_and_is_named() {
     ] {
         let error = start(4).error_after(&bytes).await;
         assert_eq!(error.recovery(), crate::sources::Recovery::Halt, "{error}");
-        let text = crate::model::error_text::error_chain(&error);
+        let text = crate::model::report::error_text::error_chain(&error);
         assert!(text.contains(expected), "{text}");
     }
 }

@@ -4,11 +4,12 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::*;
-use crate::sources::mysql::binlog::golden::STREAMS;
-use crate::sources::mysql::binlog::sample::{
+use crate::sources::mysql::binlog::tests::golden::STREAMS;
+use crate::sources::mysql::binlog::tests::sample;
+use crate::sources::mysql::binlog::tests::sample::{
     MAX_EVENT_BYTES, Sample, decode, format_data, mariadb, mysql, post_header_lens,
 };
-use crate::sources::mysql::binlog::{PayloadEvent, PayloadReader, RowsKind, sample};
+use crate::sources::mysql::binlog::{PayloadEvent, PayloadReader, RowsKind};
 
 /// A captured event, and the format description that applies to it.
 struct Captured {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::sources::mysql::binlog::BinlogEvent;
-use crate::sources::mysql::binlog::sample::{decode, mysql};
+use crate::sources::mysql::binlog::tests::sample::{decode, mysql};
 
 const SOURCE: [u8; 16] = *b"\x38\x54\x79\xFE\xEA\xB3\x11\xF1\x82\x84\x02\xFC\x00\x00\x00\x01";
 

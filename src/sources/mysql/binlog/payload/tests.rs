@@ -5,7 +5,7 @@ use zstd::stream::Encoder;
 
 use super::*;
 use crate::sources::mysql::binlog::BinlogEvent;
-use crate::sources::mysql::binlog::sample::{MAX_EVENT_BYTES, Sample, decode, mysql};
+use crate::sources::mysql::binlog::tests::sample::{MAX_EVENT_BYTES, Sample, decode, mysql};
 
 const LEVEL: i32 = 3; // the server's default
 

@@ -1,8 +1,9 @@
 use super::*;
-use crate::sources::mysql::binlog::sample::{
+use crate::sources::mysql::binlog::BinlogEvent;
+use crate::sources::mysql::binlog::tests::sample;
+use crate::sources::mysql::binlog::tests::sample::{
     MAX_EVENT_BYTES, compressed, decode, format_data, mariadb, mysql, post_header_lens, zlib,
 };
-use crate::sources::mysql::binlog::{BinlogEvent, sample};
 
 const ID: &[u8] = b"\x21\x43\x65\x00\x00\x00";
 /// The flags of the last rows event of a statement.

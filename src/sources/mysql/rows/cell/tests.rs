@@ -1,7 +1,7 @@
-use super::super::sample::{SampleColumn, plan_of, rows, text};
-use super::super::walk::{RowError, Rows};
 use super::*;
 use crate::sources::mysql::RowsKind;
+use crate::sources::mysql::rows::tests::sample::{SampleColumn, plan_of, rows, text};
+use crate::sources::mysql::rows::walk::{RowError, Rows};
 
 /// The values of a column in an event that holds these cells.
 fn values(column: SampleColumn, cells: &[&[u8]]) -> (Bytes, Vec<Result<Value, String>>) {

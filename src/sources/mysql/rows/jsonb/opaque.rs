@@ -5,8 +5,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use super::super::decimal::{self, DecimalError};
 use super::write_quoted;
+use crate::sources::mysql::rows::decimal::{self, DecimalError};
 
 /// Column type codes from MySQL's `enum_field_types`.
 const TIMESTAMP: u8 = 7;

@@ -1,7 +1,7 @@
-use super::super::golden::GOLDEN;
-use super::super::sample::{SampleColumn, bare_map, full_map};
-use super::super::table_map::MapFlavor;
 use super::*;
+use crate::sources::mysql::rows::table_map::MapFlavor;
+use crate::sources::mysql::rows::tests::golden::GOLDEN;
+use crate::sources::mysql::rows::tests::sample::{SampleColumn, bare_map, full_map};
 
 fn map(body: Vec<u8>, flavor: MapFlavor) -> TableMap {
     TableMap::parse(&body.into(), flavor).unwrap()

@@ -2,10 +2,10 @@ use std::error::Error;
 
 use proptest::prelude::*;
 
-use super::super::golden::{Captured, GOLDEN, cuts};
-use super::super::plan::TablePlan;
-use super::super::sample::{SampleColumn, bare_map, field, full_map, lenenc_bytes};
 use super::*;
+use crate::sources::mysql::rows::plan::TablePlan;
+use crate::sources::mysql::rows::tests::golden::{Captured, GOLDEN, cuts};
+use crate::sources::mysql::rows::tests::sample::{SampleColumn, bare_map, field, full_map, lenenc_bytes};
 
 fn parse(body: &[u8]) -> Result<TableMap, TableMapError> {
     TableMap::parse(&Bytes::copy_from_slice(body), MapFlavor::MySql)

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::super::cell::{Printer, Width};
-use super::super::plan::TablePlan;
-use super::super::reader::{RowReader, bit, uint_le};
 use super::{RowError, Walk};
 use crate::model::row::{Row, Value};
 use crate::sources::mysql::RowsKind;
+use crate::sources::mysql::rows::cell::{Printer, Width};
+use crate::sources::mysql::rows::plan::TablePlan;
+use crate::sources::mysql::rows::reader::{RowReader, bit, uint_le};
 
 /// How many bytes of an oversized row are decoded.
 const HEAD_BYTES: usize = 64 << 10;

@@ -1,9 +1,9 @@
 use proptest::prelude::*;
 
-use super::super::golden::{GOLDEN, cuts};
-use super::super::model::{ModelRow, model};
-use super::super::sample::{SampleColumn, plan, rows, text};
 use super::*;
+use crate::sources::mysql::rows::tests::golden::{GOLDEN, cuts};
+use crate::sources::mysql::rows::tests::model::{ModelRow, model};
+use crate::sources::mysql::rows::tests::sample::{SampleColumn, plan, rows, text};
 
 fn table() -> TablePlan {
     plan(&[

@@ -1,7 +1,7 @@
 //! The statement that copies a table's rows into the log, each as the Insert message that pgoutput would have sent.
 
 use super::{AdoptionStep, CopiedColumn, CopySnapshot, ROW_PREFIX};
-use crate::sources::postgres::control::{Control, column, first, quote_identifier};
+use crate::sources::postgres::connection::control::{Control, column, first, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::catalog::GENERATED_COLUMNS;
 

@@ -1,0 +1,217 @@
+//! Reads and marks the dead letters of a pipeline, in the store that holds them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::SystemTime;
+
+use super::DlqTarget;
+use super::error::DlqError;
+use super::filter::FilterArguments;
+use crate::config::{DeadLetterPlace, Kafka, Pipeline};
+use crate::processors::RefusedEvents;
+use crate::stores::dead_letters::{
+    DeadLetterId, DeadLetterStore, DeadLetterTopicError, FieldNames, ListedDeadLetter, SharedDeadLetters,
+    StoredDeadLetter, TopicContents, read_topic,
+};
+
+/// One pipeline's dead letters. A file or a topic can also hold those of other pipelines.
+pub(super) struct OpenedDeadLetters<'p> {
+    /// The name of the pipeline whose dead letters these are.
+    pub(super) owner: String,
+    pub(super) store: OpenedStore<'p>,
+    /// The other pipelines whose dead letters [`Self::matching`] has passed over.
+    others: BTreeSet<String>,
+}
+
+/// The file, Kafka topic or shared store that holds dead letters.
+pub(super) enum OpenedStore<'p> {
+    File {
+        store: DeadLetterStore,
+        path: String,
+    },
+    Shared(SharedDeadLetters),
+    Topic {
+        cluster: &'p Kafka,
+        name: &'p str,
+        pipeline: &'p Pipeline,
+    },
+}
+
+impl<'p> OpenedDeadLetters<'p> {
+    pub(super) fn open(pipeline: &'p Pipeline, target: &DlqTarget) -> Result<Self, DlqError> {
+        let owner = target.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
+        Ok(Self {
+            store: OpenedStore::open(pipeline, &owner, &target.state_dir)?,
+            owner,
+            others: BTreeSet::new(),
+        })
+    }
+
+    /// The owner's dead letters that match the filter, in the order in which they were stored.
+    pub(super) async fn matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
+        let (owner, wanted) = (self.owner.clone(), filter.clone());
+        // One dead letter of each other pipeline is enough to name it.
+        let mut others = BTreeSet::new();
+        let is_wanted = move |_, letter: &StoredDeadLetter| match letter.pipeline == owner {
+            true => wanted.takes(letter),
+            false => others.insert(letter.pipeline.clone()),
+        };
+        let letters = self.store.read(is_wanted).await?.letters.into_iter();
+        let (mut own, others): (Vec<_>, Vec<_>) = letters.partition(|listed| listed.letter.pipeline == self.owner);
+        self.others = others.into_iter().map(|listed| listed.letter.pipeline).collect();
+        filter.choose(&mut own);
+        Ok(own)
+    }
+
+    pub(super) async fn one(&mut self, id: DeadLetterId) -> Result<ListedDeadLetter, DlqError> {
+        let found = self.store.read(move |found, _| found == id).await?.letters.pop();
+        let (place, pipeline) = (self.store.place(), self.owner.clone());
+        match found {
+            Some(listed) if listed.letter.pipeline == pipeline => Ok(listed),
+            Some(listed) => Err(DlqError::Foreign {
+                id,
+                found: listed.letter.pipeline.escape_debug().to_string(),
+                pipeline,
+            }),
+            None => Err(DlqError::Unknown { id, place, pipeline }),
+        }
+    }
+
+    /// Names the other pipelines that have dead letters here, so that those of a renamed pipeline are not forgotten.
+    pub(super) fn note_other_pipelines(&self) {
+        if !self.others.is_empty() {
+            let names = self.others.iter().map(|name| format!("`{}`", name.escape_debug()));
+            let (place, names) = (self.store.place(), names.collect::<Vec<_>>().join(", "));
+            complain!("note: {place} also has dead letters of {names}; `--pipeline NAME` shows them");
+        }
+    }
+}
+
+impl<'p> OpenedStore<'p> {
+    /// A shared store keeps pipelines apart by itself, and is opened for `owner` only.
+    fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DlqError> {
+        let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
+        match (place, pipeline.sink.kafka()) {
+            (Some(DeadLetterPlace::File(file)), _) => {
+                let path = file.in_folder(state_dir).path;
+                Ok(Self::File {
+                    store: DeadLetterStore::open_existing(&path)?,
+                    path: path.display().to_string(),
+                })
+            }
+            (Some(DeadLetterPlace::Shared(place)), _) => Ok(Self::Shared(SharedDeadLetters::new(place, owner))),
+            (Some(DeadLetterPlace::Topic(name)), Some(cluster)) => Ok(Self::Topic {
+                cluster,
+                name,
+                pipeline,
+            }),
+            (Some(DeadLetterPlace::Topic(_)), None) | (None, _) => Err(DlqError::NoDeadLetterStore {
+                pipeline: pipeline.name.clone(),
+            }),
+        }
+    }
+
+    /// Names the store for messages.
+    pub(super) fn place(&self) -> String {
+        match self {
+            Self::File { path, .. } => format!("file `{path}`"),
+            Self::Shared(store) => store.place(),
+            Self::Topic { name, .. } => format!("Kafka topic `{name}`"),
+        }
+    }
+
+    /// The wanted dead letters, of whichever pipeline.
+    pub(super) async fn read(
+        &mut self,
+        mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
+    ) -> Result<TopicContents, DlqError> {
+        match self {
+            Self::File { store, .. } => {
+                let mut held = TopicContents::default();
+                store.each(|kept| {
+                    if wanted(DeadLetterId::Row(kept.id), &kept.letter) {
+                        held.letters.push(kept.into());
+                    }
+                })?;
+                Ok(held)
+            }
+            Self::Shared(store) => Ok(TopicContents {
+                letters: store.list(wanted).await.map_err(DlqError::Shared)?,
+                ..TopicContents::default()
+            }),
+            Self::Topic {
+                cluster,
+                name,
+                pipeline,
+            } => {
+                let (cluster, name) = (cluster.clone(), (*name).to_owned());
+                let fields = FieldNames::of(pipeline);
+                let read = tokio::task::spawn_blocking(move || read_topic(&cluster, &name, &fields, wanted));
+                match read.await {
+                    Ok(read) => Ok(read?),
+                    Err(panic) => Err(DlqError::Task {
+                        reason: panic.to_string(),
+                    }),
+                }
+            }
+        }
+    }
+
+    /// Records the outcome of a replay for a dead letter that is not kept in a topic.
+    pub(super) async fn mark(&mut self, id: DeadLetterId, now: SystemTime, outcome: &str) -> Result<(), DlqError> {
+        match (self, id) {
+            (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.mark(id, now, outcome)?),
+            (Self::Shared(store), DeadLetterId::Row(id)) => {
+                store.mark(id, now, outcome).await.map_err(DlqError::Shared)
+            }
+            // Dead letters in a topic are marked by a record that is sent through the sink.
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes dead letters that are not kept in a topic.
+    pub(super) async fn remove(&mut self, letters: &[ListedDeadLetter]) -> Result<(), DlqError> {
+        let number = |listed: &ListedDeadLetter| match listed.id {
+            DeadLetterId::Row(id) => Some(id),
+            DeadLetterId::Record { .. } => None,
+        };
+        let ids: Vec<i64> = letters.iter().filter_map(number).collect();
+        match self {
+            Self::File { store, .. } => Ok(store.remove(&ids)?),
+            Self::Shared(store) => store.remove(&ids).await.map_err(DlqError::Shared),
+            Self::Topic { .. } => Ok(()),
+        }
+    }
+}
+
+/// The events that have an open dead letter for this sink of the pipeline.
+pub(in crate::cli) async fn refused_events(
+    pipeline: &Pipeline,
+    sink: &str,
+    state_dir: &Path,
+) -> Result<RefusedEvents, DlqError> {
+    let mut refused = RefusedEvents::default();
+    match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
+        None => return Ok(refused),
+        Some(DeadLetterPlace::File(file)) if !file.in_folder(state_dir).path.exists() => {
+            return Err(DlqError::FileElsewhere {
+                path: file.in_folder(state_dir).path.display().to_string(),
+            });
+        }
+        Some(_) => {}
+    }
+    let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
+    let mut store = OpenedStore::open(pipeline, &owner, state_dir)?;
+    let is_own =
+        move |_, letter: &StoredDeadLetter| letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty());
+    let letters = match store.read(is_own).await {
+        Err(DlqError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
+        read => read?.letters,
+    };
+    // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
+    let is_open = |listed: &ListedDeadLetter| !listed.is_replayed() && !listed.letter.is_stub();
+    for ListedDeadLetter { letter, .. } in letters.into_iter().filter(is_open) {
+        refused.add(letter.position, letter.event_id, letter.key);
+    }
+    Ok(refused)
+}

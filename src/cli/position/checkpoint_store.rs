@@ -1,0 +1,222 @@
+//! Reads and replaces a pipeline's checkpoint for the `tailpost position` commands.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::error::PositionError;
+use super::{PositionOwner, StoreKind};
+use crate::config::{Checkpoint, CheckpointTopic, Kafka, Pipeline, SharedPlace};
+use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::stores::checkpoints::file::FileStore;
+use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
+use crate::stores::checkpoints::shared::SharedStore;
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Document, Heading, Store};
+
+/// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
+pub(super) struct StoredPosition<'p> {
+    pub(super) pipeline: &'p Pipeline,
+    state_dir: &'p Path,
+    place: CheckpointLocation<'p>,
+}
+
+/// The location of a checkpoint: a file, a Kafka topic or a shared store.
+pub(super) enum CheckpointLocation<'p> {
+    File,
+    Topic(&'p Kafka, CheckpointTopic),
+    Shared(&'p Arc<SharedPlace>),
+}
+
+/// What an operator's command changes in a checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    /// The position comes from another store.
+    Import,
+    /// The position is set by hand, so events may be missing.
+    Position,
+    /// Only the selection changes.
+    Selection,
+}
+
+impl<'p> StoredPosition<'p> {
+    pub(super) fn new(pipeline: &'p Pipeline, target: &'p PositionOwner) -> Result<Self, PositionError> {
+        Self::in_store(pipeline, &target.state_dir, target.store)
+    }
+
+    /// `store` overrides the pipeline file's checkpoint store.
+    pub(super) fn in_store(
+        pipeline: &'p Pipeline,
+        state_dir: &'p Path,
+        store: Option<StoreKind>,
+    ) -> Result<Self, PositionError> {
+        let in_topic = |topic| {
+            Ok(CheckpointLocation::Topic(
+                pipeline.sink.kafka().ok_or(PositionError::NoCluster)?,
+                topic,
+            ))
+        };
+        let place: Result<_, PositionError> = match (store, &pipeline.checkpoint) {
+            (Some(StoreKind::File), _) | (None, Checkpoint::File) => Ok(CheckpointLocation::File),
+            (None, Checkpoint::Shared(place)) => Ok(CheckpointLocation::Shared(place)),
+            (Some(StoreKind::Kafka) | None, Checkpoint::Kafka(topic)) => in_topic(topic.clone()),
+            (Some(StoreKind::Kafka), Checkpoint::File | Checkpoint::Shared(_)) => in_topic(CheckpointTopic::default()),
+        };
+        Ok(Self {
+            pipeline,
+            state_dir,
+            place: place?,
+        })
+    }
+
+    pub(super) fn store(&self) -> &CheckpointLocation<'p> {
+        &self.place
+    }
+
+    /// The path of the pipeline's checkpoint file, whether or not the file exists.
+    pub(super) fn file(&self) -> PathBuf {
+        FileStore::path_in(self.state_dir, &self.pipeline.name)
+    }
+
+    /// Describes the checkpoint store for messages to the operator.
+    pub(super) fn place(&self) -> String {
+        match &self.place {
+            CheckpointLocation::File => self.file_place(),
+            CheckpointLocation::Topic(_, topic) => format!("Kafka topic `{}`", topic.name),
+            CheckpointLocation::Shared(place) => place.to_string(),
+        }
+    }
+
+    /// Describes the checkpoint file for messages to the operator.
+    pub(super) fn file_place(&self) -> String {
+        format!("file `{}`", self.file().display())
+    }
+
+    pub(super) fn nothing_saved(&self) -> PositionError {
+        PositionError::NothingSaved {
+            pipeline: self.pipeline.name.clone(),
+            place: self.place(),
+        }
+    }
+
+    pub(super) fn document(&self, position: &Position) -> Document {
+        self.heading().document(position)
+    }
+
+    fn heading(&self) -> Heading {
+        Heading::new(&self.pipeline.name, self.pipeline.source.id())
+    }
+
+    /// Reads the last saved position without shutting out a running instance.
+    pub(super) async fn peek(&self) -> Result<Option<Position>, CheckpointError> {
+        let (name, source) = (&self.pipeline.name, self.pipeline.source.id());
+        match &self.place {
+            CheckpointLocation::File => Ok(FileStore::peek(self.state_dir, name, source)?),
+            CheckpointLocation::Topic(cluster, topic) => self.kafka(cluster, topic, self.heading()).peek().await,
+            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, self.heading()).peek().await?),
+        }
+    }
+
+    /// Opens the checkpoint store for saving. Once the store is loaded, all other writers are shut out.
+    fn open(&self, heading: Heading) -> Result<Store, CheckpointError> {
+        Ok(match &self.place {
+            CheckpointLocation::File => Store::File(FileStore::open(self.state_dir, heading)?),
+            CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka(cluster, topic, heading)),
+            CheckpointLocation::Shared(place) => Store::Shared(SharedStore::new(place, heading)),
+        })
+    }
+
+    /// Locks and returns the checkpoint file of a pipeline whose position goes to a server. Returns `None` if there is no
+    /// such file.
+    pub(super) fn leftover(&self) -> Result<Option<FileStore>, CheckpointError> {
+        match self.file().exists() {
+            true => Ok(Some(FileStore::open(self.state_dir, self.heading())?)),
+            false => Ok(None),
+        }
+    }
+
+    /// Loads the checkpoint, and saves the position that `choose` derives from it. Returns the old content
+    /// and the new position.
+    ///
+    /// The load shuts out a running instance, which takes the store back as soon as it notices. So the save is retried:
+    /// once it succeeds between two attempts of that instance, the instance reads the new position.
+    pub(super) async fn replace(
+        &self,
+        choose: impl Fn(&Saved) -> Result<Position, PositionError>,
+        change: Change,
+    ) -> Result<(Saved, Position), PositionError> {
+        let mut tries = 1;
+        loop {
+            let mut store = self.open(self.heading())?;
+            let saved = Saved::load(&mut store).await?;
+            let position = choose(&saved)?;
+            let kept = match change {
+                Change::Position => store.set(&position).await,
+                Change::Import | Change::Selection => store.save(&position).await,
+            };
+            match kept {
+                Err(error) if error.is_fenced() && tries < MOST_TRIES => tries += 1,
+                result => {
+                    result?;
+                    return Ok((saved, position));
+                }
+            }
+        }
+    }
+
+    fn kafka(&self, cluster: &Kafka, topic: &CheckpointTopic, heading: Heading) -> KafkaStore {
+        KafkaStore::new(Arc::new(cluster.clone()), topic.clone(), heading, WrittenBy::Operator)
+    }
+}
+
+/// The maximum number of attempts to save a position while a running instance keeps taking the store back. A few are
+/// enough, because the instance waits longer each time.
+const MOST_TRIES: u32 = 10;
+
+/// The content of a checkpoint store at the time when it was opened.
+#[derive(Debug)]
+pub(super) enum Saved {
+    Nothing,
+    Position(Box<Position>),
+    /// A checkpoint exists but cannot be read. Holds the reason.
+    Unreadable(String),
+}
+
+impl Saved {
+    /// Loads the checkpoint, which also makes this process the store's only writer.
+    pub(super) async fn load(store: &mut impl CheckpointStore) -> Result<Self, CheckpointError> {
+        match store.load().await {
+            Ok(None) => Ok(Self::Nothing),
+            Ok(Some(position)) => Ok(Self::Position(Box::new(position))),
+            Err(error) if error.is_of_content() => Ok(Self::Unreadable(error_chain(&error))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Keeps `cleanup.delete_unpublished` from applying again after an older position has replaced this checkpoint.
+    pub(super) fn keep_given_up(&self, mut position: Position) -> Position {
+        if let (Self::Position(saved), Some(read_by)) = (self, position.read_by_mut()) {
+            Arc::make_mut(read_by).has_given_up_rows |= saved.read_by().is_some_and(|saved| saved.has_given_up_rows);
+        }
+        position
+    }
+
+    /// Whether this checkpoint can be discarded for `position` without loss: it is empty, or holds the same position.
+    pub(super) fn is_empty_or_equal(&self, position: &Position) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Position(saved) => **saved == *position,
+            Self::Unreadable(_) => false,
+        }
+    }
+}
+
+impl fmt::Display for Saved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nothing => f.write_str("none"),
+            Self::Position(position) => position.fmt(f),
+            Self::Unreadable(reason) => write!(f, "an unreadable checkpoint ({reason})"),
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The HTTP client with which commands call the endpoints of a running `tailpost run --http`.
+
+use std::process::ExitCode;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::{RequestBuilder, Response, Url};
+use secrecy::{ExposeSecret, SecretString};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::clients::http;
+use crate::observe::give_up::{GiveUp, GivenUp};
+use crate::observe::http::{Paused, REQUEST_HEADER};
+use crate::observe::report::Report;
+use crate::observe::roster::ReloadReport;
+
+/// The timeout of an HTTP request to a running tailpost process.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The address of the running process that a command calls.
+#[derive(Debug, Args)]
+pub(crate) struct ServerArguments {
+    /// Address of the running process (the value of `tailpost run --http`), or the URL of a proxy in front of the process.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
+    pub(crate) http: ProcessUrl,
+}
+
+/// The token for commands that change a running process.
+#[derive(Debug, Args)]
+pub(crate) struct TokenArgument {
+    /// The token that was given to `tailpost run --http-token`. Requests from another machine always need a token.
+    #[arg(long, value_name = "TOKEN", env = "TAILPOST_HTTP_TOKEN", hide_env_values = true, value_parser = parse_token)]
+    pub(crate) http_token: Option<SecretString>,
+}
+
+/// The base URL of a running tailpost process's HTTP endpoints.
+#[derive(Debug, Clone)]
+pub(crate) struct ProcessUrl(Url);
+
+impl FromStr for ProcessUrl {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "expected an address such as 127.0.0.1:9095, or an http:// or https:// URL";
+        let url = match text.contains("://") {
+            true => Url::parse(text),
+            false => Url::parse(&format!("http://{text}")),
+        };
+        let url = url.map_err(|_| EXPECTED)?;
+        let is_plain = url.query().is_none() && url.fragment().is_none() && url.username().is_empty();
+        let is_http = matches!(url.scheme(), "http" | "https") && url.has_host();
+        (is_http && is_plain).then_some(Self(url)).ok_or(EXPECTED)
+    }
+}
+
+impl ProcessUrl {
+    fn endpoint(&self, segments: &[&str]) -> Url {
+        let mut url = self.0.clone();
+        if let Ok(mut path) = url.path_segments_mut() {
+            path.pop_if_empty().extend(segments);
+        }
+        url
+    }
+}
+
+/// Why a request to a running tailpost process failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClientError {
+    #[error("cannot create the HTTP client")]
+    SetUp(#[source] reqwest::Error),
+    #[error(
+        "no answer from {url}. Remedy: check that `tailpost run` is running, and pass its address with --http \
+         ({cause})"
+    )]
+    Unreachable { url: Url, cause: String },
+    #[error("{url} answered {code}: {text}")]
+    Refused { url: Url, code: u16, text: String },
+    #[error(
+        "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
+         with --http"
+    )]
+    Answer {
+        url: Url,
+        #[source]
+        source: reqwest::Error,
+    },
+    #[error(
+        "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
+         with --http"
+    )]
+    Report {
+        url: Url,
+        #[source]
+        source: serde_json::Error,
+    },
+}
+
+/// An HTTP client for one running tailpost process.
+#[derive(Debug)]
+pub(crate) struct ProcessClient {
+    http: reqwest::Client,
+    server: ProcessUrl,
+}
+
+impl ProcessClient {
+    pub(crate) fn new(server: ProcessUrl) -> Result<Self, ClientError> {
+        // Ignore proxy settings: they are meant for outbound traffic, and the tailpost process runs on this machine or
+        // nearby.
+        let http = builder().no_proxy().build().map_err(ClientError::SetUp)?;
+        Ok(Self { http, server })
+    }
+
+    /// Fetches `/status`, and returns both the raw JSON and the parsed report.
+    pub(crate) async fn status(&self) -> Result<(Value, Report), ClientError> {
+        let url = self.server.endpoint(&["status"]);
+        let json: Value = read(url.clone(), self.http.get(url.clone()).send().await).await?;
+        let report = serde_json::from_value(json.clone()).map_err(|source| ClientError::Report { url, source })?;
+        Ok((json, report))
+    }
+
+    /// Asks `/healthz` whether the process is alive.
+    pub(crate) async fn health(&self) -> Result<(), ClientError> {
+        let url = self.server.endpoint(&["healthz"]);
+        accepted(url.clone(), self.http.get(url).send().await).await.map(drop)
+    }
+
+    /// Pauses or resumes one pipeline, or all pipelines if `pipeline` is `None`.
+    pub(crate) async fn hold(
+        &self,
+        pipeline: Option<&str>,
+        paused: bool,
+        token: Option<&SecretString>,
+    ) -> Result<Paused, ClientError> {
+        let action = if paused { "pause" } else { "resume" };
+        let segments: Vec<&str> = ["pipelines"].into_iter().chain(pipeline).chain([action]).collect();
+        let url = self.server.endpoint(&segments);
+        read(url.clone(), self.post(url, token).send().await).await
+    }
+
+    /// Turns a waiting event into a dead letter.
+    pub(crate) async fn give_up(
+        &self,
+        pipeline: &str,
+        request: &GiveUp,
+        token: Option<&SecretString>,
+    ) -> Result<Vec<GivenUp>, ClientError> {
+        let url = self.server.endpoint(&["pipelines", pipeline, "give-up"]);
+        read(url.clone(), self.post(url, token).json(request).send().await).await
+    }
+
+    pub(crate) async fn reload(&self, token: Option<&SecretString>) -> Result<ReloadReport, ClientError> {
+        let url = self.server.endpoint(&["reload"]);
+        read(url.clone(), self.post(url, token).send().await).await
+    }
+
+    fn post(&self, url: Url, token: Option<&SecretString>) -> RequestBuilder {
+        let request = self.http.post(url).header(REQUEST_HEADER, "1");
+        match token {
+            Some(token) => request.bearer_auth(token.expose_secret()),
+            None => request,
+        }
+    }
+}
+
+/// Returns a builder for an HTTP client whose requests time out after `PATIENCE`.
+pub(crate) fn builder() -> reqwest::ClientBuilder {
+    http::builder().timeout(PATIENCE)
+}
+
+async fn read<T: DeserializeOwned>(url: Url, answer: Result<Response, reqwest::Error>) -> Result<T, ClientError> {
+    let read = accepted(url.clone(), answer).await?.json().await;
+    read.map_err(|source| ClientError::Answer {
+        url,
+        source: source.without_url(),
+    })
+}
+
+async fn accepted(url: Url, answer: Result<Response, reqwest::Error>) -> Result<Response, ClientError> {
+    let response = match answer {
+        Ok(response) => response,
+        Err(error) => {
+            let cause = crate::model::report::error_text::error_chain(&error.without_url());
+            return Err(ClientError::Unreachable { url, cause });
+        }
+    };
+    let code = response.status();
+    if !code.is_success() {
+        let text = response.text().await.unwrap_or_default();
+        let text = text.trim().chars().take(500).collect();
+        let code = code.as_u16();
+        return Err(ClientError::Refused { url, code, text });
+    }
+    Ok(response)
+}
+
+/// Runs a command's HTTP requests to completion on a single-threaded runtime.
+///
+/// # Errors
+/// The runtime cannot be created. The failure is already reported, and the error is the command's exit code.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    Ok(runtime.map_err(crate::cli::report_runtime_error)?.block_on(work))
+}
+
+/// Parses a bearer token, and accepts only characters that are valid in an HTTP header.
+pub(crate) fn parse_token(text: &str) -> Result<SecretString, &'static str> {
+    let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    is_plain
+        .then(|| SecretString::from(text))
+        .ok_or("expected a token of visible ASCII characters without spaces")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_or_a_url_names_the_process() {
+        for (text, status) in [
+            ("127.0.0.1:9095", "http://127.0.0.1:9095/status"),
+            ("[::1]:9095", "http://[::1]:9095/status"),
+            ("tailpost.example:80", "http://tailpost.example/status"),
+            ("https://ops.example/tailpost", "https://ops.example/tailpost/status"),
+            ("https://ops.example/tailpost/", "https://ops.example/tailpost/status"),
+        ] {
+            let server: ProcessUrl = text.parse().unwrap();
+            assert_eq!(server.endpoint(&["status"]).as_str(), status);
+        }
+        let server: ProcessUrl = "h:1".parse().unwrap();
+        let url = server.endpoint(&["pipelines", "a/../b?", "pause"]);
+        assert_eq!(url.as_str(), "http://h:1/pipelines/a%2F..%2Fb%3F/pause");
+        for text in ["", "ftp://h", "http://", "h:port", "http://u:p@h", "http://h/?a"] {
+            assert!(text.parse::<ProcessUrl>().is_err(), "{text}");
+        }
+    }
+}

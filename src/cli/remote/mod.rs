@@ -1,0 +1,8 @@
+//! The commands that talk to a running `tailpost run`.
+
+pub(super) mod alert;
+pub(super) mod client;
+pub(super) mod give_up;
+pub(super) mod pause;
+pub(super) mod reload;
+pub(super) mod status;

@@ -1,0 +1,57 @@
+//! `tailpost pause` and `tailpost resume`: pause and resume the pipelines of a running process.
+
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::client::{self, ClientError, ProcessClient, ServerArguments, TokenArgument};
+use crate::cli::output;
+use crate::model::report::error_text::error_chain;
+
+#[derive(Debug, Args)]
+pub(crate) struct PauseArguments {
+    #[command(flatten)]
+    server: ServerArguments,
+    #[command(flatten)]
+    token: TokenArgument,
+    /// Pipeline names. The default is all pipelines.
+    #[arg(value_name = "PIPELINE")]
+    pipelines: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PauseAction {
+    Pause,
+    Resume,
+}
+
+pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
+    let client = match ProcessClient::new(arguments.server.http.clone()) {
+        Ok(client) => client,
+        Err(error) => return failed(&error),
+    };
+    let names: Vec<Option<&str>> = match arguments.pipelines.as_slice() {
+        [] => vec![None],
+        names => names.iter().map(|name| Some(name.as_str())).collect(),
+    };
+    let mut code = crate::cli::SUCCESS;
+    for name in names {
+        let asked = client.hold(name, hold == PauseAction::Pause, arguments.token.http_token.as_ref());
+        match client::block_on(asked) {
+            Ok(Ok(done)) => {
+                let state = if done.paused { "paused" } else { "resumed" };
+                let say = |name: &String| output::say(format!("{name}: {state}\n"));
+                done.pipelines.iter().for_each(say);
+            }
+            // Report the error, and continue with the remaining pipelines.
+            Ok(Err(error)) => code = failed(&error),
+            Err(code) => return code,
+        }
+    }
+    code
+}
+
+fn failed(error: &ClientError) -> ExitCode {
+    complain!("error: {}", error_chain(error));
+    ExitCode::from(crate::cli::FAILURE)
+}

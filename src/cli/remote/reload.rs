@@ -1,0 +1,40 @@
+//! `tailpost reload`: does what SIGHUP does, for an image without a shell.
+
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::client::{self, ProcessClient, ServerArguments, TokenArgument};
+use crate::cli::output;
+use crate::model::report::error_text::error_chain;
+
+#[derive(Debug, Args)]
+pub(crate) struct ReloadArguments {
+    #[command(flatten)]
+    server: ServerArguments,
+    #[command(flatten)]
+    token: TokenArgument,
+}
+
+pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
+    let token = arguments.token.http_token.as_ref();
+    let report = match client::block_on(async { ProcessClient::new(arguments.server.http)?.reload(token).await }) {
+        Ok(Ok(report)) => report,
+        Ok(Err(error)) => {
+            complain!("error: {}", error_chain(&error));
+            return ExitCode::from(crate::cli::FAILURE);
+        }
+        Err(code) => return code,
+    };
+    let (pipelines, invalid) = (report.pipelines.len(), report.invalid_files.len());
+    output::say(format!(
+        "the files were read again; pipelines: {pipelines}, invalid files: {invalid}\n"
+    ));
+    for error in report.invalid_files.iter().flat_map(|file| &file.errors) {
+        complain!("{error}");
+    }
+    match invalid {
+        0 => crate::cli::SUCCESS,
+        _ => ExitCode::from(crate::cli::BAD_CONFIG),
+    }
+}

@@ -1,0 +1,70 @@
+//! `tailpost status`: shows the state of the pipelines in a running process.
+
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::client::{self, ProcessClient, ServerArguments};
+use crate::cli::output;
+use crate::clients::kafka::group::GroupName;
+use crate::model::report::error_text::error_chain;
+use crate::observe::text;
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArguments {
+    #[command(flatten)]
+    server: ServerArguments,
+    /// Print the JSON of the /status endpoint instead of text.
+    #[arg(long)]
+    json: bool,
+    /// Print nothing, and exit with 0 if the process is alive, even if a pipeline is not ready. For health checks.
+    #[arg(long, conflicts_with = "json")]
+    alive: bool,
+    /// Show only which machine of this group has which pipelines. Any machine of the group can be asked.
+    #[arg(long, value_name = "NAME", conflicts_with = "alive")]
+    group: Option<GroupName>,
+}
+
+pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
+    let asked = client::block_on(async {
+        let process = ProcessClient::new(arguments.server.http)?;
+        match arguments.alive {
+            true => process.health().await.map(|()| None),
+            false => process.status().await.map(Some),
+        }
+    });
+    let (json, report) = match asked {
+        Ok(Ok(Some(answer))) => answer,
+        Ok(Ok(None)) => return crate::cli::SUCCESS,
+        Ok(Err(error)) => {
+            complain!("error: {}", error_chain(&error));
+            return ExitCode::from(crate::cli::FAILURE);
+        }
+        Err(code) => return code,
+    };
+    let (text, is_ready) = match (&arguments.group, &report.group) {
+        (None, _) if arguments.json => (format!("{json:#}\n"), report.is_ready()),
+        (None, _) => (text::render(&report), report.is_ready()),
+        (Some(name), Some(group)) if name.as_str() == group.name => match arguments.json {
+            true => (format!("{:#}\n", json["group"]), group.not_ready_because.is_none()),
+            false => (text::render_group(group), group.not_ready_because.is_none()),
+        },
+        (Some(name), group) => {
+            let found = group
+                .as_ref()
+                .map_or("no group".to_owned(), |group| format!("the group `{}`", group.name));
+            let name = name.as_str();
+            complain!("error: the process is in {found}, expected `{name}`: pass the address of a member with --http");
+            return ExitCode::from(crate::cli::FAILURE);
+        }
+    };
+    if let Err(error) = output::print(text) {
+        complain!("error: cannot write to stdout: {error}");
+        return ExitCode::from(crate::cli::FAILURE);
+    }
+    if is_ready {
+        crate::cli::SUCCESS
+    } else {
+        ExitCode::from(crate::cli::FAILURE)
+    }
+}

@@ -1,0 +1,272 @@
+//! Positions in a source's log: where a pipeline resumes after a restart, and where one event is.
+//!
+//! A checkpoint holds a [`Position`]. An [`EventPosition`] is the small part that differs from event to event.
+//! [`Position::after`] combines the two, so the full position after any event can be computed and need not be stored.
+
+mod backfill;
+mod columns;
+mod furthest;
+pub mod gtid;
+mod history;
+mod landmark;
+mod mysql;
+mod parts;
+mod postgres;
+mod read_by;
+mod selections;
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
+pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
+pub use history::{FirstRun, KeptSpan, OutboxHistory};
+pub use landmark::Landmark;
+pub use mysql::{
+    BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
+    MysqlPosition, MysqlTransaction, RereadFrom, RowCounts, ServerIdentity, TransactionId,
+};
+pub use parts::{InRowPosition, RowPart};
+pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
+pub use read_by::{BareIds, FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity};
+pub use selections::SelectionHistory;
+
+/// The position at which a source resumes reading. Everything before it is processed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Position {
+    Postgres(PostgresPosition),
+    Mysql(Box<MysqlPosition>),
+    Backfill(Box<BackfillPosition>),
+    #[serde(rename = "in_row")]
+    InRow(Box<InRowPosition>),
+}
+
+/// The position from which the log is read. It is never inside a backfill or a row.
+#[derive(Debug, Clone, Copy)]
+pub enum LogPosition<'a> {
+    Postgres(&'a PostgresPosition),
+    Mysql(&'a MysqlPosition),
+}
+
+impl From<LogPosition<'_>> for Position {
+    fn from(position: LogPosition<'_>) -> Self {
+        match position {
+            LogPosition::Postgres(position) => Self::Postgres(position.clone()),
+            LogPosition::Mysql(position) => Self::Mysql(Box::new(position.clone())),
+        }
+    }
+}
+
+/// A byte offset in a database's log, with a file number if the log consists of several files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct LogPlace {
+    /// The binlog file's number; 0 for PostgreSQL, whose LSNs count through the whole log.
+    pub file: u64,
+    pub offset: u64,
+}
+
+/// A position in the database's own notation: an LSN, or a binlog file and offset. It is cheaper to clone than a full
+/// position.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ShownPlace {
+    Lsn(Lsn),
+    Binlog(BinlogPlace),
+}
+
+impl ShownPlace {
+    /// The file number and byte offset, which can be compared with the end of the log.
+    pub fn log_place(&self) -> LogPlace {
+        match self {
+            Self::Lsn(lsn) => LogPlace { file: 0, offset: lsn.0 },
+            Self::Binlog(place) => place.log_place(),
+        }
+    }
+}
+
+impl fmt::Display for ShownPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lsn(lsn) => lsn.fmt(f),
+            Self::Binlog(place) => place.fmt(f),
+        }
+    }
+}
+
+/// The history of the log that a position belongs to. In another history, such as that of a promoted standby, the same
+/// position can hold other events.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogHistory {
+    Postgres {
+        system_identifier: u64,
+        timeline: u32,
+    },
+    /// Positions are binlog files and offsets, which are valid only on this server.
+    Files(ServerIdentity),
+    /// Positions are GTIDs, which are valid on every server.
+    Gtids,
+}
+
+impl Position {
+    pub fn in_log(&self) -> LogPosition<'_> {
+        match self {
+            Self::Postgres(position) => LogPosition::Postgres(position),
+            Self::Mysql(position) => LogPosition::Mysql(position),
+            Self::Backfill(backfill) => backfill.log.in_log(),
+            Self::InRow(inside) => inside.before.in_log(),
+        }
+    }
+
+    /// The progress of the backfill; `None` unless this position is inside one.
+    pub fn backfill(&self) -> Option<&BackfillPosition> {
+        match self {
+            Self::Postgres(_) | Self::Mysql(_) => None,
+            Self::Backfill(backfill) => Some(backfill),
+            Self::InRow(inside) => inside.before.backfill(),
+        }
+    }
+
+    /// The pipeline that read up to here; `None` if an earlier version of tailpost or an operator made the position.
+    pub fn read_by(&self) -> Option<&Arc<ReadBy>> {
+        match self.in_log() {
+            LogPosition::Postgres(position) => position.read_by.as_ref(),
+            LogPosition::Mysql(position) => position.read_by.as_ref(),
+        }
+    }
+
+    pub fn read_by_mut(&mut self) -> &mut Option<Arc<ReadBy>> {
+        match self {
+            Self::Postgres(position) => &mut position.read_by,
+            Self::Mysql(position) => &mut position.read_by,
+            Self::Backfill(backfill) => backfill.log.read_by_mut(),
+            Self::InRow(inside) => inside.before.read_by_mut(),
+        }
+    }
+
+    pub fn history(&self) -> LogHistory {
+        match self.in_log() {
+            LogPosition::Postgres(position) => LogHistory::Postgres {
+                system_identifier: position.system_identifier,
+                timeline: position.timeline,
+            },
+            LogPosition::Mysql(position) => match &position.base {
+                MysqlBase::File(_) => LogHistory::Files(position.server.clone()),
+                MysqlBase::Gtids(_) | MysqlBase::Mariadb(_) => LogHistory::Gtids,
+            },
+        }
+    }
+
+    /// The LSN, or the binlog file and offset, of this position.
+    pub fn place(&self) -> ShownPlace {
+        match self.in_log() {
+            LogPosition::Postgres(position) => ShownPlace::Lsn(position.base),
+            LogPosition::Mysql(position) => ShownPlace::Binlog(position.place.clone()),
+        }
+    }
+
+    /// The file number and byte offset, which can be compared with the end of the log.
+    pub fn log_place(&self) -> LogPlace {
+        match self.in_log() {
+            LogPosition::Postgres(position) => LogPlace {
+                file: 0,
+                offset: position.base.0,
+            },
+            LogPosition::Mysql(position) => position.place.log_place(),
+        }
+    }
+
+    /// The position just after `event`. The event must belong to a batch that ends at `self`.
+    pub fn after(&self, event: &EventPosition) -> Self {
+        match (self, event) {
+            (Self::Postgres(batch), EventPosition::Postgres(event)) => Self::Postgres(batch.after(event)),
+            (_, EventPosition::Mysql(event)) => Self::Mysql(Box::new(event.after())),
+            (Self::Backfill(batch), EventPosition::Backfill(row)) => Self::Backfill(Box::new(batch.after(row))),
+            (_, EventPosition::Part(part)) => Self::InRow(Box::new(part.after())),
+            // These cases cannot occur, because all events of a batch have one origin. The end of the batch is also a
+            // valid position, only a later one.
+            (_, EventPosition::Postgres(_) | EventPosition::Backfill(_)) => self.clone(),
+        }
+    }
+}
+
+impl TryFrom<Position> for PostgresPosition {
+    type Error = Position;
+
+    fn try_from(position: Position) -> Result<Self, Position> {
+        match position {
+            Position::Postgres(position) => Ok(position),
+            other => Err(other),
+        }
+    }
+}
+
+impl TryFrom<Position> for MysqlPosition {
+    type Error = Position;
+
+    fn try_from(position: Position) -> Result<Self, Position> {
+        match position {
+            Position::Mysql(position) => Ok(*position),
+            other => Err(other),
+        }
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Postgres(position) => position.fmt(f),
+            Self::Mysql(position) => position.fmt(f),
+            Self::Backfill(position) => position.fmt(f),
+            Self::InRow(position) => position.fmt(f),
+        }
+    }
+}
+
+/// The position of one event. It also determines the position just after the event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EventPosition {
+    Postgres(PostgresEventPosition),
+    Mysql(MysqlEventPosition),
+    Backfill(Arc<BackfilledRow>),
+    Part(Arc<RowPart>),
+}
+
+impl EventPosition {
+    /// The position of the change that the event came from. It is never a part of a row.
+    pub fn whole(&self) -> &Self {
+        match self {
+            Self::Part(part) => &part.row,
+            whole => whole,
+        }
+    }
+
+    pub fn database(&self) -> DatabaseKind {
+        match self {
+            Self::Postgres(_) => DatabaseKind::Postgres,
+            Self::Mysql(position) => match position.transaction.id {
+                TransactionId::Mariadb(_) => DatabaseKind::Mariadb,
+                TransactionId::Gtid(_) | TransactionId::Place { .. } => DatabaseKind::Mysql,
+            },
+            Self::Backfill(row) => row.database,
+            Self::Part(part) => part.row.database(),
+        }
+    }
+
+    pub fn is_backfilled(&self) -> bool {
+        matches!(self.whole(), Self::Backfill(_))
+    }
+}
+
+impl fmt::Display for EventPosition {
+    /// Prints a text that is unique within a cluster and the same on every delivery. Derived event ids use this text.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Postgres(position) => position.fmt(f),
+            Self::Mysql(position) => position.fmt(f),
+            Self::Backfill(row) => row.identity.fmt(f),
+            Self::Part(part) => write!(f, "{}#{}", part.row, part.number),
+        }
+    }
+}

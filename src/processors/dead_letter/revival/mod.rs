@@ -1,0 +1,153 @@
+//! Turns a dead letter that never became a record back into its event, for another way through the processors.
+
+use std::sync::Arc;
+
+use super::context::{Damage, EventContext};
+use super::event_position::PlaceDetails;
+use super::masks::{self, AppliedMasks};
+use super::rows::RowShape;
+use crate::config::{Pipeline, Processor, SourceConfig, TableLayout};
+use crate::model::dead_letter::StoredEvent;
+use crate::model::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
+use crate::model::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, Selection};
+use crate::model::position::Lsn;
+
+/// An event, and the processors that it still has to go through.
+#[derive(Debug)]
+pub(crate) struct Revived {
+    pub(crate) event: ChangeEvent,
+    pub(crate) processors: Vec<Processor>,
+}
+
+/// Why a dead letter cannot go through the processors again.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RevivalError {
+    #[error(transparent)]
+    Damaged(Damage),
+    #[error("the original event cannot be rebuilt from the dead letter's value and headers")]
+    Malformed,
+    #[error("an earlier version of tailpost stored this dead letter without the columns of its table")]
+    OldChange,
+    #[error(
+        "an earlier version of tailpost stored this dead letter after a mask failed, and did not record which values \
+         were masked"
+    )]
+    OldMaskFailure,
+    #[error(
+        "an earlier version of tailpost stored this dead letter, and did not record whether the mask rule `{rule}` \
+         was applied. Remedy: inspect it with `tailpost dlq show`, then pass `--masked yes` or `--masked no`"
+    )]
+    UnknownMasking { rule: String },
+}
+
+impl StoredEvent<'_> {
+    /// `is_masked` is the operator's word on a dead letter without a context: whether it has been through the file's masks.
+    pub(crate) fn revive(&self, pipeline: &Pipeline, is_masked: Option<bool>) -> Result<Revived, RevivalError> {
+        let (event, applied) = match self.note(CONTEXT) {
+            Some(context) => self.event(serde_json::from_str(context).map_err(|_| RevivalError::Malformed)?)?,
+            None => {
+                let (event, _) = self.event(self.guessed_context(&pipeline.source)?)?;
+                let applied = assumed_rules(&pipeline.processors, &event, is_masked)?;
+                (event, applied)
+            }
+        };
+        let mut processors = pipeline.processors.clone();
+        masks::leave_out(&mut processors, &event, applied);
+        Ok(Revived { event, processors })
+    }
+
+    /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
+    pub(crate) fn is_packed(&self) -> bool {
+        self.error.contains(TableLayout::MISFIT) && !self.error.contains("cannot be read")
+    }
+
+    /// The event, and the mask rules that it has been through.
+    fn event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RevivalError> {
+        if self.is_packed() {
+            // No mask has reached into the row.
+            (context.damage, context.masked) = (None, Vec::new());
+        }
+        if let Some(damage) = context.damage {
+            return Err(RevivalError::Damaged(damage));
+        }
+        let (selection, change) = match (self.note(PREFIX), &context.row) {
+            (Some(prefix), None) => {
+                let message = LogMessage {
+                    prefix: Arc::from(prefix),
+                    content: self.value.clone(),
+                };
+                (Selection::Outbox, Change::Message(message))
+            }
+            (None, Some(shape)) => {
+                let (selection, row) = shape.change(self.value).ok_or(RevivalError::Malformed)?;
+                (selection, Change::Row(row))
+            }
+            _ => return Err(RevivalError::Malformed),
+        };
+        let event = ChangeEvent {
+            position: context.place.position(self.position).ok_or(RevivalError::Malformed)?,
+            commit_time_us: context.commit_time_us,
+            selection,
+            change,
+            receipt: None,
+            replicated_from: context
+                .origin
+                .map(|(name, lsn)| Arc::new(ReplicationOrigin { name, lsn: Lsn(lsn) })),
+        };
+        Ok((event, context.masked))
+    }
+
+    /// The context of a dead letter of an earlier version. Only its error text tells an outbox from an ordinary table, and a mask's
+    /// failure from another; these texts are stored, so they no longer change.
+    fn guessed_context(&self, source: &SourceConfig) -> Result<EventContext, RevivalError> {
+        if !self.error.starts_with("outbox ") {
+            return Err(RevivalError::OldChange);
+        }
+        if self.error.contains("` cannot be masked: ") {
+            return Err(RevivalError::OldMaskFailure);
+        }
+        let row = self.note(TABLE).map(|name| {
+            let (schema, table) = name.split_once('.')?;
+            let database = match source {
+                SourceConfig::Postgres(source) => source.dsn.config.get_dbname().or(source.dsn.config.get_user())?,
+                SourceConfig::Mysql(_) => schema,
+            };
+            RowShape::guessed(database, schema, table, self.value)
+        });
+        Ok(EventContext {
+            commit_time_us: self.timestamp_ms.saturating_mul(1000),
+            place: PlaceDetails::default(),
+            origin: None,
+            row: row.map(|shape| shape.ok_or(RevivalError::Malformed)).transpose()?,
+            masked: Vec::new(),
+            damage: None,
+        })
+    }
+
+    fn note(&self, name: &str) -> Option<&str> {
+        let (_, text) = self.notes.iter().find(|(found, _)| found == name)?;
+        Some(text)
+    }
+}
+
+/// The rules that a dead letter without a context counts as having been through. Without the operator's word none does, provided
+/// that a second application would do no harm.
+fn assumed_rules(
+    processors: &[Processor],
+    event: &ChangeEvent,
+    is_masked: Option<bool>,
+) -> Result<Vec<String>, RevivalError> {
+    let masks = AppliedMasks::new(processors);
+    let mut rules = masks.rules_for(event);
+    match is_masked {
+        Some(true) => Ok(rules.map(masks::rule_name).collect()),
+        Some(false) => Ok(Vec::new()),
+        None => match rules.find(|rule| !masks::is_repeatable(rule)).map(masks::rule_name) {
+            Some(rule) => Err(RevivalError::UnknownMasking { rule }),
+            None => Ok(Vec::new()),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests;

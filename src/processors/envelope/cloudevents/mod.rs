@@ -1,0 +1,557 @@
+//! CloudEvents 1.0 with the Kafka protocol binding. In structured mode, the record's value is the whole event as a JSON
+//! object. In binary mode, the value is unchanged and the attributes are headers.
+//!
+//! | | a table's change | an outbox event |
+//! |---|---|---|
+//! | `id` | its place in the log | its own, else its place in the log |
+//! | `source` | `/tailpost/<source>/<schema>.<table>` | the same; of a message with its prefix in place of the table |
+//! | `type` | `<prefix>.<schema>.<table>.created` and so on | its event type, with the prefix before it where one is set |
+//! | `subject` | `<schema>.<table>` | the aggregate's id |
+//! | `time` | the commit's | its own time, else its row's, else the commit's |
+//! | data | the change in the native form | the payload |
+//!
+//! `source` includes the table so that `source` and `id` together are unique: two outboxes may use the same event ids.
+//! In structured mode, a JSON payload is embedded unchanged, and any other payload is encoded as base64.
+
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+
+use super::cell::write_payload;
+use super::{ChangeWriter, OutboxEvent};
+use crate::config::pipeline::{self, ChangeTypes, CloudEventsMode, DEFAULT_TYPE_PREFIX};
+use crate::json;
+use crate::model::event::{ChangeEvent, Operation, RowChange};
+use crate::model::record::Header;
+use crate::model::row::{ColumnKind, Table};
+use crate::model::time::calendar::rfc3339_micros;
+use crate::processors::error::Problem;
+use crate::processors::field::Field;
+use crate::processors::outbox::OutboxChange;
+
+const SPEC_VERSION: &str = "1.0";
+const STRUCTURED: &str = "application/cloudevents+json; charset=UTF-8";
+const JSON: &str = "application/json";
+const BYTES: &str = "application/octet-stream";
+
+/// Converts the events of one source to CloudEvents.
+#[derive(Debug, Clone)]
+pub(in crate::processors) struct CloudEventWriter {
+    mode: CloudEventsMode,
+    /// Writes the data and the key for changes of ordinary tables.
+    changes: ChangeWriter,
+    names: AttributeHeaders,
+    content_types: ContentTypes,
+    origins: OriginCache,
+}
+
+/// The CloudEvents attributes that vary between events. The constant `specversion` is always written before them.
+#[derive(Debug, Clone, Copy)]
+enum Attribute {
+    Id,
+    Source,
+    Type,
+    Subject,
+    Time,
+    DataContentType,
+}
+
+impl Attribute {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Id => "id",
+            Self::Source => "source",
+            Self::Type => "type",
+            Self::Subject => "subject",
+            Self::Time => "time",
+            Self::DataContentType => "datacontenttype",
+        }
+    }
+}
+
+/// The names of the CloudEvents headers, shared by all records.
+#[derive(Debug, Clone)]
+struct AttributeHeaders {
+    spec_version: Arc<str>,
+    id: Arc<str>,
+    source: Arc<str>,
+    kind: Arc<str>,
+    subject: Arc<str>,
+    time: Arc<str>,
+    content_type: Arc<str>,
+}
+
+impl AttributeHeaders {
+    fn new() -> Self {
+        Self {
+            spec_version: Arc::from("ce_specversion"),
+            id: Arc::from("ce_id"),
+            source: Arc::from("ce_source"),
+            kind: Arc::from("ce_type"),
+            subject: Arc::from("ce_subject"),
+            time: Arc::from("ce_time"),
+            content_type: Arc::from("content-type"),
+        }
+    }
+
+    fn of(&self, attribute: Attribute) -> &Arc<str> {
+        match attribute {
+            Attribute::Id => &self.id,
+            Attribute::Source => &self.source,
+            Attribute::Type => &self.kind,
+            Attribute::Subject => &self.subject,
+            Attribute::Time => &self.time,
+            Attribute::DataContentType => &self.content_type,
+        }
+    }
+}
+
+/// Encodes a CloudEvents attribute: as a JSON member with a leading comma in structured mode, or as a header's value in
+/// binary mode.
+fn encoded(mode: CloudEventsMode, attribute: Attribute, text: &str) -> Bytes {
+    match mode {
+        CloudEventsMode::Structured => {
+            let mut out = Vec::new();
+            write_member(&mut out, attribute, text);
+            Bytes::from(out)
+        }
+        CloudEventsMode::Binary => Bytes::copy_from_slice(text.as_bytes()),
+    }
+}
+
+fn write_member(out: &mut Vec<u8>, attribute: Attribute, text: &str) {
+    out.extend_from_slice(b",\"");
+    out.extend_from_slice(attribute.name().as_bytes());
+    out.extend_from_slice(b"\":");
+    json::write_string(out, text);
+}
+
+/// The two possible values of the `datacontenttype` attribute, already encoded.
+#[derive(Debug, Clone)]
+struct ContentTypes {
+    json: Bytes,
+    bytes: Bytes,
+}
+
+/// Builds the attributes that depend on an event's table or message prefix, and caches the most recent set.
+#[derive(Debug, Clone)]
+struct OriginCache {
+    mode: CloudEventsMode,
+    source_id: String,
+    source: Option<String>,
+    type_prefix: Option<String>,
+    change_types: ChangeTypes,
+    last: Option<OriginAttributes>,
+}
+
+/// The `source`, `subject` and `type` attributes for one table or message prefix, encoded once.
+#[derive(Debug, Clone)]
+struct OriginAttributes {
+    of: OriginOf,
+    source: Bytes,
+    subject: Bytes,
+    created: Bytes,
+    updated: Bytes,
+    deleted: Bytes,
+    truncated: Bytes,
+}
+
+#[derive(Debug, Clone)]
+enum OriginOf {
+    /// Keeps the table alive, because tables are compared by address and a freed address could be reused.
+    Table(Arc<Table>),
+    Prefix(Arc<str>),
+}
+
+impl OriginCache {
+    fn of_table(&mut self, table: &Arc<Table>) -> &OriginAttributes {
+        let is_last = |last: &OriginAttributes| matches!(&last.of, OriginOf::Table(known) if Arc::ptr_eq(known, table));
+        let origin = self.last.take().filter(is_last).unwrap_or_else(|| {
+            let name = format!("{}.{}", table.schema, table.name);
+            self.origin(OriginOf::Table(Arc::clone(table)), &name)
+        });
+        self.last.insert(origin)
+    }
+
+    fn of_prefix(&mut self, prefix: &Arc<str>) -> &OriginAttributes {
+        let is_last = |last: &OriginAttributes| matches!(&last.of, OriginOf::Prefix(known) if known == prefix);
+        let origin = self.last.take().filter(is_last);
+        let origin = origin.unwrap_or_else(|| self.origin(OriginOf::Prefix(Arc::clone(prefix)), prefix));
+        self.last.insert(origin)
+    }
+
+    fn of(&mut self, change: OutboxChange<'_>) -> &OriginAttributes {
+        match change {
+            OutboxChange::Insert(row) => self.of_table(&row.table),
+            OutboxChange::Message(message) => self.of_prefix(&message.prefix),
+        }
+    }
+
+    fn origin(&self, of: OriginOf, name: &str) -> OriginAttributes {
+        let own_source = || format!("/tailpost/{}/{}", segment(&self.source_id), segment(name));
+        let source = self.source.clone().unwrap_or_else(own_source);
+        let name = legal(name);
+        let prefix = self.type_prefix.as_deref().unwrap_or(DEFAULT_TYPE_PREFIX);
+        let kind = |word: &str| {
+            let text = match self.change_types {
+                ChangeTypes::TableAndOperation => format!("{prefix}.{name}.{word}"),
+                ChangeTypes::Operation => format!("{prefix}.{word}"),
+            };
+            encoded(self.mode, Attribute::Type, &text)
+        };
+        OriginAttributes {
+            of,
+            source: encoded(self.mode, Attribute::Source, &source),
+            subject: encoded(self.mode, Attribute::Subject, &name),
+            created: kind("created"),
+            updated: kind("updated"),
+            deleted: kind("deleted"),
+            truncated: kind("truncated"),
+        }
+    }
+
+    /// The application's event type with the configured `type_prefix` before it; `None` if no prefix is configured.
+    fn prefixed(&self, event_type: &str) -> Option<String> {
+        let prefix = self.type_prefix.as_ref()?;
+        Some(format!("{prefix}.{event_type}"))
+    }
+}
+
+impl OriginAttributes {
+    fn kind(&self, operation: Operation) -> &Bytes {
+        match operation {
+            Operation::Insert => &self.created,
+            Operation::Update => &self.updated,
+            Operation::Delete => &self.deleted,
+            Operation::Truncate => &self.truncated,
+        }
+    }
+}
+
+/// An attribute's value. Values that many events share are encoded in advance.
+#[derive(Debug, Clone, Copy)]
+enum AttributeText<'a> {
+    Encoded(&'a Bytes),
+    Plain(&'a str),
+}
+
+struct CloudEventAttributes<'a> {
+    id: &'a str,
+    source: &'a Bytes,
+    kind: AttributeText<'a>,
+    subject: Option<AttributeText<'a>>,
+    time_us: i64,
+    /// The content type of the event's data; `None` if the event has no data.
+    content_type: Option<&'a Bytes>,
+}
+
+/// Where the attributes are written: into the JSON object or into the record's headers.
+enum AttributePlace<'p> {
+    Members(&'p mut Vec<u8>),
+    Headers(&'p mut Vec<Header>),
+}
+
+impl CloudEventAttributes<'_> {
+    fn put(&self, names: &AttributeHeaders, mut place: AttributePlace<'_>) -> Result<(), Problem> {
+        match &mut place {
+            AttributePlace::Members(out) => {
+                out.extend_from_slice(b"{\"specversion\":");
+                json::write_string(out, SPEC_VERSION);
+            }
+            AttributePlace::Headers(headers) => headers.push(Header {
+                name: Arc::clone(&names.spec_version),
+                value: Some(Bytes::from_static(SPEC_VERSION.as_bytes())),
+            }),
+        }
+        let time = rfc3339_micros(self.time_us);
+        let all = [
+            (Attribute::Id, Some(AttributeText::Plain(self.id))),
+            (Attribute::Source, Some(AttributeText::Encoded(self.source))),
+            (Attribute::Type, Some(self.kind)),
+            (Attribute::Subject, self.subject),
+            (Attribute::Time, Some(AttributeText::Plain(&time))),
+            (
+                Attribute::DataContentType,
+                self.content_type.map(AttributeText::Encoded),
+            ),
+        ];
+        for (attribute, text) in all {
+            let Some(text) = text else { continue };
+            if let AttributeText::Plain(text) = text
+                && !is_legal(text)
+            {
+                return Err(Problem::IllegalAttribute {
+                    attribute: attribute.name(),
+                });
+            }
+            match (&mut place, text) {
+                (AttributePlace::Members(out), AttributeText::Encoded(member)) => out.extend_from_slice(member),
+                (AttributePlace::Members(out), AttributeText::Plain(text)) => write_member(out, attribute, text),
+                (AttributePlace::Headers(headers), text) => headers.push(Header {
+                    name: Arc::clone(names.of(attribute)),
+                    value: Some(match text {
+                        AttributeText::Encoded(value) => value.clone(),
+                        AttributeText::Plain(text) => Bytes::copy_from_slice(text.as_bytes()),
+                    }),
+                }),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl CloudEventWriter {
+    pub(super) fn new(config: &pipeline::CloudEvents, source_id: &str) -> Self {
+        let content_type = |text| encoded(config.mode, Attribute::DataContentType, text);
+        Self {
+            mode: config.mode,
+            changes: ChangeWriter::native(source_id),
+            names: AttributeHeaders::new(),
+            content_types: ContentTypes {
+                json: content_type(JSON),
+                bytes: content_type(BYTES),
+            },
+            origins: OriginCache {
+                mode: config.mode,
+                source_id: source_id.to_owned(),
+                source: config.source.clone(),
+                type_prefix: config.type_prefix.clone(),
+                change_types: config.change_types,
+                last: None,
+            },
+        }
+    }
+
+    pub(super) fn changes(&mut self) -> &mut ChangeWriter {
+        &mut self.changes
+    }
+
+    /// Appends the record's value for a change of an ordinary table, and adds the CloudEvents headers.
+    pub(super) fn write_row(
+        &mut self,
+        out: &mut Vec<u8>,
+        event: &ChangeEvent,
+        change: &RowChange,
+        headers: &mut Vec<Header>,
+    ) -> Result<(), Problem> {
+        let origin = self.origins.of_table(&change.table);
+        let id = event.position.to_string();
+        let attributes = CloudEventAttributes {
+            id: &id,
+            source: &origin.source,
+            kind: AttributeText::Encoded(origin.kind(change.operation)),
+            subject: Some(AttributeText::Encoded(&origin.subject)),
+            time_us: event.commit_time_us,
+            content_type: Some(&self.content_types.json),
+        };
+        match self.mode {
+            CloudEventsMode::Structured => {
+                attributes.put(&self.names, AttributePlace::Members(out))?;
+                out.extend_from_slice(b",\"data\":");
+                self.changes.write_row(out, event, change)?;
+                out.push(b'}');
+                self.push_structured(headers);
+            }
+            CloudEventsMode::Binary => {
+                attributes.put(&self.names, AttributePlace::Headers(headers))?;
+                self.changes.write_row(out, event, change)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the record's value for an outbox event, and adds the CloudEvents headers. Returns `None` for a tombstone.
+    pub(super) fn of_outbox(
+        &mut self,
+        event: &ChangeEvent,
+        outbox: OutboxEvent<'_>,
+        headers: &mut Vec<Header>,
+    ) -> Result<Option<Bytes>, Problem> {
+        match self.mode {
+            CloudEventsMode::Structured => {
+                let mut out = Vec::with_capacity(512);
+                let data = Data::of(outbox.payload);
+                self.put_outbox(event, outbox, Some(data.is_json()), AttributePlace::Members(&mut out))?;
+                data.write(&mut out)?;
+                out.push(b'}');
+                self.push_structured(headers);
+                Ok(Some(Bytes::from(out)))
+            }
+            CloudEventsMode::Binary => {
+                let value = outbox.payload.bytes();
+                let is_json = value.as_ref().map(|value| outbox.payload.is_json() || is_json(value));
+                self.put_outbox(event, outbox, is_json, AttributePlace::Headers(headers))?;
+                Ok(value)
+            }
+        }
+    }
+
+    /// Adds the CloudEvents headers for a payload that is sent unwrapped. Structured mode adds nothing, because it
+    /// needs the envelope in the value.
+    pub(super) fn beside_raw(
+        &mut self,
+        event: &ChangeEvent,
+        outbox: OutboxEvent<'_>,
+        value: Option<&Bytes>,
+        headers: &mut Vec<Header>,
+    ) -> Result<(), Problem> {
+        match self.mode {
+            CloudEventsMode::Structured => Ok(()),
+            CloudEventsMode::Binary => {
+                let is_json = value.map(|value| is_json(value));
+                self.put_outbox(event, outbox, is_json, AttributePlace::Headers(headers))
+            }
+        }
+    }
+
+    /// Writes the attributes of an outbox event. `is_json` says whether the data is JSON, and is `None` if there is no
+    /// data.
+    fn put_outbox(
+        &mut self,
+        event: &ChangeEvent,
+        outbox: OutboxEvent<'_>,
+        is_json: Option<bool>,
+        place: AttributePlace<'_>,
+    ) -> Result<(), Problem> {
+        let event_type = outbox.event_type.filter(|text| !text.is_empty());
+        let prefixed = event_type.and_then(|text| self.origins.prefixed(text));
+        let origin = self.origins.of(outbox.change);
+        let derived = outbox.id.is_none().then(|| event.position.to_string());
+        let attributes = CloudEventAttributes {
+            id: outbox.id.or(derived.as_deref()).unwrap_or_default(),
+            source: &origin.source,
+            kind: match prefixed.as_deref().or(event_type) {
+                Some(text) => AttributeText::Plain(text),
+                // Every CloudEvent needs a type, so fall back to the type of an inserted row.
+                None => AttributeText::Encoded(&origin.created),
+            },
+            subject: outbox
+                .aggregate_id
+                .filter(|id| !id.is_empty())
+                .map(AttributeText::Plain),
+            time_us: outbox
+                .time_us
+                .or_else(|| created_us(event))
+                .unwrap_or(event.commit_time_us),
+            content_type: is_json.map(|is_json| match is_json {
+                true => &self.content_types.json,
+                false => &self.content_types.bytes,
+            }),
+        };
+        attributes.put(&self.names, place)
+    }
+
+    fn push_structured(&self, headers: &mut Vec<Header>) {
+        headers.push(Header {
+            name: Arc::clone(&self.names.content_type),
+            value: Some(Bytes::from_static(STRUCTURED.as_bytes())),
+        });
+    }
+}
+
+/// A payload as the data of a CloudEvent: either JSON or other bytes.
+#[derive(Debug, Clone, Copy)]
+enum Data<'a> {
+    Json(Field<'a>),
+    Bytes(&'a [u8]),
+}
+
+impl<'a> Data<'a> {
+    fn of(payload: Field<'a>) -> Self {
+        let unclear = match payload {
+            Field::Cell {
+                text,
+                kind: ColumnKind::Text,
+            } => text,
+            Field::Binary(bytes) => bytes,
+            Field::Missing | Field::Null | Field::Json { .. } | Field::Cell { .. } => return Self::Json(payload),
+        };
+        match is_json(unclear) {
+            true => Self::Json(payload),
+            false => Self::Bytes(unclear),
+        }
+    }
+
+    fn is_json(self) -> bool {
+        matches!(self, Self::Json(_))
+    }
+
+    /// Appends the `data` or `data_base64` member, which is the last member of the CloudEvent.
+    fn write(self, out: &mut Vec<u8>) -> Result<(), Problem> {
+        match self {
+            Self::Json(payload) => {
+                out.extend_from_slice(b",\"data\":");
+                write_payload(out, payload)?;
+            }
+            Self::Bytes(bytes) => {
+                out.extend_from_slice(b",\"data_base64\":\"");
+                out.extend_from_slice(BASE64_STANDARD.encode(bytes).as_bytes());
+                out.push(b'"');
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_json(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).is_ok_and(json::is_value)
+}
+
+/// Whether the text is allowed in a CloudEvents attribute. The specification forbids control characters and Unicode
+/// noncharacters.
+pub(in crate::processors) fn is_legal(text: &str) -> bool {
+    text.chars().all(is_legal_character)
+}
+
+fn is_legal_character(character: char) -> bool {
+    let code = u32::from(character);
+    let is_nonchar = code & 0xFFFE == 0xFFFE || (0xFDD0..=0xFDEF).contains(&code);
+    !character.is_control() && !is_nonchar
+}
+
+/// Percent-encodes the characters of a table's name that are not allowed in a CloudEvents attribute.
+fn legal(name: &str) -> String {
+    let mut out = String::with_capacity(name.len());
+    for character in name.chars() {
+        match is_legal_character(character) {
+            true => out.push(character),
+            false => percent_encode(&mut out, character),
+        }
+    }
+    out
+}
+
+/// Percent-encodes the characters that RFC 3986 does not allow in a segment of a URI's path.
+fn segment(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_ascii_alphanumeric() || "-._~!$&'()*+,;=:@".contains(character) {
+            true => out.push(character),
+            false => percent_encode(&mut out, character),
+        }
+    }
+    out
+}
+
+fn percent_encode(out: &mut String, character: char) {
+    for byte in character.encode_utf8(&mut [0; 4]).bytes() {
+        out.push_str(&format!("%{byte:02X}"));
+    }
+}
+
+/// The time of an outbox row, if it has an offset. Unlike the commit's time, a backfill and a replay from rows have it too.
+fn created_us(event: &ChangeEvent) -> Option<i64> {
+    let (table, row) = event.change.inserted()?;
+    let text = row.values.get(table.column_index(Table::CREATED_AT)?)?.bytes()?;
+    Some(
+        str::from_utf8(text)
+            .ok()?
+            .parse::<jiff::Timestamp>()
+            .ok()?
+            .as_microsecond(),
+    )
+}
+
+#[cfg(test)]
+mod tests;

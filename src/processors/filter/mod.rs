@@ -1,0 +1,241 @@
+//! The filter processor, which drops and counts the changes that do not meet its conditions.
+//!
+//! - A condition names a field in the same way as a sink's template. A bare name is a column of the new row, or of the
+//!   old row for a DELETE. Other forms are `before.column`, `after.column`, `op` and `source.table`. In a message, a
+//!   name is a member of the JSON object.
+//! - A field is compared as text. If the pipeline file gives an integer, the comparison is numeric, so `100` equals
+//!   `100.00`.
+//! - A missing or null field passes `exists: false`, `ne` and `not_in`, and fails every other test.
+//! - A condition counts as true if the log lacks the value, so that no wanted change is lost. Examples are a value that
+//!   an UPDATE left unchanged, and a column outside the replica identity or row image. A condition is also true if the
+//!   field cannot be converted to text.
+//! - A column that a table does not have counts as missing in every row. This is logged once, unless the test is
+//!   `exists: false`.
+//! - Outbox events always pass, unless the pipeline file applies the filter to them too.
+
+mod number;
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use super::field::{Field, Names, Text};
+use super::field_lookup::{PlaceContent, Places, RowPlace};
+use super::subject::Subject;
+use super::unknown::{UnknownColumn, UnknownColumns};
+use super::{Outcome, ProcessError, ProcessEvent, Step};
+use crate::config::pipeline::{self, Comparison, Demand, KeptTables, Literal, Test};
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::model::event::{ChangeEvent, Operation, Selection};
+use crate::model::skip::SkipReason;
+
+/// A processor of type `filter`.
+#[derive(Debug)]
+pub(super) struct FilterProcessor {
+    id: Arc<str>,
+    /// The number of events that were dropped since the last `take_count`.
+    taken: u64,
+    source_id: String,
+    tables: Vec<OutboxPattern>,
+    outboxes: bool,
+    kept_tables: KeptTables,
+    operations: Option<Vec<Operation>>,
+    names: Names,
+    conditions: Vec<CompiledCondition>,
+    demand: Demand,
+    unknown: UnknownColumns,
+    /// Whether the last event was dropped, and its table lacks a column that a condition needs.
+    pub(super) has_dropped_unseen: bool,
+}
+
+#[derive(Debug)]
+struct CompiledCondition {
+    place: RowPlace,
+    /// The field's name as written in the pipeline file.
+    name: String,
+    test: Test,
+}
+
+impl FilterProcessor {
+    pub(super) fn new(config: &pipeline::Filter, source_id: &str) -> Self {
+        let mut names = Names::default();
+        let conditions = config.conditions.iter().map(|condition| CompiledCondition {
+            place: RowPlace::new(&condition.field, &mut names),
+            name: condition.field.join("."),
+            test: condition.test.clone(),
+        });
+        Self {
+            id: Arc::from(config.id.as_str()),
+            taken: 0,
+            source_id: source_id.to_owned(),
+            tables: config.tables.clone(),
+            outboxes: config.outboxes,
+            kept_tables: config.kept_tables.clone(),
+            operations: config.operations.clone(),
+            conditions: conditions.collect(),
+            names,
+            demand: config.demand,
+            unknown: UnknownColumns::default(),
+            has_dropped_unseen: false,
+        }
+    }
+
+    /// The processor's id, and the columns that were found missing from their tables since the last call.
+    pub(super) fn take_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+        (Arc::clone(&self.id), self.unknown.take())
+    }
+
+    /// The names of the message members and columns that this filter reads.
+    pub(super) fn fields(&self) -> &[String] {
+        self.names.all()
+    }
+
+    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+        (Arc::clone(&self.id), std::mem::take(&mut self.taken))
+    }
+
+    /// The change that the filter must test; `None` if the filter does not apply to this event.
+    fn subject<'a>(&self, event: &'a ChangeEvent) -> Option<Subject<'a>> {
+        let subject = Subject::of(event)?;
+        if event.selection == Selection::Outbox && !self.outboxes {
+            return None;
+        }
+        (self.tables.is_empty() || subject.is_of(&self.tables)).then_some(subject)
+    }
+
+    pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
+        self.subject(event).is_some()
+    }
+
+    pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
+        let Some(subject) = self.subject(event) else {
+            return true;
+        };
+        let KeptTables { include, exclude } = &self.kept_tables;
+        let is_kept = (include.is_empty() || subject.is_of(include)) && !subject.is_of(exclude);
+        let operation = subject.operation();
+        let is_asked_for = |operations: &Vec<Operation>| operations.contains(&operation);
+        is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets(subject)
+    }
+
+    fn lacks_column(&self, event: &ChangeEvent) -> bool {
+        let Some((table, _)) = event.change.inserted().filter(|_| event.selection == Selection::Outbox) else {
+            return false;
+        };
+        let needed = self.conditions.iter().filter(|it| !passes_without_value(&it.test));
+        self.names.is_of(table)
+            && needed
+                .filter_map(|it| it.place.column())
+                .any(|slot| self.names.column(slot).is_none())
+    }
+
+    fn meets(&mut self, subject: Subject<'_>) -> bool {
+        if self.conditions.is_empty() {
+            return true;
+        }
+        let places = match subject {
+            Subject::Row(row) => {
+                if self.names.look_up(&row.table) {
+                    // A missing column deserves a warning if its condition would drop every row of the table. Otherwise
+                    // it deserves a warning only if the filter names this table.
+                    let is_of_table = !self.tables.is_empty();
+                    let asked = self.conditions.iter().filter(|it| !is_of_absence(&it.test));
+                    let asked = asked.filter_map(|it| {
+                        let is_meant = is_of_table || !passes_without_value(&it.test);
+                        Some((it.place.column()?, it.name.as_str(), is_meant))
+                    });
+                    self.unknown.note(&self.names, &row.table, asked);
+                }
+                Places::of_row(&self.names, &self.source_id, row)
+            }
+            Subject::Message(message) => Places::of_message(&self.names, &self.source_id, message),
+        };
+        let mut conditions = self.conditions.iter();
+        let holds =
+            |condition: &CompiledCondition| holds(&condition.test, places.find(&condition.place)) != Some(false);
+        match self.demand {
+            Demand::All => conditions.all(holds),
+            Demand::Any => conditions.any(holds),
+        }
+    }
+}
+
+impl ProcessEvent for FilterProcessor {
+    /// Drops the events that fail the filter, and passes all other events on.
+    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+        if self.keeps(&event) {
+            return Ok(Step::Pass(event));
+        }
+        self.taken += 1;
+        self.has_dropped_unseen = self.lacks_column(&event);
+        Ok(Step::Done(Outcome::Skip(SkipReason::Filtered)))
+    }
+}
+
+/// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
+fn passes_without_value(test: &Test) -> bool {
+    holds(test, PlaceContent::Field(Field::Missing)) == Some(true)
+}
+
+/// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
+fn is_of_absence(test: &Test) -> bool {
+    matches!(test, Test::Exists(false))
+}
+
+/// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.
+fn holds(test: &Test, found: PlaceContent<'_>) -> Option<bool> {
+    let field = match found {
+        PlaceContent::Constant(text) => return Some(text_holds(test, Some(Text::Plain(text)), true)),
+        PlaceContent::NotLogged => return None,
+        PlaceContent::Field(field) => field,
+    };
+    let exists = !matches!(field, Field::Missing | Field::Null);
+    match test {
+        // Test existence without the field's text: a JSON object exists but has no text.
+        Test::Exists(wanted) => Some(exists == *wanted),
+        test => Some(text_holds(test, field.text().ok()?, exists)),
+    }
+}
+
+fn text_holds(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
+    let is_one_of = |literals: &[Literal]| {
+        let text = text.as_ref().map(Text::as_str);
+        literals
+            .iter()
+            .any(|literal| text.is_some_and(|text| equals(text, literal)))
+    };
+    match test {
+        Test::OneOf(literals) => is_one_of(literals),
+        Test::NoneOf { of, or_missing } => !is_one_of(of) && (exists || *or_missing),
+        Test::Exists(wanted) => exists == *wanted,
+        Test::Matches(regex) => text.is_some_and(|text| regex.is_match(text.as_str())),
+        Test::Compares(comparison, literal) => {
+            let order = text.and_then(|text| compare(text.as_str(), literal));
+            order.is_some_and(|order| match comparison {
+                Comparison::Less => order.is_lt(),
+                Comparison::LessOrEqual => order.is_le(),
+                Comparison::Greater => order.is_gt(),
+                Comparison::GreaterOrEqual => order.is_ge(),
+            })
+        }
+    }
+}
+
+fn equals(text: &str, literal: &Literal) -> bool {
+    match literal {
+        Literal::Text(wanted) => text == wanted,
+        Literal::Integer(number) => number::compare(text, *number) == Some(Ordering::Equal),
+        Literal::Boolean(flag) => text == if *flag { "true" } else { "false" },
+    }
+}
+
+/// Compares a field's text with a value from the pipeline file; `None` if the two cannot be ordered.
+fn compare(text: &str, literal: &Literal) -> Option<Ordering> {
+    match literal {
+        Literal::Text(bound) => Some(text.cmp(bound)),
+        Literal::Integer(bound) => number::compare(text, *bound),
+        Literal::Boolean(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,491 @@
+//! The outbox processor, which turns an application's message or an inserted outbox row into a record.
+//!
+//! Edge cases are handled as follows:
+//! - If a JSON member occurs twice, the last value wins, as in jsonb. The payload's contents are not inspected.
+//! - Empty text does not count as a topic or key. An empty header is kept.
+//! - An event is invalid if a field for its topic, key or headers cannot be converted to text (half a surrogate pair,
+//!   or bytes that are not UTF-8). An object, an array or null only counts as having no text.
+//! - SQL NULL is a null payload. The JSON text `null` in a json column is a payload of four bytes.
+//! - The key comes from the processor's template or, without a template, from the aggregate id. If that gives no key,
+//!   the sink's template is used.
+//! - A derived event id is the text of the event's position, without a prefix.
+//! - In an envelope, a payload of unknown type (a text or binary column, or a message that is not an object) is
+//!   embedded as JSON if it parses as JSON. Otherwise it becomes a JSON string.
+
+mod carried;
+mod connect;
+mod id_scope;
+mod idempotency;
+mod missing_key;
+mod own_retry;
+mod payload;
+mod record_parts;
+mod shared_ids;
+mod wrapper;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use super::envelope::EnvelopeWriter;
+use super::error::{Outline, Problem, ProcessError};
+use super::field::{Fields, Names, Slot};
+use super::field_lookup::{ChangeFacts, OutboxPlace};
+use super::routing::exchange::ExchangeTemplate;
+use super::routing::ordering::CompiledOrdering;
+use super::routing::topic::{OwnTopic, SinkTopic, TopicCascade, TopicNames};
+use super::routing::url::UrlTemplate;
+use super::template::Compiled;
+use super::{Outcome, ProcessEvent, SinkTarget, SinkWishes, Step, UnknownColumn, sink_payload};
+use crate::config::pipeline::{self, EventIdField, HeadersAs, OnMissing, OnUpdate, SinkPayload, TopicRule};
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::config::syntax::template::Template;
+use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
+use crate::model::record::{About, OrderingKey, Record};
+use crate::model::skip::SkipReason;
+use carried::TraceColumn;
+use connect::SchemaEnvelope;
+pub(super) use id_scope::IdScopes;
+use idempotency::IdempotencyHeader;
+use missing_key::MissingKeys;
+use own_retry::RetrySlots;
+use payload::PayloadForm;
+use record_parts::{ColumnSlots, HeaderLayout, Layout, Texts, demanded};
+use shared_ids::SharedIds;
+
+/// A processor of type `outbox`.
+#[derive(Debug)]
+pub struct OutboxProcessor {
+    id: Arc<str>,
+    /// The number of events that this processor took since the last `take_count`.
+    taken: u64,
+    tables: Vec<OutboxPattern>,
+    on_update: OnUpdate,
+    source_id: String,
+    layout: Layout,
+    target: OutboxTarget,
+    /// The ordering to put in each record's metadata; `None` if records need no metadata.
+    about: Option<CompiledOrdering<OutboxPlace>>,
+    /// `None` unless the sink's target compares ids.
+    id_scopes: Option<IdScopes>,
+    /// The templates of the extra fields for the audit log, in the configured order.
+    audited: Vec<Compiled<OutboxPlace>>,
+    /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
+    payload_form: Option<PayloadForm>,
+    /// The sink's template for the value, which replaces the payload and the envelope.
+    payload_template: Option<Compiled<OutboxPlace>>,
+    envelope: EnvelopeWriter,
+    missing_keys: MissingKeys,
+    /// `None` with a library's layout: a library may send one message to several destinations under one id.
+    shared_ids: Option<SharedIds>,
+    library: Option<pipeline::TableLayout>,
+}
+
+/// Determines the topic or URL of an event's record.
+#[derive(Debug)]
+enum OutboxTarget {
+    Topic(TopicCascade),
+    /// The topic is a routing key within an exchange.
+    Exchange(TopicCascade, Box<ExchangeTemplate<OutboxPlace>>),
+    Url(UrlTemplate<OutboxPlace>),
+}
+
+impl OutboxTarget {
+    fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, own: Option<OwnTopic>, names: &mut Names) -> Self {
+        let topic = match sink.target {
+            SinkTarget::Url(url) => return Self::Url(UrlTemplate::new(url, |path| OutboxPlace::new(path, names))),
+            SinkTarget::Topic(topic) => topic,
+        };
+        let cascade = TopicCascade {
+            own,
+            sink: SinkTopic::new(topic, sink.has_tables, names),
+            sink_key: sink.naming.key,
+            column: config.topic_column().map(|name| names.field(name)),
+            default_topic: config.default_topic.clone(),
+            strict: config.strict,
+            names: TopicNames::of_sink(sink.naming),
+        };
+        match sink.naming.exchange {
+            None => Self::Topic(cascade),
+            Some(exchange) => {
+                let exchange = ExchangeTemplate::new(exchange, |path| OutboxPlace::new(path, names));
+                Self::Exchange(cascade, Box::new(exchange))
+            }
+        }
+    }
+
+    fn find<'a>(&mut self, fields: &Fields<'a>, facts: ChangeFacts<'a>, names: &Names) -> Result<Arc<str>, Problem> {
+        match self {
+            Self::Topic(cascade) => cascade.topic(fields, facts, names),
+            Self::Exchange(cascade, exchange) => {
+                let routing_key = cascade.topic(fields, facts, names)?;
+                exchange.before(&routing_key, |place, name| place.text(fields, facts, name))
+            }
+            Self::Url(template) => template.url(|place, name| place.text(fields, facts, name)),
+        }
+    }
+}
+
+/// A change that can be an outbox event.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum OutboxChange<'a> {
+    Message(&'a LogMessage),
+    Insert(&'a RowChange),
+}
+
+impl<'a> OutboxChange<'a> {
+    fn facts(self, source_id: &'a str) -> ChangeFacts<'a> {
+        match self {
+            Self::Message(message) => ChangeFacts::of_message(source_id, message),
+            Self::Insert(row) => ChangeFacts::of_row(source_id, row),
+        }
+    }
+
+    pub(super) fn of(event: &'a ChangeEvent) -> Option<Self> {
+        match &event.change {
+            _ if event.selection != Selection::Outbox => None,
+            Change::Message(message) => Some(Self::Message(message)),
+            Change::Row(row) => (row.operation == Operation::Insert).then_some(Self::Insert(row)),
+            Change::Oversized(_) | Change::Unreadable(_) => None,
+        }
+    }
+}
+
+/// Registers the fields that `columns` names. Retry fields apply only to a sink that retries single events.
+fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
+    ColumnSlots {
+        payload: names.field(match sink.payload {
+            SinkPayload::Field(name) => name,
+            SinkPayload::Usual | SinkPayload::Template(_) => &config.columns.payload,
+        }),
+        aggregate_type: names.field(&config.columns.aggregate_type),
+        aggregate_id: names.field(&config.columns.aggregate_id),
+        event_type: names.field(&config.columns.event_type),
+        event_id: config.columns.event_id.name().map(|name| names.field(name)),
+        is_default_id: config.columns.event_id == EventIdField::Default,
+        timestamp: config
+            .columns
+            .timestamp
+            .as_ref()
+            .map(|column| (names.field(&column.name), config.time_form())),
+        partition: config.columns.partition.as_ref().map(|name| names.field(name)),
+        headers: config.columns.headers.as_ref().map(|name| names.field(name)),
+        trace: config
+            .columns
+            .trace
+            .as_ref()
+            .map(|name| TraceColumn::new(names.field(name))),
+        retry: match sink.retries {
+            true => RetrySlots::new(&config.columns.retry, names),
+            false => RetrySlots::new(&pipeline::RetryColumns::default(), names),
+        },
+    }
+}
+
+/// An id that is derived from a position needs no scope.
+fn id_scope(scopes: &mut Option<IdScopes>, change: OutboxChange<'_>, texts: &Texts<'_>) -> Option<Arc<str>> {
+    scopes.as_mut()?.of(change, texts.own_id()?)
+}
+
+/// `additional` pairs the name of each additional header with its field.
+fn header_layout(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderLayout {
+    let name = |name: &Option<String>| name.as_deref().map(Arc::from);
+    HeaderLayout {
+        event_id: name(&config.header_names.event_id),
+        aggregate_type: name(&config.header_names.aggregate_type),
+        aggregate_id: name(&config.header_names.aggregate_id),
+        event_type: name(&config.header_names.event_type),
+        additional,
+        on_null: config.on_null,
+        form: config.headers_as,
+        json_as: config.json_as,
+    }
+}
+
+impl OutboxProcessor {
+    /// Builds the processor from its configuration and from the sink's templates.
+    pub(super) fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
+        let mut names = Names::default();
+        let columns = column_slots(config, sink, &mut names);
+        let mut compiled =
+            |template: Option<&Template>| template.map(|template| Compiled::new(template, |path| names.path(path)));
+        let template = compiled(config.topic.as_ref().and_then(TopicRule::template));
+        let key = compiled(config.key.as_ref());
+        let mut place = |path: &[String]| OutboxPlace::new(path, &mut names);
+        let sink_key = sink.key.map(|template| Compiled::new(template, &mut place));
+        let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
+        let audited = sink.audited.iter();
+        let audited = audited
+            .map(|(_, template)| Compiled::new(template, &mut place))
+            .collect();
+        let additional = config.additional_headers.iter();
+        let additional = additional
+            .map(|(header, column)| (Arc::from(header.as_str()), names.field(column)))
+            .collect();
+        let own = match &config.topic {
+            Some(TopicRule::Route(route)) => Some(OwnTopic::Route {
+                by: names.field(&route.by),
+                rewrite: route.rewrite().clone(),
+            }),
+            Some(TopicRule::Template(_)) | None => template.map(OwnTopic::Template),
+        };
+        let target = OutboxTarget::new(config, sink, own, &mut names);
+        let payload_template = match sink.payload {
+            SinkPayload::Template(template) => Some(Compiled::new(template, |path| OutboxPlace::new(path, &mut names))),
+            SinkPayload::Usual | SinkPayload::Field(_) => None,
+        };
+        let headers = header_layout(config, additional);
+        let idempotency = config
+            .idempotency
+            .as_ref()
+            .map(|idempotency| IdempotencyHeader::new(idempotency, &mut names));
+        let payload_form = config.raw_payload.then(|| PayloadForm::new(config, &mut names));
+        let demanded = match config.on_missing {
+            OnMissing::Skip => Vec::new(),
+            OnMissing::Reject => demanded(config, &mut names),
+        };
+        let layout = Layout {
+            names,
+            columns,
+            headers,
+            idempotency,
+            key,
+            sink_key,
+            key_as: config.key_as,
+            key_schema: config.key_schema.as_deref().map(SchemaEnvelope::new),
+            keep_empty_key: config.keep_empty_key,
+            demanded,
+            strict: config.strict,
+            needs_payload: payload_template.is_none(),
+        };
+        Self {
+            id: Arc::from(config.id.as_str()),
+            taken: 0,
+            source_id: sink.source_id.to_owned(),
+            tables: config.tables.clone(),
+            on_update: config.on_update,
+            layout,
+            target,
+            about,
+            id_scopes: sink.id_scopes.clone(),
+            audited,
+            payload_form,
+            payload_template,
+            envelope,
+            missing_keys: MissingKeys::default(),
+            shared_ids: config.layout.is_none().then(SharedIds::default),
+            library: config.layout,
+        }
+    }
+
+    /// The names of the message members and columns that this processor reads.
+    pub(super) fn fields(&self) -> &[String] {
+        self.layout.names.all()
+    }
+
+    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+        (Arc::clone(&self.id), std::mem::take(&mut self.taken))
+    }
+
+    /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
+    pub(super) fn take_missing_keys(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+        (Arc::clone(&self.id), self.missing_keys.take())
+    }
+
+    /// The processor's id, and the outboxes that gave one id to two events since the last call.
+    pub(super) fn take_shared_ids(&mut self) -> (&str, Vec<String>) {
+        (
+            &self.id,
+            self.shared_ids.as_mut().map(SharedIds::take).unwrap_or_default(),
+        )
+    }
+
+    /// The event's id, if this processor made the record. The id is then the record's first header.
+    pub(super) fn id_in<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
+        let (names, header) = (&self.layout.headers, record.headers.first()?);
+        let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
+        let id = header.value.as_deref().filter(|_| is_own)?;
+        match (names.form, id) {
+            (HeadersAs::Json, [b'"', text @ .., b'"']) => Some(text),
+            _ => Some(id),
+        }
+    }
+
+    /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
+    fn takes<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
+        let change = OutboxChange::of(event)?;
+        let is_taken = match change {
+            OutboxChange::Message(message) => self.matches(|pattern| pattern.matches_prefix(&message.prefix)),
+            OutboxChange::Insert(row) => self.is_for(row),
+        };
+        is_taken.then_some(change)
+    }
+
+    /// Whether the event is an UPDATE of one of this processor's outbox tables.
+    fn is_updated(&self, event: &ChangeEvent) -> bool {
+        match &event.change {
+            Change::Row(row) if event.selection == Selection::Outbox && row.operation == Operation::Update => {
+                self.is_for(row)
+            }
+            _ => false,
+        }
+    }
+
+    fn is_for(&self, row: &RowChange) -> bool {
+        self.matches(|pattern| pattern.matches_table_in(row.table.name_case, &row.table.schema, &row.table.name))
+    }
+
+    fn matches(&self, matches: impl Fn(&OutboxPattern) -> bool) -> bool {
+        self.tables.is_empty() || self.tables.iter().any(matches)
+    }
+
+    fn record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, Problem> {
+        if let OutboxChange::Insert(row) = change {
+            self.layout.names.look_up(&row.table);
+        }
+        let (fields, payload) = self.layout.fields(change)?;
+        let text = |slot| self.layout.text(&fields, slot);
+        let texts = self.layout.texts(change, text)?;
+        if let Some(shared_ids) = &mut self.shared_ids {
+            shared_ids.note(change, texts.own_id());
+        }
+        if self.layout.strict {
+            self.layout.demand(&texts)?;
+        }
+        self.layout.demand_additional(&fields)?;
+        let facts = change.facts(&self.source_id);
+        let topic = self.target.find(&fields, facts, &self.layout.names)?;
+        let about = self.about.as_ref();
+        let about = about.map(|ordering| {
+            let mut about = self
+                .layout
+                .about(event, (&fields, facts), &texts, ordering, &self.audited)?;
+            about.id_scope = id_scope(&mut self.id_scopes, change, &texts);
+            Ok::<_, Problem>(about)
+        });
+        let timestamp_ms = self.layout.timestamp_ms(&fields)?;
+        let outbox = || texts.event(change, payload, timestamp_ms);
+        let mut beside = Vec::new();
+        let value = match (&self.payload_template, &self.payload_form) {
+            (Some(template), _) => {
+                let value = Some(sink_payload::render(template, |place| place.find(&fields, facts))?);
+                self.envelope.beside_raw(event, outbox, value.as_ref(), &mut beside)?;
+                value
+            }
+            (None, Some(form)) => {
+                let field = self.layout.names.name(self.layout.columns.payload);
+                let value = form.value(payload, field, &fields)?;
+                self.envelope.beside_raw(event, outbox, value.as_ref(), &mut beside)?;
+                value
+            }
+            (None, None) => self.envelope.of_outbox(event, outbox(), &mut beside)?,
+        };
+        let (mut headers, aggregate_id) = self.layout.headers(event, &fields, texts, text)?;
+        if !beside.is_empty() {
+            headers.append(&mut beside);
+        }
+        self.layout.push_idempotency(&fields, &mut headers)?;
+        self.layout.carry(&fields, &mut headers)?;
+        let key = self.layout.key(&fields, facts, aggregate_id)?;
+        if key.is_none() {
+            self.missing_keys.note(change, &self.layout, &fields);
+        }
+        let by_key = matches!(self.about, Some(CompiledOrdering::Key));
+        let about = about.map(|about| {
+            Ok::<_, Problem>(About {
+                retry: self.layout.own_retry(&fields)?,
+                ..about?
+            })
+        });
+        let about = about.transpose()?.map(|mut about| {
+            if let (true, Some(key)) = (by_key, &key) {
+                about.ordering = OrderingKey::Key(key.clone());
+            }
+            Box::new(about)
+        });
+        Ok(Record {
+            topic,
+            partition: self.layout.partition(&fields)?,
+            key,
+            value,
+            headers,
+            timestamp_ms: timestamp_ms.unwrap_or_else(|| event.commit_time_us.div_euclid(1000)),
+            about,
+        })
+    }
+
+    /// The known parts of the record for an event that another processor rejected; `None` if this processor would not
+    /// take the event.
+    pub(super) fn outline_of(&mut self, event: &ChangeEvent) -> Option<Outline> {
+        let change = self.takes(event)?;
+        if let OutboxChange::Insert(row) = change {
+            self.layout.names.look_up(&row.table);
+        }
+        Some(self.outline(event, change))
+    }
+
+    /// The known parts of a record that could not be built. Fields without usable text are left out.
+    fn outline(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Outline {
+        let fields = self.layout.all_fields(change).unwrap_or(Fields::None);
+        let facts = change.facts(&self.source_id);
+        let text = |slot| Ok::<_, Infallible>(self.layout.text(&fields, slot).ok().flatten());
+        let Ok(texts) = self.layout.texts(change, text);
+        let about = self.about.as_ref();
+        let about = about.and_then(|ordering| {
+            let about = self
+                .layout
+                .about(event, (&fields, facts), &texts, ordering, &self.audited);
+            Some(About {
+                id_scope: id_scope(&mut self.id_scopes, change, &texts),
+                ..about.ok()?
+            })
+        });
+        let Ok((mut headers, aggregate_id)) = self.layout.headers(event, &fields, texts, text);
+        // Ignore errors here: one of these headers may be the reason why the record failed.
+        let _ = self.layout.push_idempotency(&fields, &mut headers);
+        let _ = self.layout.carry(&fields, &mut headers);
+        Outline {
+            topic: self.target.find(&fields, facts, &self.layout.names).ok(),
+            key: self.layout.key(&fields, facts, aggregate_id).ok().flatten(),
+            headers,
+            about: about.map(Box::new),
+        }
+    }
+}
+
+impl ProcessEvent for OutboxProcessor {
+    /// Takes the messages and inserted rows that match both the source's `outbox` and this processor's `tables`.
+    /// Applies `on_update` to updated outbox rows, and passes all other events on.
+    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+        if self.is_updated(&event) {
+            return match self.on_update {
+                OnUpdate::Skip => Ok(Step::Done(Outcome::Skip(SkipReason::OutboxUpdate))),
+                on_update => {
+                    let problem = Problem::Updated { on_update };
+                    Err(ProcessError::new(event, problem, Outline::default()))
+                }
+            };
+        }
+        let Some(change) = self.takes(&event) else {
+            return Ok(Step::Pass(event));
+        };
+        self.taken += 1;
+        let record = match self.library {
+            None => self.record(&event, change),
+            Some(library) => wrapper::wrapped(library, &event).and_then(|wrapped| {
+                let event = wrapped.as_ref().unwrap_or(&event);
+                let change = self.takes(event).unwrap_or(change);
+                self.record(event, change)
+            }),
+        };
+        match record {
+            Ok(record) => Ok(Step::Done(Outcome::Publish(record))),
+            Err(problem) => {
+                let outline = self.outline(&event, change);
+                Err(ProcessError::new(event, problem, outline))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

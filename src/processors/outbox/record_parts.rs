@@ -1,0 +1,419 @@
+//! Reads the parts of a record from an outbox event's fields: payload, key, headers, timestamp and partition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::OutboxChange;
+use super::carried::{self, TraceColumn};
+use super::connect::{self, SchemaEnvelope};
+use super::idempotency::IdempotencyHeader;
+use super::own_retry::RetrySlots;
+use crate::config::pipeline::{self, HeadersAs, JsonAs, KeyAs, OnNull};
+use crate::model::event::ChangeEvent;
+use crate::model::record::{About, Header, OrderingKey, OwnRetry};
+use crate::model::time::moment::TimeForm;
+use crate::processors::envelope::OutboxEvent;
+use crate::processors::error::Problem;
+use crate::processors::field::{Field, FieldPath, Fields, Names, Slot, Text, named_text};
+use crate::processors::field_lookup::{ChangeFacts, OutboxPlace};
+use crate::processors::routing::ordering::CompiledOrdering;
+use crate::processors::template::{Compiled, Rendering};
+
+/// The configured mapping from an event's fields to the parts of its record.
+#[derive(Debug)]
+pub(super) struct Layout {
+    pub(super) names: Names,
+    pub(super) columns: ColumnSlots,
+    pub(super) headers: HeaderLayout,
+    pub(super) idempotency: Option<IdempotencyHeader>,
+    pub(super) key: Option<Compiled<FieldPath>>,
+    pub(super) sink_key: Option<Compiled<OutboxPlace>>,
+    pub(super) key_as: KeyAs,
+    pub(super) key_schema: Option<SchemaEnvelope>,
+    pub(super) keep_empty_key: bool,
+    /// The additional fields that an event must have, each with a description of its use for the error message.
+    pub(super) demanded: Vec<(String, Slot)>,
+    pub(super) strict: bool,
+    /// Whether an event must have the payload's field.
+    pub(super) needs_payload: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct ColumnSlots {
+    pub(super) payload: Slot,
+    pub(super) aggregate_type: Slot,
+    pub(super) aggregate_id: Slot,
+    pub(super) event_type: Slot,
+    /// `None` if each id is derived.
+    pub(super) event_id: Option<Slot>,
+    /// Whether the pipeline file leaves the field with the id to the default.
+    pub(super) is_default_id: bool,
+    pub(super) timestamp: Option<(Slot, TimeForm)>,
+    pub(super) partition: Option<Slot>,
+    pub(super) headers: Option<Slot>,
+    pub(super) trace: Option<TraceColumn>,
+    pub(super) retry: RetrySlots,
+}
+
+#[derive(Debug)]
+pub(super) struct HeaderLayout {
+    pub(super) event_id: Option<Arc<str>>,
+    pub(super) aggregate_type: Option<Arc<str>>,
+    pub(super) aggregate_id: Option<Arc<str>>,
+    pub(super) event_type: Option<Arc<str>>,
+    pub(super) additional: Vec<(Arc<str>, Slot)>,
+    pub(super) on_null: OnNull,
+    pub(super) form: HeadersAs,
+    pub(super) json_as: JsonAs,
+}
+
+/// The text of an event's four standard fields, which become headers.
+pub(super) struct Texts<'a> {
+    /// The event's own id, and its field.
+    event_id: Option<(Slot, Text<'a>)>,
+    aggregate_type: Option<Text<'a>>,
+    aggregate_id: Option<Text<'a>>,
+    event_type: Option<Text<'a>>,
+}
+
+impl Texts<'_> {
+    /// `None` if the event's id is derived from its position.
+    pub(super) fn own_id(&self) -> Option<&str> {
+        self.event_id.as_ref().map(|(_, id)| id.as_str())
+    }
+
+    /// Collects the parts of the event that an envelope uses. `timestamp_ms` is the event's own timestamp, if it has
+    /// one.
+    pub(super) fn event<'e>(
+        &'e self,
+        change: OutboxChange<'e>,
+        payload: Field<'e>,
+        timestamp_ms: Option<i64>,
+    ) -> OutboxEvent<'e> {
+        OutboxEvent {
+            change,
+            payload,
+            id: self.own_id(),
+            event_type: self.event_type.as_ref().map(Text::as_str),
+            aggregate_id: self.aggregate_id.as_ref().map(Text::as_str),
+            time_us: timestamp_ms.map(|millis| millis.saturating_mul(1000)),
+        }
+    }
+}
+
+/// The additional configured fields that `on_missing: reject` requires. The trace field is not required, because a
+/// missing trace must not reject an event.
+pub(super) fn demanded(config: &pipeline::Outbox, names: &mut Names) -> Vec<(String, Slot)> {
+    let of_header = |header: &str| format!("the header `{header}`");
+    let headers = config.additional_headers.iter();
+    let headers = headers.map(|(header, field)| (of_header(header), field));
+    let members = config.envelope_fields.iter();
+    let members = members.map(|(member, field)| (format!("the value's member `{member}`"), field));
+    let columns = &config.columns;
+    let columns = [
+        (
+            "columns.timestamp",
+            columns.timestamp.as_ref().map(|column| &column.name),
+        ),
+        ("columns.partition", columns.partition.as_ref()),
+        ("columns.headers", columns.headers.as_ref()),
+    ];
+    let columns = columns
+        .into_iter()
+        .filter_map(|(key, field)| Some((format!("`{key}`"), field?)));
+    let idempotency = config.idempotency.iter().flat_map(|idempotency| {
+        let place = of_header(&idempotency.header);
+        idempotency.key.fields().map(move |field| (place.clone(), field))
+    });
+    headers
+        .chain(members)
+        .chain(columns)
+        .chain(idempotency)
+        .map(|(place, field)| (place, names.field(field)))
+        .collect()
+}
+
+impl Layout {
+    /// Returns the event's fields and its payload. For a row, the table's columns must already have been looked up.
+    pub(super) fn fields<'a>(&'a self, change: OutboxChange<'a>) -> Result<(Fields<'a>, Field<'a>), Problem> {
+        let fields = match (self.all_fields(change), change) {
+            (Some(fields), _) => fields,
+            (None, OutboxChange::Message(message)) => return Ok((Fields::None, Field::Binary(&message.content))),
+            (None, OutboxChange::Insert(_)) => return Err(Problem::NoNewRow),
+        };
+        match fields.field(self.columns.payload) {
+            Field::Missing if self.needs_payload => Err(Problem::NoPayload {
+                field: self.names.name(self.columns.payload).to_owned(),
+            }),
+            payload => Ok((fields, payload)),
+        }
+    }
+
+    /// The event's fields; `None` for a message that is not a JSON object, or for a change without a new row.
+    pub(super) fn all_fields<'a>(&'a self, change: OutboxChange<'a>) -> Option<Fields<'a>> {
+        match change {
+            OutboxChange::Message(message) => self.names.of_message(&message.content),
+            OutboxChange::Insert(row) => Some(self.names.of_row(&row.table, row.after.as_ref()?, None)),
+        }
+    }
+
+    pub(super) fn text<'a>(&self, fields: &Fields<'a>, slot: Slot) -> Result<Option<Text<'a>>, Problem> {
+        named_text(fields.field(slot), self.names.name(slot))
+    }
+
+    /// Reads the four standard fields that become headers.
+    pub(super) fn texts<'a, E>(
+        &self,
+        change: OutboxChange<'_>,
+        text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
+    ) -> Result<Texts<'a>, E> {
+        let event_id = match (self.columns.event_id, change) {
+            (_, OutboxChange::Insert(row)) if row.table.id_restarts && self.columns.is_default_id => None,
+            (Some(slot), _) => text(slot)?.filter(|id| !id.as_str().is_empty()).map(|id| (slot, id)),
+            (None, _) => None,
+        };
+        Ok(Texts {
+            event_id,
+            aggregate_type: text(self.columns.aggregate_type)?,
+            aggregate_id: text(self.columns.aggregate_id)?,
+            event_type: text(self.columns.event_type)?,
+        })
+    }
+
+    /// The check for `strict`: aggregate type, aggregate id and event type must not be missing or empty.
+    pub(super) fn demand(&self, texts: &Texts<'_>) -> Result<(), Problem> {
+        let wanted = [
+            (&texts.aggregate_type, self.columns.aggregate_type),
+            (&texts.aggregate_id, self.columns.aggregate_id),
+            (&texts.event_type, self.columns.event_type),
+        ];
+        let missing = wanted
+            .iter()
+            .filter(|(text, _)| text.as_ref().is_none_or(|text| text.as_str().is_empty()));
+        let missing: Vec<_> = missing
+            .map(|(_, slot)| format!("`{}`", self.names.name(*slot)))
+            .collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(Problem::StrictFields {
+            fields: missing.join(", "),
+        })
+    }
+
+    /// The check for `on_missing: reject`: every additional configured field must exist, although it may be null.
+    pub(super) fn demand_additional(&self, fields: &Fields<'_>) -> Result<(), Problem> {
+        let missing = self
+            .demanded
+            .iter()
+            .find(|(_, slot)| fields.field(*slot) == Field::Missing);
+        missing.map_or(Ok(()), |(place, slot)| {
+            Err(Problem::NoAdditionalField {
+                place: place.clone(),
+                field: self.names.name(*slot).to_owned(),
+            })
+        })
+    }
+
+    /// Builds the record's headers. Also returns the aggregate id, for use as the key.
+    pub(super) fn headers<'a, E>(
+        &self,
+        event: &ChangeEvent,
+        fields: &Fields<'_>,
+        texts: Texts<'a>,
+        text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
+    ) -> Result<(Vec<Header>, Option<Bytes>), E> {
+        let names = &self.headers;
+        let value = |slot, text| connect::header(names.form, fields.field(slot), text);
+        let mut headers = Vec::with_capacity(4 + names.additional.len());
+        let mut push = |name: &Arc<str>, value: Option<Bytes>| {
+            headers.push(Header {
+                name: Arc::clone(name),
+                value,
+            })
+        };
+        if let Some(name) = &names.event_id {
+            let derived = || Some(connect::text_header(names.form, &event.position.to_string()));
+            let id = texts.event_id.map(|(slot, id)| value(slot, Some(id)));
+            push(name, id.unwrap_or_else(derived));
+        }
+        if let (Some(name), Some(text)) = (&names.aggregate_type, texts.aggregate_type) {
+            push(name, value(self.columns.aggregate_type, Some(text)));
+        }
+        let aggregate_id = texts.aggregate_id;
+        if let (Some(name), Some(id)) = (&names.aggregate_id, &aggregate_id) {
+            push(name, value(self.columns.aggregate_id, Some(id.clone())));
+        }
+        let aggregate_id = aggregate_id.map(Text::into_bytes);
+        if let (Some(name), Some(text)) = (&names.event_type, texts.event_type) {
+            push(name, value(self.columns.event_type, Some(text)));
+        }
+        for (name, slot) in &names.additional {
+            let field = fields.field(*slot);
+            if let Some(json) = connect::written_header(names.form, names.json_as, field) {
+                push(name, Some(json));
+                continue;
+            }
+            match text(*slot)? {
+                None if names.on_null != OnNull::Keep || !field.is_null() => {}
+                text => push(name, value(*slot, text)),
+            }
+        }
+        Ok((headers, aggregate_id))
+    }
+
+    pub(super) fn push_idempotency(&self, fields: &Fields<'_>, headers: &mut Vec<Header>) -> Result<(), Problem> {
+        self.idempotency.as_ref().map_or(Ok(()), |idempotency| {
+            idempotency.push(headers, fields, &self.names, self.headers.form)
+        })
+    }
+
+    /// Adds the headers from the event's trace field and headers field.
+    pub(super) fn carry(&self, fields: &Fields<'_>, headers: &mut Vec<Header>) -> Result<(), Problem> {
+        if let Some(trace) = &self.columns.trace
+            && let Ok(Some(text)) = fields.field(trace.slot).text()
+        {
+            trace.push(headers, &text, self.headers.form);
+        }
+        self.columns.headers.map_or(Ok(()), |slot| {
+            let keeps_null = self.headers.on_null == OnNull::Keep;
+            let carried = carried::Carried {
+                keeps_null,
+                form: self.headers.form,
+                json_as: self.headers.json_as,
+            };
+            carried.push_members(headers, fields.field(slot), self.names.name(slot))
+        })
+    }
+
+    /// Builds the record's metadata. If events are ordered by the record's key, the caller must fill in the ordering
+    /// key.
+    pub(super) fn about<'a>(
+        &self,
+        event: &ChangeEvent,
+        (fields, facts): (&Fields<'a>, ChangeFacts<'a>),
+        texts: &Texts<'_>,
+        ordering: &CompiledOrdering<OutboxPlace>,
+        audited: &[Compiled<OutboxPlace>],
+    ) -> Result<About, Problem> {
+        let owned = |text: &Option<Text<'_>>| text.as_ref().map(|text| text.as_str().to_owned());
+        let ordering = match ordering {
+            CompiledOrdering::Key | CompiledOrdering::Unordered => OrderingKey::Unordered,
+            CompiledOrdering::Source => OrderingKey::Source,
+            CompiledOrdering::Template(template) => {
+                let mut key = String::new();
+                match template.render(&mut key, |place, name| place.text(fields, facts, name))? {
+                    Rendering::Whole => OrderingKey::Key(Bytes::from(key)),
+                    Rendering::Lacks(_) => OrderingKey::Unordered,
+                }
+            }
+        };
+        Ok(About {
+            event_id: texts.own_id().map_or_else(|| event.position.to_string(), str::to_owned),
+            id_scope: None,
+            event_type: owned(&texts.event_type),
+            aggregate_type: owned(&texts.aggregate_type),
+            aggregate_id: owned(&texts.aggregate_id),
+            ordering,
+            audited: audited
+                .iter()
+                .map(|template| template.found(|place, name| place.text(fields, facts, name)))
+                .collect(),
+            retry: OwnRetry::default(),
+        })
+    }
+
+    /// The event's own timestamp in milliseconds since 1970; `None` if the event has none.
+    pub(super) fn timestamp_ms(&self, fields: &Fields<'_>) -> Result<Option<i64>, Problem> {
+        let Some((slot, form)) = &self.columns.timestamp else {
+            return Ok(None);
+        };
+        // Kafka has no timestamps before 1970, and librdkafka treats 0 as the current time.
+        let millis = |text: &str| form.millis(text).filter(|millis| *millis > 0);
+        self.read(fields, *slot, millis, |field| Problem::NoTimestamp { field })
+    }
+
+    pub(super) fn partition(&self, fields: &Fields<'_>) -> Result<Option<i32>, Problem> {
+        let Some(slot) = self.columns.partition else {
+            return Ok(None);
+        };
+        let number = |text: &str| text.parse().ok().filter(|number: &i32| *number >= 0);
+        self.read(fields, slot, number, |field| Problem::NoPartition { field })
+    }
+
+    /// Parses a field's text with `read`. Returns `None` if the field is missing or null. An object, a list or
+    /// unparsable text is an error.
+    pub(super) fn read<T>(
+        &self,
+        fields: &Fields<'_>,
+        slot: Slot,
+        read: impl Fn(&str) -> Option<T>,
+        problem: impl Fn(String) -> Problem,
+    ) -> Result<Option<T>, Problem> {
+        let field = fields.field(slot);
+        if field == Field::Missing || field.is_null() {
+            return Ok(None);
+        }
+        let said = self.text(fields, slot)?.and_then(|text| read(text.as_str()));
+        said.map(Some).ok_or_else(|| problem(self.names.name(slot).to_owned()))
+    }
+
+    pub(super) fn key<'a>(
+        &self,
+        fields: &Fields<'a>,
+        facts: ChangeFacts<'a>,
+        aggregate_id: Option<Bytes>,
+    ) -> Result<Option<Bytes>, Problem> {
+        let text = self.key_text(fields, facts, aggregate_id)?;
+        match self.key_as {
+            KeyAs::Text => Ok(text),
+            KeyAs::Json => {
+                let key = self.json_key(fields, text);
+                Ok(Some(match &self.key_schema {
+                    Some(schema) => schema.around(&key),
+                    None => key,
+                }))
+            }
+        }
+    }
+
+    fn json_key(&self, fields: &Fields<'_>, text: Option<Bytes>) -> Bytes {
+        let Some(text) = text else {
+            return Bytes::from_static(b"null");
+        };
+        if self.key.is_none() && fields.field(self.columns.aggregate_id).is_plain_json() {
+            return text;
+        }
+        connect::string(&String::from_utf8_lossy(&text))
+    }
+
+    fn key_text<'a>(
+        &self,
+        fields: &Fields<'a>,
+        facts: ChangeFacts<'a>,
+        aggregate_id: Option<Bytes>,
+    ) -> Result<Option<Bytes>, Problem> {
+        let mut key = String::new();
+        let own = match &self.key {
+            Some(template) => {
+                let rendering = template.render(&mut key, |place, name| named_text(fields.at(place), name))?;
+                whole(rendering, &mut key)
+            }
+            None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),
+        };
+        match (own, &self.sink_key) {
+            (None, Some(template)) => {
+                key.clear();
+                let rendering = template.render(&mut key, |place, name| place.text(fields, facts, name))?;
+                Ok(whole(rendering, &mut key))
+            }
+            (own, _) => Ok(own),
+        }
+    }
+}
+
+/// Turns a rendered template into a key; `None` if the text is empty or a field was missing.
+fn whole(rendering: Rendering<'_>, text: &mut String) -> Option<Bytes> {
+    (rendering == Rendering::Whole && !text.is_empty()).then(|| Bytes::from(std::mem::take(text)))
+}

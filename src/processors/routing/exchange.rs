@@ -1,0 +1,45 @@
+//! Puts RabbitMQ's exchange before a record's topic, as `exchange/routing key`.
+//!
+//! Both are part of the topic, so that a dead letter and the audit log name the whole destination.
+
+use std::sync::Arc;
+
+use super::topic::TopicNames;
+use crate::config::syntax::template::Template;
+use crate::processors::error::Problem;
+use crate::processors::field::Text;
+use crate::processors::template::{Compiled, Rendering};
+
+/// The template of an exchange. `F` locates a field in an event.
+#[derive(Debug)]
+pub(crate) struct ExchangeTemplate<F> {
+    template: Compiled<F>,
+    names: TopicNames,
+}
+
+impl<F> ExchangeTemplate<F> {
+    pub(crate) fn new(template: &Template, place: impl FnMut(&[String]) -> F) -> Self {
+        Self {
+            template: Compiled::new(template, place),
+            names: TopicNames::default(),
+        }
+    }
+
+    pub(crate) fn before<'a>(
+        &mut self,
+        routing_key: &str,
+        mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
+    ) -> Result<Arc<str>, Problem> {
+        let draft = self.names.draft();
+        // A slash in the exchange's name would move a part of that name into the routing key.
+        let usable = |place, name| Ok(text(place, name)?.filter(|text| !text.as_str().contains('/')));
+        if let Rendering::Lacks(field) = self.template.render(draft, usable)? {
+            return Err(Problem::NoExchange {
+                field: field.to_owned(),
+            });
+        }
+        draft.push('/');
+        draft.push_str(routing_key);
+        Ok(self.names.text())
+    }
+}

@@ -1,0 +1,350 @@
+//! Chooses the topic of an outbox event, and checks the name against Kafka's rules if they apply.
+//!
+//! If the processor has a route that does not match, only a topic that the processor itself configures can apply. The
+//! event's default topic field may have another purpose, and the sink's template matches every event. Either would hide
+//! the mismatch.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::config::syntax::route::Rewrite;
+use crate::config::syntax::template::Template;
+use crate::processors::TopicNaming;
+use crate::processors::error::{Problem, TopicFault, TopicRemedy};
+use crate::processors::field::{FieldPath, Fields, Names, Slot, named_text};
+use crate::processors::field_lookup::{ChangeFacts, OutboxPlace, is_fact};
+use crate::processors::template::{Compiled, Rendering};
+
+/// The maximum length of a topic's name in Kafka.
+const MAX_BYTES: usize = 249;
+
+/// The candidates for an outbox event's topic, in order. The first candidate that gives a name wins.
+#[derive(Debug)]
+pub(crate) struct TopicCascade {
+    pub(crate) own: Option<OwnTopic>,
+    /// The event's field that names its topic; `None` if no such field is used.
+    pub(crate) column: Option<Slot>,
+    pub(crate) default_topic: Option<String>,
+    pub(crate) sink: SinkTopic,
+    /// The sink's key for its topic template, for messages.
+    pub(crate) sink_key: &'static str,
+    /// If true, only the processor's own rule and the event's field may give the topic.
+    pub(crate) strict: bool,
+    pub(crate) names: TopicNames,
+}
+
+/// The sink's topic template, which is the last candidate for an outbox event's topic.
+#[derive(Debug)]
+pub(crate) enum SinkTopic {
+    None,
+    /// The sink's template applies only to changes of ordinary tables.
+    OfTables,
+    Template(Compiled<OutboxPlace>),
+}
+
+impl SinkTopic {
+    /// If the source also reads ordinary tables, a template that uses only names such as `source.table` is meant for
+    /// those tables. Using it for outbox events would mix them with row changes. A constant topic applies to all
+    /// events.
+    pub(crate) fn new(topic: Option<&Template>, has_tables: bool, names: &mut Names) -> Self {
+        match topic {
+            None => Self::None,
+            Some(topic) if has_tables && !topic.is_constant() && topic.fields().all(is_fact) => Self::OfTables,
+            Some(topic) => Self::Template(Compiled::new(topic, |path| OutboxPlace::new(path, names))),
+        }
+    }
+}
+
+/// The processor's own template or route, which is the first candidate for an event's topic.
+#[derive(Debug)]
+pub(crate) enum OwnTopic {
+    Template(Compiled<FieldPath>),
+    Route { by: Slot, rewrite: Rewrite },
+}
+
+impl OwnTopic {
+    /// Appends the topic to `draft`, or returns the reason why there is no topic. In that case the caller must not use
+    /// `draft`.
+    fn append<'a>(
+        &'a self,
+        fields: &Fields<'_>,
+        columns: &'a Names,
+        draft: &mut String,
+    ) -> Result<Option<Lack<'a>>, Problem> {
+        match self {
+            Self::Template(template) => {
+                let rendering = template.render(draft, |place, name| named_text(fields.at(place), name))?;
+                Ok(match rendering {
+                    Rendering::Whole => None,
+                    Rendering::Lacks(name) => Some(Lack::Template(name)),
+                })
+            }
+            Self::Route { by, rewrite } => {
+                let name = columns.name(*by);
+                // Empty text is not treated as missing: the regular expression decides whether it matches.
+                Ok(match named_text(fields.field(*by), name)? {
+                    None => Some(Lack::Route(name)),
+                    Some(text) if rewrite.append(text.as_str(), draft) => None,
+                    Some(_) => Some(Lack::Match(name)),
+                })
+            }
+        }
+    }
+}
+
+/// Why the processor's own rule gave no topic. The message is formatted only for an error, because most such events get
+/// a topic from a later candidate.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+enum Lack<'a> {
+    #[error("the processor has no `topic`")]
+    Nothing,
+    #[error("the processor's `topic` finds no text in `{0}`")]
+    Template(&'a str),
+    #[error("the processor's `route` finds no text in `{0}`")]
+    Route(&'a str),
+    #[error("the processor's `route.regex` does not match the value of `{0}`")]
+    Match(&'a str),
+}
+
+#[derive(Debug, Clone, Copy)]
+enum TopicStep {
+    Own,
+    Column(Slot),
+    Default,
+    Sink,
+}
+
+impl TopicCascade {
+    /// Finds the event's topic. A name that Kafka does not allow is an error, because trying the next candidate would
+    /// hide the mistake.
+    pub(crate) fn topic<'a>(
+        &mut self,
+        fields: &Fields<'a>,
+        facts: ChangeFacts<'a>,
+        columns: &Names,
+    ) -> Result<Arc<str>, Problem> {
+        let step = self.draft(fields, facts, columns)?;
+        self.names.name().map_err(|fault| Problem::IllegalTopic {
+            origin: self.origin(step, columns),
+            fault,
+        })
+    }
+
+    fn draft<'a>(
+        &mut self,
+        fields: &Fields<'a>,
+        facts: ChangeFacts<'a>,
+        columns: &Names,
+    ) -> Result<TopicStep, Problem> {
+        let lack = match &self.own {
+            None => Lack::Nothing,
+            Some(own) => match own.append(fields, columns, self.names.draft())? {
+                None => return Ok(TopicStep::Own),
+                Some(lack) => lack,
+            },
+        };
+        let draft = self.names.draft();
+        if let Some(column) = self.column
+            && let Some(topic) = named_text(fields.field(column), columns.name(column))?
+        {
+            draft.push_str(topic.as_str());
+        }
+        if let (Some(column), false) = (self.column, draft.is_empty()) {
+            return Ok(TopicStep::Column(column));
+        }
+        let tried = |last: Option<String>| {
+            let second = self
+                .column
+                .map(|column| format!("the field `{}` holds no topic", columns.name(column)));
+            listed([Some(lack.to_string()), second, last].into_iter().flatten().collect())
+        };
+        let key = self.sink_key;
+        if self.strict {
+            let later = match self.own {
+                Some(OwnTopic::Route { .. }) => "`default_topic`".to_owned(),
+                Some(OwnTopic::Template(_)) | None => format!("`default_topic` or the sink's `{key}`"),
+            };
+            return Err(Problem::StrictTopic {
+                tried: tried(None),
+                remedy: self.remedy(fields),
+                later,
+            });
+        }
+        if let Some(topic) = &self.default_topic {
+            draft.push_str(topic);
+            return Ok(TopicStep::Default);
+        }
+        if let Some(OwnTopic::Route { .. }) = self.own {
+            return Err(Problem::NoTopic {
+                tried: tried(None),
+                remedy: self.remedy(fields),
+            });
+        }
+        let last = match &self.sink {
+            SinkTopic::None => format!("the sink has no `{key}`"),
+            SinkTopic::OfTables => {
+                format!("the sink's `{key}` uses no field of the event, so it applies only to the source's `tables`")
+            }
+            SinkTopic::Template(template) => {
+                match template.render(draft, |place, name| place.text(fields, facts, name))? {
+                    Rendering::Whole => return Ok(TopicStep::Sink),
+                    Rendering::Lacks(name) => format!("the sink's `{key}` finds no text in `{name}`"),
+                }
+            }
+        };
+        Err(Problem::NoTopic {
+            tried: tried(Some(last)),
+            remedy: self.remedy(fields),
+        })
+    }
+
+    /// Names the rule that was meant to give the topic of an event which has none.
+    fn remedy(&self, fields: &Fields<'_>) -> TopicRemedy {
+        let uses_sink = !self.strict && matches!(self.sink, SinkTopic::Template(_));
+        match (&self.own, fields) {
+            (None, _) if !uses_sink => TopicRemedy::SetRule,
+            (_, Fields::None) => TopicRemedy::KeepWithoutFields,
+            (None, _) => TopicRemedy::CorrectSink(self.sink_key),
+            (Some(OwnTopic::Template(_)), _) => TopicRemedy::CorrectTemplate,
+            (Some(OwnTopic::Route { .. }), _) => TopicRemedy::CorrectRoute,
+        }
+    }
+
+    fn origin(&self, step: TopicStep, columns: &Names) -> String {
+        match step {
+            TopicStep::Own => match &self.own {
+                Some(OwnTopic::Template(template)) => format!("the processor's `topic: {}`", template.source()),
+                Some(OwnTopic::Route { .. }) | None => "the processor's `route`".to_owned(),
+            },
+            TopicStep::Column(column) => format!("the field `{}`", columns.name(column)),
+            TopicStep::Default => "`default_topic`".to_owned(),
+            TopicStep::Sink => match &self.sink {
+                SinkTopic::Template(template) => format!("the sink's `topic: {}`", template.source()),
+                SinkTopic::None | SinkTopic::OfTables => "the sink's `topic`".to_owned(),
+            },
+        }
+    }
+}
+
+/// Joins the descriptions of the failed attempts into one phrase.
+fn listed(mut tried: Vec<String>) -> String {
+    let last = tried.pop().unwrap_or_default();
+    match tried.as_slice() {
+        [] => last,
+        [first] => format!("{first} and {last}"),
+        before => format!("{}, and {last}", before.join(", ")),
+    }
+}
+
+/// Validates topic names. Consecutive events with the same topic share one string.
+#[derive(Default)]
+pub(crate) struct TopicNames {
+    draft: String,
+    last: Option<Arc<str>>,
+    /// Whether every name is allowed here, because the sink checks it.
+    allows_all: bool,
+}
+
+/// Omits the draft, because a refused topic name may contain data from a row.
+impl fmt::Debug for TopicNames {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TopicNames")
+            .field("last", &self.last)
+            .finish_non_exhaustive()
+    }
+}
+
+impl TopicNames {
+    pub(crate) fn of_sink(naming: TopicNaming<'_>) -> Self {
+        Self {
+            allows_all: !naming.is_of_kafka,
+            ..Self::default()
+        }
+    }
+
+    /// Clears and returns the buffer in which the caller writes a topic name for [`Self::name`].
+    pub(crate) fn draft(&mut self) -> &mut String {
+        self.draft.clear();
+        &mut self.draft
+    }
+
+    /// Returns the drafted topic name if it is allowed.
+    pub(crate) fn name(&mut self) -> Result<Arc<str>, TopicFault> {
+        if self.last.as_ref().is_none_or(|last| **last != *self.draft) && !self.allows_all {
+            check(&self.draft)?;
+        }
+        Ok(self.text())
+    }
+
+    /// Returns the drafted text without checking that it is a valid topic name.
+    pub(crate) fn text(&mut self) -> Arc<str> {
+        if let Some(last) = self.last.as_ref().filter(|last| ***last == *self.draft) {
+            return Arc::clone(last);
+        }
+        let text = Arc::from(self.draft.as_str());
+        self.last = Some(Arc::clone(&text));
+        text
+    }
+}
+
+fn check(name: &str) -> Result<(), TopicFault> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    match name {
+        "" => Err(TopicFault::Empty),
+        "." | ".." => Err(TopicFault::Dots),
+        _ if name.len() > MAX_BYTES => Err(TopicFault::TooLong { bytes: name.len() }),
+        _ if !name.bytes().all(allowed) => Err(TopicFault::Character),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn name(text: &str) -> Result<Arc<str>, TopicFault> {
+        let mut names = TopicNames::default();
+        names.draft().push_str(text);
+        names.name()
+    }
+
+    #[test]
+    fn names_that_kafka_refuses_are_refused_here() {
+        assert_eq!(name(""), Err(TopicFault::Empty));
+        assert_eq!(name("."), Err(TopicFault::Dots));
+        assert_eq!(name(".."), Err(TopicFault::Dots));
+        assert_eq!(name(&"a".repeat(250)), Err(TopicFault::TooLong { bytes: 250 }));
+        for text in [" ", "a b", "a/b", "é", "a\0", "a\n", "${a}"] {
+            assert_eq!(name(text), Err(TopicFault::Character), "{text:?}");
+        }
+        for text in ["...", "a", "A.b_c-9", &"a".repeat(249)] {
+            assert_eq!(name(text).as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn a_run_of_one_topic_shares_its_name() {
+        let mut names = TopicNames::default();
+        let mut next = |text: &str| {
+            names.draft().push_str(text);
+            names.name()
+        };
+        let (first, again) = (next("a").unwrap(), next("a").unwrap());
+        assert!(Arc::ptr_eq(&first, &again));
+        assert_eq!(next("b c"), Err(TopicFault::Character));
+        assert_eq!(next("b").as_deref(), Ok("b"));
+    }
+
+    proptest! {
+        #[test]
+        fn a_name_is_legal_or_refused(text in any::<String>()) {
+            if let Ok(name) = name(&text) {
+                prop_assert!((1..=249).contains(&name.len()));
+                prop_assert!(name.bytes().all(|byte| b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-".contains(&byte)));
+                prop_assert!(&*name != "." && &*name != "..");
+            }
+        }
+    }
+}

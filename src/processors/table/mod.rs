@@ -1,0 +1,298 @@
+//! Builds the record for a change of an ordinary table, with the sink's topic, key and envelope.
+//!
+//! Without a key template, the key is the table's own key as a JSON object. If the template finds a null, the record
+//! has no key. If the log lacks a value that the template needs, the change is an error. Otherwise it could go to a
+//! different partition than the other changes of the same row.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::envelope::EnvelopeWriter;
+use super::error::{ErrorKind, Outline, Problem, Remedy};
+use super::field::{Field, Names};
+use super::field_lookup::{PlaceContent, Places, RowPlace};
+use super::routing::exchange::ExchangeTemplate;
+use super::routing::ordering::CompiledOrdering;
+use super::routing::topic::TopicNames;
+use super::routing::url::UrlTemplate;
+use super::template::{Compiled, Rendering};
+use super::unknown::{UnknownColumn, UnknownColumns};
+use super::{SinkTarget, SinkWishes, sink_payload};
+use crate::config::SinkPayload;
+use crate::model::event::{ChangeEvent, Operation, RowChange};
+use crate::model::position::DatabaseKind;
+use crate::model::record::{About, Header, OrderingKey, OwnRetry, Record};
+use crate::model::row::Table;
+
+/// Builds records from the changes of ordinary tables.
+#[derive(Debug)]
+pub(super) struct TableEvents {
+    source_id: String,
+    names: Names,
+    target: TableTarget,
+    value: TableValue,
+    key: Option<Compiled<RowPlace>>,
+    /// The ordering to put in each record's metadata; `None` if records need no metadata.
+    about: Option<CompiledOrdering<RowPlace>>,
+    /// The templates of the extra fields for the audit log, in the configured order.
+    audited: Vec<Compiled<RowPlace>>,
+    envelope: EnvelopeWriter,
+    unknown: UnknownColumns,
+}
+
+#[derive(Debug)]
+enum TableTarget {
+    Topic {
+        template: Option<Compiled<RowPlace>>,
+        /// The sink's key for the template, for messages.
+        key: &'static str,
+        names: TopicNames,
+        exchange: Option<ExchangeTemplate<RowPlace>>,
+    },
+    Url(UrlTemplate<RowPlace>),
+}
+
+/// Chooses the source of a record's value for a change of this table.
+#[derive(Debug)]
+enum TableValue {
+    /// The whole change in the sink's envelope.
+    Change,
+    /// One field, with its name.
+    Field(RowPlace, String),
+    Template(Compiled<RowPlace>),
+}
+
+impl TableEvents {
+    pub(super) fn new(sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
+        let mut names = Names::default();
+        let mut place = |path: &[String]| RowPlace::new(path, &mut names);
+        let target = match sink.target {
+            SinkTarget::Topic(topic) => TableTarget::Topic {
+                template: topic.map(|template| Compiled::new(template, &mut place)),
+                key: sink.naming.key,
+                names: TopicNames::of_sink(sink.naming),
+                exchange: sink
+                    .naming
+                    .exchange
+                    .map(|template| ExchangeTemplate::new(template, &mut place)),
+            },
+            SinkTarget::Url(url) => TableTarget::Url(UrlTemplate::new(url, &mut place)),
+        };
+        let value = match sink.payload {
+            SinkPayload::Usual => TableValue::Change,
+            SinkPayload::Field(name) => {
+                let path: Vec<String> = name.split('.').map(str::to_owned).collect();
+                TableValue::Field(place(&path), name.clone())
+            }
+            SinkPayload::Template(template) => TableValue::Template(Compiled::new(template, &mut place)),
+        };
+        let key = sink.key.map(|template| Compiled::new(template, &mut place));
+        let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
+        let audited = sink.audited.iter();
+        let audited = audited
+            .map(|(_, template)| Compiled::new(template, &mut place))
+            .collect();
+        Self {
+            source_id: sink.source_id.to_owned(),
+            target,
+            value,
+            key,
+            about,
+            audited,
+            names,
+            envelope,
+            unknown: UnknownColumns::default(),
+        }
+    }
+
+    /// The columns of the key templates that were found missing from their tables since the last call.
+    pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
+        self.unknown.take()
+    }
+
+    fn look_up(&mut self, table: &Arc<Table>) {
+        if self.names.look_up(table) {
+            let ordering = match &self.about {
+                Some(CompiledOrdering::Template(template)) => Some(template),
+                _ => None,
+            };
+            let asked = self.key.iter().chain(ordering).flat_map(Compiled::places);
+            let asked = asked.filter_map(|(place, name)| Some((place.column()?, name, true)));
+            self.unknown.note(&self.names, table, asked);
+        }
+    }
+
+    pub(super) fn record(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Record, Problem> {
+        if matches!(change.operation, Operation::Insert | Operation::Update) && change.after.is_none() {
+            return Err(Problem::NoNewRow);
+        }
+        let mut headers = Vec::new();
+        let (topic, key) = (self.topic(event, change)?, self.key(event, change)?);
+        Ok(Record {
+            about: self.about(event, change, key.as_ref())?,
+            topic,
+            key,
+            value: self.value(event, change, &mut headers)?,
+            headers,
+            partition: None,
+            timestamp_ms: event.commit_time_us.div_euclid(1000),
+        })
+    }
+
+    /// Builds the record's value, and adds the envelope's headers. The table's columns must already have been looked up.
+    fn value(
+        &mut self,
+        event: &ChangeEvent,
+        change: &RowChange,
+        headers: &mut Vec<Header>,
+    ) -> Result<Option<Bytes>, Problem> {
+        let places = Places::of_row(&self.names, &self.source_id, change);
+        match &self.value {
+            TableValue::Change => self.envelope.of_row(event, change, headers).map(Some),
+            TableValue::Template(template) => sink_payload::render(template, |place| places.find(place)).map(Some),
+            TableValue::Field(place, name) => match places.find(place) {
+                PlaceContent::NotLogged | PlaceContent::Field(Field::Missing) => Err(Problem::NoSinkPayload {
+                    key: "payload_field",
+                    field: name.clone(),
+                }),
+                PlaceContent::Field(field) => Ok(field.bytes()),
+                PlaceContent::Constant(text) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
+            },
+        }
+    }
+
+    /// Builds the record's metadata. The event id is the change's position; a table's change has no event type or
+    /// aggregate.
+    fn about(
+        &self,
+        event: &ChangeEvent,
+        change: &RowChange,
+        key: Option<&Bytes>,
+    ) -> Result<Option<Box<About>>, Problem> {
+        let Some(ordering) = &self.about else {
+            return Ok(None);
+        };
+        let ordering = match ordering {
+            CompiledOrdering::Unordered => OrderingKey::Unordered,
+            CompiledOrdering::Source => OrderingKey::Source,
+            CompiledOrdering::Key => key.map_or(OrderingKey::Unordered, |key| OrderingKey::Key(key.clone())),
+            CompiledOrdering::Template(template) => self
+                .rendered("ordering_key", template, event, change)?
+                .map_or(OrderingKey::Unordered, OrderingKey::Key),
+        };
+        Ok(Some(Box::new(About {
+            event_id: event.position.to_string(),
+            id_scope: None,
+            event_type: None,
+            aggregate_type: None,
+            aggregate_id: None,
+            ordering,
+            retry: OwnRetry::default(),
+            audited: {
+                let places = Places::of_row(&self.names, &self.source_id, change);
+                let found = |template: &Compiled<RowPlace>| template.found(|place, name| places.text(place, name));
+                self.audited.iter().map(found).collect()
+            },
+        })))
+    }
+
+    /// Renders a key template; `None` if the result is empty or a field has no text. The table's columns must already
+    /// have been looked up.
+    fn rendered(
+        &self,
+        key: &'static str,
+        template: &Compiled<RowPlace>,
+        event: &ChangeEvent,
+        change: &RowChange,
+    ) -> Result<Option<Bytes>, Problem> {
+        let places = Places::of_row(&self.names, &self.source_id, change);
+        let mut text = String::new();
+        let rendering = template.render(&mut text, |place, name| match places.find(place) {
+            PlaceContent::NotLogged => Err(Problem::KeyNotLogged {
+                key,
+                field: name.to_owned(),
+                remedy: not_logged(event, ErrorKind::Invalid),
+            }),
+            found => found.text(name),
+        })?;
+        Ok((rendering == Rendering::Whole && !text.is_empty()).then(|| Bytes::from(text)))
+    }
+
+    /// The known parts of a record that could not be built.
+    pub(super) fn outline(&mut self, event: &ChangeEvent, change: &RowChange) -> Outline {
+        Outline {
+            topic: self.topic(event, change).ok(),
+            key: self.key(event, change).ok().flatten(),
+            headers: Vec::new(),
+            about: self.about(event, change, None).ok().flatten(),
+        }
+    }
+
+    fn topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, Problem> {
+        self.look_up(&change.table);
+        let places = Places::of_row(&self.names, &self.source_id, change);
+        let mut remedy = match change.operation {
+            Operation::Truncate => Remedy::NoRow,
+            _ => Remedy::Text,
+        };
+        let text = |place: &RowPlace, name: &str| match places.find(place) {
+            PlaceContent::NotLogged => {
+                remedy = not_logged(event, ErrorKind::Unroutable);
+                Ok(None)
+            }
+            found => found.text(name),
+        };
+        let (template, key, names, exchange) = match &mut self.target {
+            TableTarget::Topic {
+                template,
+                key,
+                names,
+                exchange,
+            } => (template, *key, names, exchange),
+            TableTarget::Url(url) => {
+                return url.url(text).map_err(|problem| match problem {
+                    Problem::NoUrl { field } => Problem::NoTableUrl { field, remedy },
+                    problem => problem,
+                });
+            }
+        };
+        let template = template.as_ref().ok_or_else(|| Problem::NoTableTopic {
+            tried: format!("the sink has no `{key}`"),
+            remedy: Remedy::SetTopic(key),
+        })?;
+        if let Rendering::Lacks(name) = template.render(names.draft(), text)? {
+            return Err(Problem::NoTableTopic {
+                tried: format!("the sink's `{key}` finds no text in `{name}`"),
+                remedy,
+            });
+        }
+        let topic = names.name().map_err(|fault| Problem::IllegalTopic {
+            origin: format!("the sink's `topic: {}`", template.source()),
+            fault,
+        })?;
+        match exchange {
+            Some(exchange) => exchange.before(&topic, |place, name| places.text(place, name)),
+            None => Ok(topic),
+        }
+    }
+
+    /// Builds the record's key. The table's columns must already have been looked up.
+    fn key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+        let Some(template) = &self.key else {
+            return self.envelope.key(event, change);
+        };
+        self.rendered("key", template, event, change)
+    }
+}
+
+/// The advice on how to make this database log a missing value. `kind` is the error kind that the advice mentions.
+fn not_logged(event: &ChangeEvent, kind: ErrorKind) -> Remedy {
+    match event.position.database() {
+        DatabaseKind::Postgres => Remedy::ReplicaIdentity(kind),
+        DatabaseKind::Mysql | DatabaseKind::Mariadb => Remedy::RowImage(kind),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,470 @@
+//! The validate processor, which rejects events that do not meet the configured requirements, before records are built.
+//!
+//! - It checks new rows and messages. A DELETE or a TRUNCATE has no new data, and passes.
+//! - A value that the log does not contain passes the checks. Examples are a value that an UPDATE left unchanged, and a
+//!   column outside the row image.
+//! - A payload is parsed once, for both its schema and `require`. If a member occurs twice, the last value wins.
+//!   Numbers that are not integers are compared as doubles. The payload is passed on unchanged.
+//! - Error messages name paths in the payload and in the schema, but never a value.
+
+mod faults;
+mod registry;
+mod remembered;
+mod sequence;
+mod unique;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use jsonschema::Validator;
+use serde_json::Value;
+
+use super::error::{Outline, Problem};
+use super::field::{Field, FieldPath, Fields, Names, Text};
+use super::subject::Subject;
+use super::{ProcessError, ProcessEvent, Step};
+use crate::clients::schema_registry::{Fetched, RegistryAnswer, SchemaId, SchemaQuestion};
+use crate::config::SchemaRegistry;
+use crate::config::payload_schemas::PayloadSchemas;
+use crate::config::pipeline::{self, OnMissingSchema, SchemaPlace};
+use crate::config::syntax::path::{self, EventPath};
+use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
+use crate::config::syntax::schema_version::SchemaVersion;
+use crate::model::event::{ChangeEvent, Operation};
+use registry::RegistrySchemas;
+pub(super) use sequence::{SequenceFaults, SequenceRule};
+pub(super) use unique::{KeyConflicts, UniqueRule};
+
+/// A processor of type `validate`.
+#[derive(Debug)]
+pub(super) struct ValidateProcessor {
+    id: Arc<str>,
+    /// The number of events that were rejected since the last `take_count`.
+    refused: u64,
+    tables: Vec<OutboxPattern>,
+    names: Names,
+    demands: Demands,
+    sequence: Option<SequenceRule>,
+    unique: Option<UniqueRule>,
+}
+
+/// The fields and the payload that an event must have to be valid.
+#[derive(Debug)]
+struct Demands {
+    /// The fields that `require_fields` lists, each with its name for error messages.
+    fields: Vec<(String, FieldPath)>,
+    event_type: FieldPath,
+    payload: FieldPath,
+    payload_name: String,
+    schemas: Option<SchemaFinder>,
+    require: Vec<CompiledRequirement>,
+}
+
+#[derive(Debug)]
+struct SchemaFinder {
+    place: SchemaSource,
+    version: Option<FieldPath>,
+    default_version: String,
+    on_missing: OnMissingSchema,
+}
+
+#[derive(Debug)]
+enum SchemaSource {
+    Folder(PayloadSchemas),
+    Registry(Box<RegistrySchemas>),
+}
+
+/// The schema that applies to one event.
+enum EventSchema<'s> {
+    OfFolder {
+        version: Cow<'s, str>,
+        validator: &'s Validator,
+    },
+    OfRegistry {
+        subject: String,
+        fetched: Arc<Fetched>,
+    },
+}
+
+impl EventSchema<'_> {
+    fn validator(&self) -> &Validator {
+        match self {
+            Self::OfFolder { validator, .. } => validator,
+            Self::OfRegistry { fetched, .. } => &fetched.validator,
+        }
+    }
+
+    fn name(&self, event_type: Option<&str>) -> String {
+        match self {
+            Self::OfFolder { version, .. } => format!("{}/{version}", event_type.unwrap_or_default()),
+            Self::OfRegistry { subject, fetched } => format!("{}/{}", faults::cut(subject), fetched.version),
+        }
+    }
+}
+
+/// Why an event does not pass validation.
+enum NotPassed {
+    Refused(Problem),
+    /// The event's schema must be fetched first.
+    Waits,
+}
+
+impl From<Problem> for NotPassed {
+    fn from(problem: Problem) -> Self {
+        Self::Refused(problem)
+    }
+}
+
+#[derive(Debug)]
+struct CompiledRequirement {
+    event_types: Option<Vec<PrefixPattern>>,
+    paths: Vec<EventPath>,
+}
+
+impl CompiledRequirement {
+    fn is_for(&self, event_type: Option<&str>) -> bool {
+        let is_one_of = |patterns: &Vec<PrefixPattern>| {
+            event_type.is_some_and(|event_type| patterns.iter().any(|pattern| pattern.matches(event_type)))
+        };
+        self.event_types.as_ref().is_none_or(is_one_of)
+    }
+}
+
+impl ValidateProcessor {
+    pub(super) fn new(config: &pipeline::Validate) -> Self {
+        let mut names = Names::default();
+        let schemas = config.schemas.as_ref().map(|schemas| SchemaFinder {
+            place: match &schemas.place {
+                SchemaPlace::Folder(known) => SchemaSource::Folder(known.clone()),
+                SchemaPlace::Registry(registry) => {
+                    SchemaSource::Registry(Box::new(RegistrySchemas::new(registry, &mut names)))
+                }
+            },
+            version: schemas.version.as_ref().map(|path| names.path(path)),
+            default_version: schemas.default_version.clone(),
+            on_missing: schemas.on_missing,
+        });
+        let mut path = |path: &Vec<String>| names.path(path);
+        let fields = config.require_fields.iter();
+        let require = config.require.iter().map(|requirement| CompiledRequirement {
+            event_types: requirement.event_types.clone(),
+            paths: requirement.paths.clone(),
+        });
+        let demands = Demands {
+            fields: fields.map(|field| (field.join("."), path(field))).collect(),
+            event_type: path(&config.event_type),
+            payload: path(&config.payload),
+            payload_name: config.payload.join("."),
+            schemas,
+            require: require.collect(),
+        };
+        Self {
+            id: Arc::from(config.id.as_str()),
+            refused: 0,
+            tables: config.tables.clone(),
+            sequence: config
+                .sequence
+                .as_ref()
+                .map(|sequence| SequenceRule::new(sequence, &mut names)),
+            unique: config.unique.as_ref().map(|unique| UniqueRule::new(unique, &mut names)),
+            names,
+            demands,
+        }
+    }
+
+    /// The names of the message members and columns that this processor reads.
+    pub(super) fn fields(&self) -> &[String] {
+        self.names.all()
+    }
+
+    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+        (Arc::clone(&self.id), std::mem::take(&mut self.refused))
+    }
+
+    /// The processor's id and its `sequence` rule, if it has one.
+    pub(super) fn sequence(&mut self) -> Option<(&Arc<str>, &mut SequenceRule)> {
+        Some((&self.id, self.sequence.as_mut()?))
+    }
+
+    /// The processor's id and its `unique` rule, if it has one.
+    pub(super) fn unique(&mut self) -> Option<(&Arc<str>, &mut UniqueRule)> {
+        Some((&self.id, self.unique.as_mut()?))
+    }
+
+    pub(super) fn registry(&self) -> Option<&Arc<SchemaRegistry>> {
+        Some(self.demands.registry()?.registry())
+    }
+
+    /// The schema request that an event is waiting for. After the answer, this processor must get the event again.
+    pub(super) fn question(&self) -> Option<&SchemaQuestion> {
+        self.demands.registry()?.question()
+    }
+
+    pub(super) fn answer(&mut self, answer: RegistryAnswer) {
+        if let Some(registry) = self.demands.registry_mut() {
+            registry.answer(answer);
+        }
+    }
+
+    /// Marks the cached registry answers that can change as old, so that they are fetched again.
+    pub(super) fn age_schemas(&mut self) {
+        if let Some(registry) = self.demands.registry_mut() {
+            registry.age();
+        }
+    }
+
+    fn check(&mut self, event: &ChangeEvent) -> Result<(), NotPassed> {
+        let Some(subject) = Subject::of(event) else {
+            return Ok(());
+        };
+        if !self.tables.is_empty() && !subject.is_of(&self.tables) {
+            return Ok(());
+        }
+        match subject {
+            Subject::Row(row) => {
+                let (Operation::Insert | Operation::Update, Some(after)) = (row.operation, &row.after) else {
+                    return Ok(());
+                };
+                self.names.look_up(&row.table);
+                let fields = self.names.of_row(&row.table, after, row.before.as_ref());
+                let payload = fields.at(&self.demands.payload);
+                let checked = self.demands.check(&fields, payload);
+                look_at(&mut self.sequence, checked, &fields, event)?;
+                compare(&mut self.unique, &fields, payload, event)
+            }
+            Subject::Message(message) => match self.names.of_message(&message.content) {
+                Some(fields) => {
+                    let payload = fields.at(&self.demands.payload);
+                    let checked = self.demands.check(&fields, payload);
+                    look_at(&mut self.sequence, checked, &fields, event)?;
+                    compare(&mut self.unique, &fields, payload, event)
+                }
+                // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
+                None => self.demands.check(&Fields::None, Field::Binary(&message.content)),
+            },
+        }
+    }
+}
+
+/// Checks the event's sequence number, even if the event failed another check. An event that waits for a schema is
+/// checked later, so that its number counts only once.
+fn look_at(
+    sequence: &mut Option<SequenceRule>,
+    checked: Result<(), NotPassed>,
+    fields: &Fields<'_>,
+    event: &ChangeEvent,
+) -> Result<(), NotPassed> {
+    match (sequence, &checked) {
+        (None, _) | (_, Err(NotPassed::Waits)) => checked,
+        (Some(sequence), _) => {
+            let looked_at = sequence.look_at(fields, &event.position);
+            checked.and_then(|()| Ok(looked_at?))
+        }
+    }
+}
+
+/// Applies the `unique` rule. It runs last, so that an invalid event does not claim its key and a corrected event can
+/// still use it.
+fn compare(
+    unique: &mut Option<UniqueRule>,
+    fields: &Fields<'_>,
+    payload: Field<'_>,
+    event: &ChangeEvent,
+) -> Result<(), NotPassed> {
+    let compared = unique
+        .as_mut()
+        .map(|unique| unique.look_at(fields, payload, &event.position));
+    Ok(compared.unwrap_or(Ok(()))?)
+}
+
+impl Demands {
+    fn registry(&self) -> Option<&RegistrySchemas> {
+        match &self.schemas.as_ref()?.place {
+            SchemaSource::Folder(_) => None,
+            SchemaSource::Registry(registry) => Some(registry),
+        }
+    }
+
+    fn registry_mut(&mut self) -> Option<&mut RegistrySchemas> {
+        match &mut self.schemas.as_mut()?.place {
+            SchemaSource::Folder(_) => None,
+            SchemaSource::Registry(registry) => Some(registry),
+        }
+    }
+
+    fn check(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
+        let checked = self.check_all(fields, payload);
+        let Some(registry) = self.registry_mut() else {
+            return checked;
+        };
+        match checked {
+            Err(NotPassed::Refused(problem)) if problem.is_by_schema() && registry.doubt() => Err(NotPassed::Waits),
+            Err(NotPassed::Waits) => Err(NotPassed::Waits),
+            checked => {
+                registry.is_done();
+                checked
+            }
+        }
+    }
+
+    fn check_all(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
+        self.check_fields(fields)?;
+        if self.schemas.is_none() && self.require.is_empty() {
+            return Ok(());
+        }
+        if self.is_withheld(fields) {
+            return Ok(());
+        }
+        let event_type = field_text(fields, &self.event_type);
+        let event_type = event_type.as_deref();
+        let schema = match &mut self.schemas {
+            Some(schemas) => schemas.of_event(fields, event_type)?,
+            None => None,
+        };
+        let require = self.require.iter().filter(|requirement| requirement.is_for(event_type));
+        let required: Vec<&EventPath> = require.flat_map(|requirement| &requirement.paths).collect();
+        if schema.is_none() && required.is_empty() {
+            return Ok(());
+        }
+        let value = value(payload, &self.payload_name)?;
+        let missing = required.iter().filter(|path| lacks(&value, path.steps()));
+        let missing: Vec<String> = missing.map(|path| format!("`{path}`")).collect();
+        if !missing.is_empty() {
+            let paths = missing.join(", ");
+            return Err(Problem::PayloadLacks { paths }.into());
+        }
+        match schema {
+            Some(schema) if !schema.validator().is_valid(&value) => Err(NotPassed::Refused(Problem::SchemaViolated {
+                schema: schema.name(event_type),
+                faults: faults::in_words(schema.validator().iter_errors(&value)),
+            })),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the log lacks the payload, or a field that is needed to choose its schema.
+    fn is_withheld(&self, fields: &Fields<'_>) -> bool {
+        let version = self.schemas.as_ref().and_then(|schemas| schemas.version.as_ref());
+        let of_subject = self.registry().map_or(&[][..], RegistrySchemas::fields);
+        let needed = [&self.event_type, &self.payload].into_iter().chain(version);
+        needed.chain(of_subject).any(|path| fields.is_withheld(path))
+    }
+
+    fn check_fields(&self, fields: &Fields<'_>) -> Result<(), Problem> {
+        let is_missing = |path: &FieldPath| {
+            let field = fields.at(path);
+            (field == Field::Missing || field.is_null()) && !fields.is_withheld(path)
+        };
+        let missing = self.fields.iter().filter(|(_, path)| is_missing(path));
+        let missing: Vec<String> = missing.map(|(name, _)| format!("`{name}`")).collect();
+        match missing.is_empty() {
+            true => Ok(()),
+            false => Err(Problem::FieldsMissing {
+                fields: missing.join(", "),
+            }),
+        }
+    }
+}
+
+impl SchemaFinder {
+    /// Finds the schema for an event; `None` if the event may pass without a schema.
+    fn of_event<'s>(
+        &'s mut self,
+        fields: &Fields<'s>,
+        event_type: Option<&str>,
+    ) -> Result<Option<EventSchema<'s>>, NotPassed> {
+        let version = self.version.as_ref().and_then(|path| field_text(fields, path));
+        let version = version.unwrap_or(Cow::Borrowed(&self.default_version));
+        let missing = |event: String| match self.on_missing {
+            OnMissingSchema::Allow => Ok(None),
+            OnMissingSchema::Reject => Err(NotPassed::Refused(Problem::NoSchema {
+                event,
+                version: faults::cut(&version),
+            })),
+        };
+        let registry = match &mut self.place {
+            SchemaSource::Folder(known) => {
+                let found = event_type.and_then(|event_type| known.find(event_type, &version));
+                return match found {
+                    Some(validator) => Ok(Some(EventSchema::OfFolder { version, validator })),
+                    None => missing(event_type.map_or_else(|| "an event without a type".to_owned(), faults::named)),
+                };
+            }
+            SchemaSource::Registry(registry) => registry,
+        };
+        let subject = match registry.subject(fields, event_type) {
+            Ok(subject) => subject,
+            Err(lack) => return missing(lack),
+        };
+        let of_subject = |subject: &str| format!("subject {}", faults::named(subject));
+        let Some(number) = SchemaVersion::parse(&version) else {
+            return missing(of_subject(&subject));
+        };
+        let id = SchemaId {
+            subject: subject.clone(),
+            version: number,
+        };
+        match registry.find(id) {
+            None | Some(RegistryAnswer::Unchanged) => Err(NotPassed::Waits),
+            Some(RegistryAnswer::Schema(fetched)) => Ok(Some(EventSchema::OfRegistry { subject, fetched })),
+            Some(RegistryAnswer::Missing) => missing(of_subject(&subject)),
+            Some(RegistryAnswer::Unusable(fault)) => Err(NotPassed::Refused(Problem::SchemaUnusable {
+                schema: format!("{}/{number}", faults::cut(&subject)),
+                fault,
+            })),
+        }
+    }
+}
+
+fn value(payload: Field<'_>, name: &str) -> Result<Value, Problem> {
+    let unreadable = |fault: String| Problem::PayloadUnreadable {
+        field: name.to_owned(),
+        fault,
+    };
+    if payload == Field::Missing {
+        return Err(unreadable("there is no such field".to_owned()));
+    }
+    let text = payload.written().map_err(|fault| unreadable(fault.to_string()))?;
+    let Some((text, _)) = text else { return Ok(Value::Null) };
+    serde_json::from_str(text).map_err(|err| unreadable(faults::of_reading(&err)))
+}
+
+/// A field's text; `None` if the field is missing or cannot be converted to text.
+fn field_text<'a>(fields: &Fields<'a>, path: &FieldPath) -> Option<Cow<'a, str>> {
+    let text = fields.at(path).text().ok().flatten()?;
+    Some(match text {
+        Text::Slice { text, .. } | Text::Plain(text) => Cow::Borrowed(text),
+        Text::Made(text) => Cow::Owned(text),
+    })
+}
+
+/// Whether a value at this path is missing or null. A path through all items of an empty list finds nothing missing.
+fn lacks(value: &Value, steps: &[path::PathStep]) -> bool {
+    let Some((step, rest)) = steps.split_first() else {
+        return value.is_null();
+    };
+    match step {
+        path::PathStep::Member(name) => value.get(name).is_none_or(|value| lacks(value, rest)),
+        path::PathStep::Item(index) => value.get(index).is_none_or(|value| lacks(value, rest)),
+        path::PathStep::EveryItem => value
+            .as_array()
+            .is_none_or(|items| items.iter().any(|value| lacks(value, rest))),
+    }
+}
+
+impl ProcessEvent for ValidateProcessor {
+    /// Passes a valid event on unchanged, and rejects an invalid event.
+    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+        match self.check(&event) {
+            Ok(()) => Ok(Step::Pass(event)),
+            Err(NotPassed::Waits) => Ok(Step::Wait(event)),
+            Err(NotPassed::Refused(problem)) => {
+                self.refused += 1;
+                Err(ProcessError::new(event, problem, Outline::default()))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! Uses separate clients to find out why a producer is stalled. librdkafka retries most failures without naming them.
+
+pub(super) mod pulse;
+pub(super) mod reachability;
+pub(super) mod statistics;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use rdkafka::producer::Producer as _;
+use tokio::time::sleep;
+
+use super::producer::Producer;
+use super::request_limit;
+use crate::clients::kafka::admin::AdminOnDemand;
+use crate::clients::kafka::connection::RENEWED;
+use crate::clients::kafka::obstacle::Obstacle;
+use crate::clients::kafka::replicas;
+use crate::clients::kafka::service::KafkaService;
+use crate::config;
+
+/// Interval between two checks of the producer. A broker has twice this time to answer.
+const LOOK: Duration = Duration::from_secs(2);
+/// A large record is suspected of causing the stall if it is still unacknowledged after this many checks.
+const SUSPECT_AFTER: u32 = 5;
+
+/// The topics that the producer writes to, and the request limit that it assumes.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Destinations {
+    pub(super) topics: BTreeSet<Arc<str>>,
+    /// The highest request limit assumed for any topic; `u64::MAX` if a topic has no known limit.
+    pub(super) request_limit: u64,
+}
+
+/// A stall: records or a transaction call have waited longer than one check interval.
+struct Stall {
+    destinations: Destinations,
+    /// Size in bytes of a large record that has waited a long time and may cause the stall.
+    suspect: Option<u64>,
+}
+
+enum Diagnosis {
+    NoAnswer,
+    /// The brokers answer. Holds the cause of the stall and its remedy, or `None` if no cause was found.
+    Answers(Option<String>),
+    /// The brokers' request limit, in bytes, is lower than the sink assumed.
+    LowerLimit(u64),
+}
+
+/// Keeps the cause of the producer's wait up to date, until the producer is gone.
+pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, admin: AdminOnDemand) {
+    let mut looks = 0_u32;
+    loop {
+        sleep(LOOK).await;
+        let stall = {
+            let Some(producer) = producer.upgrade() else { return };
+            let context = producer.context();
+            looks = match context.pulse.has_old_records() {
+                true => looks.saturating_add(1),
+                false => 0,
+            };
+            let obstacle = context.obstacle();
+            let is_stalled = looks > 0 || matches!(obstacle, Some(Obstacle::SlowCall(_)));
+            if !is_stalled && obstacle != Some(Obstacle::NoAnswer) && !context.has_cause() {
+                continue;
+            }
+            if producer.certificates.have_changed() {
+                return context.start_over(RENEWED.to_owned());
+            }
+            is_stalled.then(|| Stall {
+                destinations: context.destinations().clone(),
+                suspect: Some(context.pulse.largest_old()).filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
+            })
+        };
+        let (config, admin) = (Arc::clone(&config), admin.clone());
+        let found = tokio::task::spawn_blocking(move || diagnose(&config, &admin, stall.as_ref())).await;
+        let Some(producer) = producer.upgrade() else { return };
+        match found {
+            Ok(Diagnosis::Answers(cause)) => producer.context().explain(cause),
+            Ok(Diagnosis::LowerLimit(bytes)) => producer.context().start_over(format!(
+                "the brokers turned out to accept requests of at most {bytes} bytes; the records in flight are sent \
+                 again"
+            )),
+            Ok(Diagnosis::NoAnswer) | Err(_) => producer.context().withdraw_cause(),
+        }
+    }
+}
+
+/// Queries the cluster for the reason why the producer waits. This call blocks.
+fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> Diagnosis {
+    let metadata = match reachability::metadata(kafka, LOOK * 2) {
+        Ok(metadata) => metadata,
+        Err(reachability::Unreached::NoAnswer(_)) => return Diagnosis::NoAnswer,
+        Err(reachability::Unreached::Advertised(fault)) => return Diagnosis::Answers(Some(fault)),
+    };
+    let (Some(Stall { destinations, suspect }), Some(broker)) = (stall, metadata.brokers().first()) else {
+        return Diagnosis::Answers(None);
+    };
+    // The admin client can only query brokers that it knows from its own metadata request.
+    let Some(admin) = admin.get().ok().filter(|admin| admin.cluster(None).is_ok()) else {
+        return Diagnosis::NoAnswer;
+    };
+    let limit = request_limit::read(&admin, kafka, broker.id());
+    let shortage = replicas::first_shortage(&admin, &metadata, |name| destinations.topics.contains(name));
+    // The limit is lower than assumed if a broker was restarted with a lower limit, or did not tell its limit before.
+    match (limit.filter(|limit| *limit < destinations.request_limit), shortage) {
+        (Some(limit), _) => Diagnosis::LowerLimit(limit),
+        (None, Some(shortage)) => Diagnosis::Answers(Some(shortage.text)),
+        (None, None) => Diagnosis::Answers(suspect.map(|bytes| suspicion(&kafka.brokers, bytes, admin.service()))),
+    }
+}
+
+fn suspicion(brokers: &str, bytes: u64, service: KafkaService) -> String {
+    format!(
+        "Kafka at {brokers} answers, but does not acknowledge a record of {bytes} bytes, which may be over the \
+         request limit of a broker or proxy. Remedy: {}; to let the event follow errors.rejected, set \
+         message.max.bytes in client_conf to that limit",
+        service.request_limit_remedy()
+    )
+}

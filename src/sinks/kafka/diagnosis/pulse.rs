@@ -1,0 +1,121 @@
+//! Counts a producer's records that wait for their reports, and tells how long the oldest one has waited.
+//!
+//! Each record belongs to one of two generations. New records join the young one, and the generations swap when the old one is
+//! empty. So a single partition that stands still is noticed while the others go on, without a clock reading for each record.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+/// Flag in a message's opaque value: the message is the checkpoint of a transaction.
+pub(crate) const POSITION: usize = 1 << (usize::BITS - 1);
+/// Flag in a message's opaque value: the record belongs to the second generation.
+const SECOND: usize = 1 << (usize::BITS - 2);
+/// The bits of a message's opaque value that hold the sequence number.
+pub(crate) const SEQ: usize = SECOND - 1;
+
+/// Counters and flags that show whether a producer makes progress.
+#[derive(Debug, Default)]
+pub(crate) struct Pulse {
+    generations: [Generation; 2],
+    is_second_young: AtomicBool,
+    /// Total number of delivery reports received.
+    pub(crate) reports: AtomicU64,
+    /// Whether the brokers are considered unreachable.
+    pub(crate) unreachable: AtomicBool,
+    /// Set when a transaction call is slow, so that the probe checks whether the brokers answer.
+    pub(crate) doubted: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Generation {
+    outstanding: AtomicUsize,
+    /// Size in bytes of the largest record that was passed to `note_large`.
+    largest: AtomicU64,
+}
+
+impl Pulse {
+    /// Counts a record that is about to be sent. Returns the opaque value to send it with.
+    pub(crate) fn sending(&self, opaque: usize) -> usize {
+        let opaque = match self.is_second_young.load(Ordering::Relaxed) {
+            true => opaque | SECOND,
+            false => opaque,
+        };
+        self.generation(opaque).outstanding.fetch_add(1, Ordering::AcqRel);
+        opaque
+    }
+
+    /// Notes the size of a record that is so large that it may be the cause of a stall.
+    pub(crate) fn note_large(&self, opaque: usize, bytes: u64) {
+        self.generation(opaque).largest.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    /// Stops counting a record, because its report arrived or the producer did not accept it.
+    pub(crate) fn ended(&self, opaque: usize) {
+        self.generation(opaque).outstanding.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    /// Records that were sent and not reported yet.
+    pub(crate) fn outstanding(&self) -> usize {
+        let counts = self.generations.iter();
+        counts
+            .map(|generation| generation.outstanding.load(Ordering::Acquire))
+            .sum()
+    }
+
+    /// Whether a record from before the last swap still waits. If none does, the generations swap.
+    pub(crate) fn has_old_records(&self) -> bool {
+        let old = self.old();
+        if old.outstanding.load(Ordering::Acquire) > 0 {
+            return true;
+        }
+        old.largest.store(0, Ordering::Relaxed);
+        self.is_second_young.fetch_not(Ordering::Relaxed);
+        false
+    }
+
+    /// Bytes of the largest noted record in the old generation; 0 if there is none.
+    pub(crate) fn largest_old(&self) -> u64 {
+        self.old().largest.load(Ordering::Relaxed)
+    }
+
+    fn old(&self) -> &Generation {
+        &self.generations[usize::from(!self.is_second_young.load(Ordering::Relaxed))]
+    }
+
+    fn generation(&self, opaque: usize) -> &Generation {
+        &self.generations[usize::from(opaque & SECOND != 0)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_waiting_record_is_noticed_while_others_go_on() {
+        let pulse = Pulse::default();
+        let stuck = pulse.sending(0);
+        pulse.note_large(stuck, 2_000_000);
+        assert!(!pulse.has_old_records());
+        for seq in 1..5 {
+            let opaque = pulse.sending(seq);
+            assert_eq!((opaque & SEQ, pulse.outstanding()), (seq, 2));
+            pulse.ended(opaque);
+            assert!(pulse.has_old_records());
+        }
+        assert_eq!(pulse.largest_old(), 2_000_000);
+        pulse.ended(stuck);
+        assert!(!pulse.has_old_records() && !pulse.has_old_records());
+        assert_eq!((pulse.outstanding(), pulse.largest_old()), (0, 0));
+    }
+
+    #[test]
+    fn a_steady_stream_has_no_old_records() {
+        let pulse = Pulse::default();
+        let mut before = pulse.sending(0);
+        for seq in 1..5 {
+            assert!(!pulse.has_old_records());
+            let next = pulse.sending(seq);
+            pulse.ended(std::mem::replace(&mut before, next));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Limits the bytes of a transaction to what the brokers take well within its time limit, also under a quota.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The first transactions fit a quota of this many bytes a second. The budget never falls below that number.
+const SLOWEST_RATE: u64 = 16 << 10;
+
+/// Cheap to clone. All sessions of a pipeline share one budget.
+#[derive(Debug, Clone)]
+pub(crate) struct TransactionBudget {
+    bytes: Arc<AtomicU64>,
+    first: u64,
+    timeout: Duration,
+}
+
+impl TransactionBudget {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        let first = SLOWEST_RATE * timeout.as_secs().max(1);
+        Self {
+            bytes: Arc::new(first.into()),
+            first,
+            timeout,
+        }
+    }
+
+    pub(crate) fn is_spent_by(&self, bytes: u64) -> bool {
+        bytes >= self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The budget grows slowly, because a broker makes the next request wait for the bytes of this one.
+    pub(crate) fn committed(&self, bytes: u64, took: Duration) {
+        if took > self.timeout / 4 {
+            self.set(bytes / 2);
+        } else if self.is_spent_by(bytes) {
+            self.set(bytes + bytes / 4);
+        }
+    }
+
+    pub(crate) fn failed(&self, bytes: u64, took: Duration) {
+        if took > self.timeout / 2 {
+            self.set((bytes / 4).min(self.first));
+        }
+    }
+
+    fn set(&self, bytes: u64) {
+        self.bytes.store(bytes.max(SLOWEST_RATE), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_budget_fits_a_new_quota_after_one_failure() {
+        let timeout = Duration::from_secs(60);
+        let budget = TransactionBudget::new(timeout);
+        let bytes = || budget.bytes.load(Ordering::Relaxed);
+        (0..20).for_each(|_| budget.committed(bytes(), Duration::from_millis(100)));
+        assert!(bytes() > 50 << 20);
+        budget.failed(bytes(), timeout);
+        for _ in 0..100 {
+            let took = Duration::from_secs(bytes() / 100_000);
+            assert!(took < timeout / 2);
+            budget.committed(bytes(), took);
+        }
+    }
+}

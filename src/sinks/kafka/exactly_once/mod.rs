@@ -1,0 +1,92 @@
+//! The Kafka sink's side of the exactly-once contract.
+
+pub(super) mod budget;
+pub(super) mod committing;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::producer::Producer as _;
+use tokio::time::sleep;
+
+use super::client::transaction_timeout;
+use super::{KafkaSink, RETRY};
+use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
+use crate::clients::kafka::metadata::leave_configured_address;
+use crate::config::CheckpointTopic;
+use crate::model::acks::Seq;
+use crate::model::delivery::DeliveryError;
+use crate::model::position::Position;
+use crate::sinks::{ExactlyOnce, Fencing, SinkError};
+
+impl ExactlyOnce for KafkaSink {
+    fn fence(&mut self) -> Fencing<'_> {
+        Box::pin(self.init_transactions())
+    }
+
+    /// Half of the transaction timeout. The other half is left for the commit itself.
+    fn longest_open(&self) -> Duration {
+        transaction_timeout(&self.settings.config) / 2
+    }
+
+    fn commit(&mut self, seq: Seq, position: &Position) {
+        if let Some(transactions) = &mut self.transactions {
+            transactions.commit(&self.producer, seq, position);
+        }
+    }
+}
+
+impl KafkaSink {
+    async fn init_transactions(&mut self) -> Result<(), SinkError> {
+        let Some(transactions) = &self.transactions else {
+            return Ok(());
+        };
+        // Check the checkpoint topic before fencing: an instance without access must not stop an instance that works.
+        let ready = self.checkpoint_topic(&transactions.positions.topic);
+        self.reports.during(ready).await?;
+        let (producer, topic) = (Arc::clone(&self.producer), transactions.positions.topic.name.clone());
+        let connected = tokio::task::spawn_blocking(move || {
+            leave_configured_address(|limit| {
+                producer
+                    .context()
+                    .asking
+                    .metadata(producer.client(), Some(&topic), limit)
+            });
+        });
+        // This step only saves time, so its failure does not matter.
+        let _ = self.reports.during(connected).await;
+        if let Some(transactions) = &mut self.transactions {
+            transactions.init(&self.producer);
+            let settled = transactions.settled(&self.producer, &self.settings.acks);
+            self.reports.during(settled).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the checkpoint topic exists.
+    async fn checkpoint_topic(&self, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+        let context = self.producer.context();
+        loop {
+            let (admin, wanted) = (self.admin.clone(), topic.clone());
+            let looked = tokio::task::spawn_blocking(move || {
+                let admin = admin.get()?;
+                ensure_checkpoint_topic(&admin, &wanted).map(|()| admin.service())
+            });
+            let error = match looked.await {
+                Ok(Ok(service)) => {
+                    context.asking.set_service(service);
+                    context.note_topic(&Arc::from(topic.name.as_str()));
+                    context.report(None);
+                    return Ok(());
+                }
+                Ok(Err(error)) => error,
+                Err(panic) => crate::clients::kafka::metadata::unavailable(panic.to_string()).into(),
+            };
+            if let Some(refusal) = context.refusal() {
+                return Err(refusal);
+            }
+            context.report(Some(error.into_obstacle()?));
+            sleep(RETRY).await;
+        }
+    }
+}

@@ -1,0 +1,565 @@
+//! Turns binlog events into change events with positions, and skips the changes that were processed before.
+//!
+//! This module does no I/O: it takes bytes and returns batches. It keeps these invariants:
+//! - A transaction is done when its end was read. The end is an XID, a COMMIT (if only BLACKHOLE tables were written),
+//!   or the transaction's only statement. Only then is its GTID added to the position.
+//! - Within a transaction, the rows of each selected table are counted, even rows that produce no event. After a
+//!   restart, these counts tell which rows to skip.
+//! - Only committed changes are emitted. A transaction's events wait for its end, unless they are too large to buffer.
+//!   After XA PREPARE, they wait for XA COMMIT or XA ROLLBACK.
+//! - Every boundary between two transactions is a position, whichever tables they changed. So the position advances
+//!   with the binlog even if the outbox is idle.
+
+mod change;
+mod columns;
+mod gtid_switch;
+pub(super) mod held;
+mod large;
+mod open_transaction;
+pub(super) mod tables;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod xa;
+
+pub(super) use self::change::operation;
+use std::collections::{HashMap, VecDeque};
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::model::batch::LogBatch;
+use crate::model::event::ChangeEvent;
+use crate::model::position::gtid::{GtidSet, MariadbGtids};
+use crate::model::position::{BinlogPlace, FileMark, MysqlBase, MysqlPosition, Position};
+use crate::model::skip::SkipCounts;
+use crate::sources::capture::RenamedOutbox;
+use crate::sources::select::Selector;
+
+use self::large::LargeRows;
+use super::binlog::{
+    BinlogError, BinlogEvent, EventDecoder, EventHeader, EventKind, Heartbeat, HeartbeatPosition, PayloadEvent,
+    PayloadReader, RowsEvent,
+};
+use super::error::MysqlError;
+use super::history::Tracker;
+use super::rows::MapFlavor;
+use held::{OpenTransaction, kept_bytes};
+use open_transaction::Group;
+use tables::Tables;
+use xa::PreparedTransactions;
+
+pub(super) use self::columns::UnknownTable;
+pub(super) use self::gtid_switch::GtidSwitch;
+
+pub(super) const MAX_PREPARED_BYTES: usize = 256 << 20;
+pub(super) const BATCH_EVENTS: usize = 1024;
+/// Size at which a batch is full. It is small because several batches can wait for the relay at the same time.
+const BATCH_BYTES: usize = 256 << 10;
+/// Binlog events up to this size are always decoded in one piece, even if the size limit for a row is lower.
+const MANY_ROWS_BYTES: usize = 256 << 10;
+/// The largest `max_allowed_packet` of MySQL and MariaDB, plus some room for headers.
+const MAX_EVENT_BYTES: u64 = (1 << 30) + (1 << 20);
+
+/// Builds batches of change events out of a binlog.
+#[derive(Debug)]
+pub(super) struct BinlogAssembler {
+    options: AssemblerOptions,
+    decoder: EventDecoder,
+    tables: Tables,
+    /// The position after all finished transactions. It also lists the partly processed transactions.
+    position: MysqlPosition,
+    /// The current read position, just after the last complete binlog event.
+    place: BinlogPlace,
+    /// For each MariaDB domain, the last transaction that was already processed. The binlog up to there is read again
+    /// only to find prepared XA transactions.
+    behind: MariadbGtids,
+    /// Size of the binlog event that ends at `place`.
+    event_bytes: u32,
+    group: Option<Group>,
+    /// The buffered change events of the open transaction.
+    held: OpenTransaction,
+    payload: Option<PayloadReader>,
+    prepared: PreparedTransactions,
+    /// A table whose columns must be looked up before the next binlog event is applied.
+    unknown_table: Option<UnknownTable>,
+    /// The rows event that waits for the lookup of its table's columns. An oversized event waits in `large` instead.
+    waiting: Option<RowsEvent>,
+    large: Option<Box<LargeRows>>,
+    history: Tracker,
+    /// Maps the new name to the old name for each outbox table that was renamed and is no longer selected.
+    former_outboxes: HashMap<String, String>,
+    news: TableNews,
+    /// The GTIDs that were read while the position was still a file and an offset.
+    seen_gtids: GtidSet,
+    gtid_switch: Option<GtidSwitch>,
+    events: VecDeque<ChangeEvent>,
+    skipped: SkipCounts,
+    /// Size of the change events that wait for the next batch. `read_bytes` is the amount of binlog that was read to
+    /// produce them.
+    kept_bytes: usize,
+    read_bytes: usize,
+    bytes_read: u64,
+    /// Whether the position moved since the last batch.
+    moved: bool,
+    warned: Warned,
+}
+
+/// The assembler's fixed settings.
+#[derive(Debug, Clone)]
+pub(super) struct AssemblerOptions {
+    /// Rows larger than this limit are reported as oversized.
+    pub(super) max_message_bytes: u64,
+    /// The operator allows unreadable changes to be skipped up to this binlog position.
+    pub(super) accepted_until: Option<BinlogPlace>,
+    /// Maximum bytes of one transaction to buffer until its commit.
+    pub(super) max_held_bytes: usize,
+    /// Maximum bytes to buffer for all prepared XA transactions together.
+    pub(super) max_prepared_bytes: usize,
+    /// Maximum number of events in a batch.
+    pub(super) batch_events: usize,
+}
+
+/// Changes to the selected tables that the assembler found and the stream must report.
+#[derive(Debug, Default)]
+pub(super) struct TableNews {
+    /// Whether a DDL statement affected a selected table.
+    pub(super) has_ddl: bool,
+    /// Outbox tables that were renamed to an unselected name and then got their first row.
+    pub(super) renamed: Vec<RenamedOutbox>,
+}
+
+/// Records which messages were already logged, so that each is logged only once.
+#[derive(Debug, Default)]
+struct Warned {
+    statement_form: bool,
+    unknown_events: Vec<u8>,
+    xa: bool,
+}
+
+impl BinlogAssembler {
+    pub(super) fn new(selector: Selector, position: MysqlPosition, options: AssemblerOptions) -> Self {
+        let (_, begin) = position.begin();
+        let place = begin.clone();
+        let behind = match (&position.base, &position.reread) {
+            (MysqlBase::Mariadb(base), Some(reread)) => behind(base, &reread.base),
+            _ => MariadbGtids::new(),
+        };
+        Self {
+            decoder: EventDecoder::new(event_limit(options.max_message_bytes)),
+            history: Tracker::new(selector.clone(), position.tables.as_deref()),
+            tables: Tables::new(selector),
+            place,
+            behind,
+            position,
+            options,
+            event_bytes: 0,
+            group: None,
+            held: OpenTransaction::default(),
+            payload: None,
+            prepared: PreparedTransactions::default(),
+            waiting: None,
+            unknown_table: None,
+            large: None,
+            former_outboxes: HashMap::new(),
+            news: TableNews::default(),
+            seen_gtids: GtidSet::new(),
+            gtid_switch: None,
+            events: VecDeque::new(),
+            skipped: SkipCounts::default(),
+            kept_bytes: 0,
+            read_bytes: 0,
+            bytes_read: 0,
+            moved: false,
+            warned: Warned::default(),
+        }
+    }
+
+    /// Returns the position to resume from after all events so far, including the events that wait for the next batch.
+    pub(super) fn position(&self) -> MysqlPosition {
+        let mut position = self.position.clone();
+        if let Some(group) = self.group.as_ref().filter(|_| self.held.has_emitted())
+            && let Some(partial) = group.partial()
+        {
+            position
+                .partial
+                .retain(|known| known.transaction != partial.transaction);
+            position.partial.push(partial);
+        }
+        // A GTID set omits prepared XA transactions, so the server resends them. Other kinds of position must record
+        // where to read them again. Keep that record unchanged while rereading, because more prepared transactions may
+        // follow.
+        if !matches!(position.base, MysqlBase::Gtids(_)) && !self.is_rereading() {
+            position.reread = self.prepared.oldest().map(|oldest| Box::new(oldest.from.clone()));
+        }
+        position
+    }
+
+    /// Whether the server has accepted the start position and sent its format description.
+    pub(super) fn has_begun(&self) -> bool {
+        self.decoder.has_format()
+    }
+
+    /// Number of binlog bytes read so far, counted after decompression.
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.bytes_read
+    }
+
+    /// The current read position in the binlog.
+    pub(super) fn place(&self) -> &BinlogPlace {
+        &self.place
+    }
+
+    /// Whether the reader is between two transactions, with no binlog event left to process.
+    pub(super) fn is_between(&self) -> bool {
+        self.group.is_none() && self.payload.is_none() && self.waiting.is_none()
+    }
+
+    /// Whether the caller must take a batch before reading more.
+    pub(super) fn is_full(&self) -> bool {
+        self.events.len() >= self.options.batch_events || self.kept_bytes >= BATCH_BYTES
+    }
+
+    /// Returns the events collected since the last batch, or `None` if the position has not moved. A large transaction
+    /// is split into several batches, which end at positions inside it. `more_follows` means that the next batch is
+    /// expected soon.
+    pub(super) fn take_batch(&mut self, more_follows: bool) -> Option<LogBatch> {
+        if !self.moved {
+            return None;
+        }
+        let (count, bytes) = self.next_batch();
+        let mut events: Vec<ChangeEvent> = self.events.drain(..count).collect();
+        // Events share the read buffers. If most of the data was skipped, copy the events so that they do not keep
+        // those buffers alive while in flight.
+        if self.kept_bytes.saturating_mul(4) < self.read_bytes {
+            events.iter_mut().for_each(ChangeEvent::detach);
+        }
+        self.kept_bytes = self.kept_bytes.saturating_sub(bytes);
+        if let (false, Some(last)) = (self.events.is_empty(), events.last()) {
+            let end = Position::Mysql(Box::new(self.position.clone())).after(&last.position);
+            return Some(LogBatch {
+                events,
+                skipped: SkipCounts::default(),
+                end,
+                more_follows: true,
+            });
+        }
+        self.moved = false;
+        self.kept_bytes = 0;
+        self.read_bytes = 0;
+        Some(LogBatch {
+            events,
+            skipped: mem::take(&mut self.skipped),
+            end: Position::Mysql(Box::new(self.position())),
+            more_follows,
+        })
+    }
+
+    /// Returns the number of events in the next batch and their size in bytes.
+    fn next_batch(&self) -> (usize, usize) {
+        let mut bytes = 0;
+        for (count, event) in self.events.iter().enumerate() {
+            if count >= self.options.batch_events || bytes >= BATCH_BYTES {
+                return (count, bytes);
+            }
+            bytes += kept_bytes(event);
+        }
+        (self.events.len(), bytes)
+    }
+
+    pub(super) fn take_news(&mut self) -> TableNews {
+        mem::take(&mut self.news)
+    }
+
+    /// Processes the next part of an oversized event or a compressed transaction. Returns `false` if more data from the
+    /// server is needed.
+    pub(super) fn advance(&mut self) -> Result<bool, MysqlError> {
+        if self.large.is_some() {
+            return self.advance_large();
+        }
+        let Some(payload) = &mut self.payload else {
+            return Ok(false);
+        };
+        let inner = payload.next().map_err(|source| MysqlError::Binlog {
+            place: self.place.clone(),
+            source: Box::new(source),
+        })?;
+        match inner {
+            Some(PayloadEvent::Event(event)) => {
+                self.read(event.len());
+                let (header, event) = self
+                    .decoder
+                    .decode_inner(event)
+                    .map_err(|source| self.undecodable(source))?;
+                self.event(&header, event)?;
+            }
+            Some(PayloadEvent::Oversized(oversized)) => {
+                let header = oversized.header;
+                let size = u64::from(header.size);
+                self.read(header.event_len());
+                if self.begin_large(&header, &oversized.head)? {
+                    self.feed(&oversized.head);
+                // A ROWS_QUERY event is only a comment with the SQL text, so it can be skipped.
+                } else if header.kind != EventKind::ROWS_QUERY {
+                    return Err(self.undecodable(BinlogError::Expands {
+                        kind: header.kind,
+                        size,
+                        limit: event_limit(self.options.max_message_bytes),
+                        rows: None,
+                    }));
+                }
+            }
+            None => {
+                self.payload = None;
+                if self.group.is_some() {
+                    return Err(self.unexpected("the end of a compressed transaction", "an XID or COMMIT event first"));
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Processes one binlog event as the server sent it.
+    ///
+    /// # Errors
+    /// Fails if the event cannot be decoded or is out of order. Such an event is never skipped.
+    pub(super) fn apply(&mut self, bytes: Bytes) -> Result<(), MysqlError> {
+        self.read(bytes.len());
+        let header = EventHeader::parse(&bytes).map_err(|source| self.undecodable(source))?;
+        let (header, event) = match self.decoder.decode_kept(&bytes) {
+            Ok(decoded) => decoded,
+            // These compressed rows exceed the size limit when decompressed.
+            Err(BinlogError::Expands { rows: Some(_), .. }) => {
+                self.move_place(&header);
+                self.begin_large(&header, &bytes.slice(EventHeader::LEN..))?;
+                self.feed(&bytes);
+                return Ok(());
+            }
+            Err(source) => return Err(self.undecodable(source)),
+        };
+        self.move_place(&header);
+        self.event(&header, event)
+    }
+
+    /// Decides from the first bytes of a large event whether to buffer all of it. Returns `false` for a rows event over
+    /// the size limit and for a comment event over `max_comment` bytes. The caller passes such an event to
+    /// [`Self::feed`] in pieces.
+    pub(super) fn wants(&mut self, head: &Bytes, max_comment: u64) -> Result<bool, MysqlError> {
+        let header = EventHeader::parse(head).map_err(|source| self.undecodable(source))?;
+        let size = u64::from(header.size);
+        let comment = matches!(header.kind, EventKind::ROWS_QUERY | EventKind::ANNOTATE_ROWS);
+        if comment && size > max_comment {
+            self.move_place(&header);
+            return Ok(false);
+        }
+        if size > event_limit(self.options.max_message_bytes) as u64
+            && self.begin_large(&header, &head.slice(EventHeader::LEN..))?
+        {
+            self.move_place(&header);
+            return Ok(false);
+        }
+        if size > MAX_EVENT_BYTES {
+            return Err(self.unexpected(
+                "an event of more than 1 GiB",
+                "at most 1 GiB, the largest event that a server can write",
+            ));
+        }
+        Ok(true)
+    }
+
+    /// Handles a heartbeat, which means that the server has nothing more to send.
+    fn heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), MysqlError> {
+        if !self.is_between() {
+            return Ok(());
+        }
+        // At the end of the binlog, all saved GTIDs must have been seen. Otherwise they come from another server's
+        // binlog.
+        if let Some(missing) = self.behind.iter().next() {
+            return Err(MysqlError::Ahead {
+                saved: Box::new(self.position()),
+                missing: missing.to_string(),
+            });
+        }
+        if *self.place.file != *heartbeat.file {
+            self.place = BinlogPlace {
+                file: Arc::from(heartbeat.file),
+                pos: BinlogPlace::FILE_START,
+            };
+        }
+        self.place.pos = match heartbeat.position {
+            HeartbeatPosition::Exact(position) => position,
+            HeartbeatPosition::Low32(low) => whole_position(self.place.pos, low),
+        };
+        self.settle();
+        Ok(())
+    }
+
+    fn read(&mut self, bytes: usize) {
+        self.read_bytes = self.read_bytes.saturating_add(bytes);
+        self.bytes_read = self.bytes_read.wrapping_add(bytes as u64);
+    }
+
+    fn move_place(&mut self, header: &EventHeader) {
+        if header.is_made_up() {
+            return;
+        }
+        self.event_bytes = header.size;
+        if header.next_position != 0 {
+            self.place.pos = whole_position(self.place.pos, header.next_position);
+        } else if self.group.is_some() {
+            // MariaDB writes a transaction's events before it knows their file offsets, so their headers have none.
+            self.place.pos += u64::from(header.size);
+        }
+    }
+
+    fn event(&mut self, header: &EventHeader, event: BinlogEvent) -> Result<(), MysqlError> {
+        match event {
+            BinlogEvent::TableMap(map) => {
+                let place = self.place.clone();
+                let described = self.tables.describe(map.table_id, &map.body);
+                described.map_err(|source| MysqlError::TableMap { place, source })
+            }
+            BinlogEvent::Rows(rows) => self.rows(rows),
+            BinlogEvent::Gtid(gtid) => self.begin_mysql(header, &gtid),
+            BinlogEvent::MariadbGtid(gtid) => self.begin_mariadb(header, gtid),
+            BinlogEvent::Query(query) => self.query(header, &query),
+            BinlogEvent::Xid(_) => {
+                let group = self.open_group("XID")?;
+                self.end(group);
+                Ok(())
+            }
+            BinlogEvent::XaPrepare(prepare) => self.xa_prepare(prepare),
+            BinlogEvent::TransactionPayload(payload) => {
+                let limit = event_limit(self.options.max_message_bytes);
+                let reader = PayloadReader::new(payload, limit).map_err(|source| self.undecodable(source))?;
+                self.payload = Some(reader);
+                Ok(())
+            }
+            BinlogEvent::Rotate(rotate) => {
+                self.place = BinlogPlace {
+                    file: Arc::from(rotate.file),
+                    pos: rotate.position,
+                };
+                self.settle();
+                Ok(())
+            }
+            BinlogEvent::FormatDescription(format) => {
+                self.tables
+                    .begin_file(MapFlavor::of(&format.server_version, format.mariadb));
+                self.mark_file(header);
+                // A server that crashed while writing a transaction starts a new binlog file. The partly written
+                // transaction was never committed.
+                if !header.is_made_up() && header.next_position != 0 {
+                    self.abandon();
+                }
+                self.settle();
+                Ok(())
+            }
+            BinlogEvent::Heartbeat(heartbeat) => self.heartbeat(heartbeat),
+            BinlogEvent::Incident(incident) => {
+                if self.is_accepted() {
+                    tracing::warn!(place = %self.place, message = incident.message, "skipped an incident event in the binlog because of --accept-gap; changes may be missing");
+                    if let Some(group) = self.group.take() {
+                        self.end(group);
+                    }
+                    return Ok(());
+                }
+                Err(MysqlError::Incident {
+                    place: self.place.clone(),
+                    message: incident.message,
+                })
+            }
+            BinlogEvent::Unknown { ignorable } => self.unknown(header.kind, ignorable),
+            BinlogEvent::PreviousGtids(_)
+            | BinlogEvent::MariadbGtidList(_)
+            | BinlogEvent::StartEncryption
+            | BinlogEvent::Informational => {
+                self.settle();
+                Ok(())
+            }
+        }
+    }
+
+    /// Records the current binlog file and its creation time in the position. `header` belongs to the file's
+    /// FORMAT_DESCRIPTION event.
+    fn mark_file(&mut self, header: &EventHeader) {
+        let file = FileMark {
+            name: Arc::clone(&self.place.file),
+            created: header.timestamp,
+        };
+        let mark = &mut self.position.mark;
+        if mark.last_file.as_deref() != Some(&file) {
+            mark.last_file = Some(Arc::new(file));
+            if let Some(last) = &mut mark.last_transaction {
+                last.start = None;
+            }
+        }
+    }
+
+    /// Whether `--accept-gap` allows unreadable changes to be skipped at the current read position.
+    fn is_accepted(&self) -> bool {
+        let until = self.options.accepted_until.as_ref();
+        until.is_some_and(|until| self.place.log_place() <= until.log_place())
+    }
+
+    /// Whether the reader is rereading a part of the binlog that was already processed.
+    fn is_rereading(&self) -> bool {
+        match &self.position.base {
+            MysqlBase::File(_) => self.is_before(&self.place),
+            MysqlBase::Mariadb(_) => !self.behind.is_empty(),
+            MysqlBase::Gtids(_) => false,
+        }
+    }
+
+    fn is_before(&self, place: &BinlogPlace) -> bool {
+        place.log_place() < self.position.place.log_place()
+    }
+
+    fn undecodable(&self, source: BinlogError) -> MysqlError {
+        MysqlError::Binlog {
+            place: self.place.clone(),
+            source: Box::new(source),
+        }
+    }
+
+    fn unexpected(&self, found: &str, expected: &'static str) -> MysqlError {
+        MysqlError::Unexpected {
+            found: found.to_owned(),
+            place: self.place.clone(),
+            expected,
+        }
+    }
+}
+
+/// Returns the size up to which a binlog event is decoded in one piece. A larger event is split into rows while it
+/// arrives. In both cases the size limit applies to each row.
+pub(super) fn event_limit(max_message_bytes: u64) -> usize {
+    usize::try_from(max_message_bytes)
+        .unwrap_or(usize::MAX)
+        .max(MANY_ROWS_BYTES)
+}
+
+/// Returns the saved GTID of each MariaDB domain in which reading starts before that GTID.
+fn behind(base: &MariadbGtids, begin: &MysqlBase) -> MariadbGtids {
+    let mut behind = MariadbGtids::new();
+    if let MysqlBase::Mariadb(begin) = begin {
+        for gtid in base.iter().filter(|gtid| begin.get(gtid.domain) != Some(*gtid)) {
+            behind.insert(gtid);
+        }
+    }
+    behind
+}
+
+/// Rebuilds a 64-bit file offset from the low 32 bits in an event header and the previous offset. Offsets in a file
+/// only grow.
+pub(super) fn whole_position(last: u64, low: u32) -> u64 {
+    const HIGH: u64 = !(u32::MAX as u64);
+    let position = (last & HIGH) | u64::from(low);
+    // An offset far below the previous offset means that the low 32 bits wrapped around at 4 GiB.
+    if position + (1 << 31) < last {
+        position + (1 << 32)
+    } else {
+        position
+    }
+}

@@ -1,0 +1,348 @@
+//! Caches the table descriptions in the binlog, with how the pipeline uses each table and how its rows are decoded.
+//!
+//! The server repeats a table's description before the rows of each statement. The parsed result is reused as long as
+//! the bytes stay the same. For tables that are not selected, only the name is parsed.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::operation;
+use crate::model::event::{Operation, Selection};
+use crate::model::row::NameCase;
+use crate::model::skip::SkipReason;
+use crate::sources::mysql::binlog::RowsKind;
+use crate::sources::mysql::history::Resolved;
+use crate::sources::mysql::rows::{
+    DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan, count_rows,
+};
+use crate::sources::mysql::sql::ddl::{Ddl, folded};
+use crate::sources::mysql::sql::statement::TableName;
+use crate::sources::select::Selector;
+
+/// Maximum number of cached table ids. The server assigns a new id whenever it reopens a table.
+const KEPT: usize = 512;
+/// Maximum number of tables whose counter is remembered. It is high because each lookup takes a connection.
+const KEPT_COUNTERS: usize = 65_536;
+/// Maximum number of unlisted outboxes to warn about.
+const MAX_UNLISTED: usize = 100;
+pub(crate) const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
+
+/// The `TABLE_TYPE` values of tables whose rows appear in the binlog. MariaDB has a separate type for tables that keep
+/// their history.
+pub(crate) const TABLE_TYPES: &str = "'BASE TABLE', 'SYSTEM VERSIONED'";
+
+/// The tables that the binlog has described, by table id.
+#[derive(Debug)]
+pub(crate) struct Tables {
+    selector: Selector,
+    flavor: MapFlavor,
+    by_id: HashMap<u64, LoggedTable>,
+    /// The latest definition from information_schema that was used to decode each table's rows, by table name.
+    known: HashMap<Arc<str>, DescribedTable>,
+    /// Whether an outbox's column `id` is a counter that restarts, by table name.
+    id_restarts: HashMap<Arc<str>, bool>,
+    /// The unlisted outboxes that have had their warning.
+    unlisted: HashSet<Arc<str>>,
+}
+
+/// The result of looking a table up in information_schema.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum TableAnswer {
+    Table(DescribedTable),
+    /// The table no longer exists.
+    Gone,
+    /// The user may not see the table, so it is unknown whether the table exists.
+    Hidden,
+}
+
+/// A table as the binlog described it.
+#[derive(Debug, Clone)]
+pub(crate) struct LoggedTable {
+    /// The raw bytes of the table's description in the binlog.
+    body: Bytes,
+    /// The table's name as `schema.table`.
+    pub(crate) name: Arc<str>,
+    /// How the pipeline uses the table, or `None` if the table is not selected.
+    pub(crate) selection: Option<Selection>,
+    /// The table's definition from information_schema, if the binlog lacks details. It is valid only for this table id:
+    /// ALTER TABLE assigns a new id, even if the new columns look the same in the binlog.
+    from_schema: Option<TableAnswer>,
+    /// The guessed definition, used if the definition from information_schema does not fit the rows.
+    guessed: Option<DescribedTable>,
+    /// A plan that does not know yet whether the column `id` restarts.
+    draft: Option<TablePlan>,
+    /// The plan for decoding rows. It is built when it is first needed.
+    plan: Option<Arc<TablePlan>>,
+}
+
+/// The reason why a table has no decoding plan yet.
+#[derive(Debug)]
+pub(crate) enum Missing {
+    /// The binlog does not name the table's columns.
+    Names(TableMap),
+    /// The binlog lacks details about the table, so information_schema must be queried.
+    Description,
+    /// It is not known whether the outbox's column `id` is a counter that restarts.
+    Counter,
+    /// The table has changed since the rows were written, so some column types can only be guessed.
+    Guess(GuessedTable),
+    /// The table was dropped since the rows were written, so some column types can only be guessed.
+    GuessOfGone(GuessedTable),
+    /// Some column types have changed since the last lookup, and it is unknown whether a row has the old or the new
+    /// type.
+    Retyped(Vec<RetypedColumn>),
+    Failed(PlanFailure),
+}
+
+#[derive(Debug)]
+pub(crate) enum PlanFailure {
+    TableMap(TableMapError),
+    Plan(Box<PlanError>),
+}
+
+impl Tables {
+    pub(crate) fn new(selector: Selector) -> Self {
+        Self {
+            selector,
+            // This is a placeholder until the stream's format description tells the real server type.
+            flavor: MapFlavor::MySql,
+
+            by_id: HashMap::new(),
+            known: HashMap::new(),
+            id_restarts: HashMap::new(),
+            unlisted: HashSet::new(),
+        }
+    }
+
+    /// Resets the table ids for a new binlog file. Ids are valid only within a file, and another server may have
+    /// written it.
+    pub(crate) fn begin_file(&mut self, flavor: MapFlavor) {
+        self.flavor = flavor;
+        self.by_id.clear();
+    }
+
+    /// Clears the caches if they are full. Call this only between transactions, because a table description is needed
+    /// until its statement ends.
+    pub(crate) fn make_room(&mut self) {
+        if self.by_id.len() >= KEPT {
+            self.by_id.clear();
+        }
+        if self.known.len() >= KEPT {
+            self.known.clear();
+        }
+        if self.id_restarts.len() >= KEPT_COUNTERS {
+            self.id_restarts.clear();
+        }
+    }
+
+    /// Returns how the pipeline uses a table that an SQL statement names, or `None` if the table is not selected.
+    pub(crate) fn selection_of_name(&self, table: &TableName) -> Option<Selection> {
+        self.selection(&table.schema, &table.name)
+    }
+
+    /// Returns how the pipeline uses a table, or `None` if the table is not selected. System tables are never selected,
+    /// even if a pattern matches them.
+    pub(crate) fn selection(&self, schema: &str, table: &str) -> Option<Selection> {
+        if SYSTEM_SCHEMAS.contains(&schema) {
+            return None;
+        }
+        self.selector.table(schema, table)
+    }
+
+    /// Returns the reason to skip this operation on an outbox row, or `None` if it must be emitted.
+    pub(crate) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
+        self.selector.skip_reason(operation)
+    }
+
+    /// Returns the reason to skip a rows event of a table that is not selected, and the number to count. Only rows that the
+    /// pipeline file leaves out are counted one by one; otherwise the whole rows event counts as one.
+    pub(crate) fn unselected_rows(
+        &self,
+        table: &LoggedTable,
+        kind: RowsKind,
+        body: Option<&Bytes>,
+    ) -> (SkipReason, u64) {
+        let name = || TableMap::name_of(&table.body).unwrap_or_default();
+        let reason = self.selector.unselected_row(name, operation(kind));
+        let count = || {
+            // The names do not matter for the size of a row, and the binlog may lack them.
+            let map = TableMap::parse(&table.body, self.flavor).ok()?.with_numbers_as_names();
+            count_rows(&TablePlan::new(&map, Some(&map.guessed(None).table)).ok()?, kind, body?).ok()
+        };
+        (
+            reason,
+            (reason == SkipReason::LeftOut).then(count).flatten().unwrap_or(1),
+        )
+    }
+
+    /// Stores a table description from the binlog.
+    pub(crate) fn describe(&mut self, id: u64, body: &Bytes) -> Result<(), TableMapError> {
+        if self.by_id.get(&id).is_some_and(|known| known.body == *body) {
+            return Ok(());
+        }
+        let (schema, table) = TableMap::name_of(body)?;
+        let name: Arc<str> = format!("{schema}.{table}").into();
+        let selection = self.selection(schema, table);
+        if selection.is_none() && self.selector.is_unlisted_outbox(schema, table) {
+            self.warn_of_unlisted(&name);
+        }
+        let described = LoggedTable {
+            // Copy the bytes, because a slice would keep the whole read buffer alive.
+            body: Bytes::copy_from_slice(body),
+            name,
+            selection,
+            from_schema: None,
+            guessed: None,
+            draft: None,
+            plan: None,
+        };
+        self.by_id.insert(id, described);
+        Ok(())
+    }
+
+    #[cold]
+    fn warn_of_unlisted(&mut self, table: &Arc<str>) {
+        if self.unlisted.len() < MAX_UNLISTED && self.unlisted.insert(Arc::clone(table)) {
+            tracing::warn!(
+                %table,
+                "rows are skipped although `outbox.tables` matches their table, because deltaforge/v1 reads only what \
+                 `tables` lists. Remedy: if they are events of this pipeline, add the table to `tables`"
+            );
+        }
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<&LoggedTable> {
+        self.by_id.get(&id)
+    }
+
+    /// Returns the plan for decoding the table's rows, or the information that is missing to build it.
+    pub(crate) fn plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
+        match self.by_id.get(&id).and_then(|described| described.plan.as_ref()) {
+            Some(plan) => Ok(Arc::clone(plan)),
+            None => self.build_plan(id),
+        }
+    }
+
+    #[cold]
+    fn build_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
+        let draft = self.take_draft(id)?;
+        let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
+        let may_count = described.selection == Some(Selection::Outbox) && self.selector.may_count_ids(draft.table());
+        let id_restarts = match may_count {
+            true => self.id_restarts.get(&described.name).copied(),
+            false => Some(false),
+        };
+        let Some(id_restarts) = id_restarts else {
+            described.draft = Some(draft);
+            return Err(Missing::Counter);
+        };
+        let plan = Arc::new(draft.with_id_restarts(id_restarts));
+        described.plan = Some(Arc::clone(&plan));
+        Ok(plan)
+    }
+
+    /// Returns the table's draft of a plan, which is built if there is none.
+    fn take_draft(&mut self, id: u64) -> Result<TablePlan, Missing> {
+        let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
+        if let Some(draft) = described.draft.take() {
+            return Ok(draft);
+        }
+        let map = TableMap::parse(&described.body, self.flavor)
+            .map_err(|error| Missing::Failed(PlanFailure::TableMap(error)))?;
+        if !map.has_names() {
+            return Err(Missing::Names(map));
+        }
+        if described.from_schema.is_none() && map.needs_description() {
+            return Err(Missing::Description);
+        }
+        let known = self.known.get(&described.name);
+        let now = match &described.from_schema {
+            Some(TableAnswer::Table(table)) => Some(table),
+            // The table was dropped, so use its last known definition.
+            Some(TableAnswer::Gone) => known,
+            _ => None,
+        };
+        let planned = match (
+            TablePlan::new(&map, described.guessed.as_ref().or(now)),
+            &described.guessed,
+        ) {
+            (Err(error), None) => {
+                let guessed = map.guessed(now);
+                match TablePlan::new(&map, Some(&guessed.table)) {
+                    Ok(_) if guessed.columns.is_empty() => Err(error),
+                    Ok(_) if described.from_schema == Some(TableAnswer::Gone) => {
+                        return Err(Missing::GuessOfGone(guessed));
+                    }
+                    Ok(_) => return Err(Missing::Guess(guessed)),
+                    Err(_) => Err(error),
+                }
+            }
+            (planned, _) => planned,
+        };
+        let plan = planned
+            .map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?
+            .with_name_case(self.selector.name_case());
+        if let (None, Some(now)) = (&described.guessed, now) {
+            let retyped = known.map(|known| map.retyped(plan.table(), known, now));
+            if let Some(retyped) = retyped.filter(|retyped| !retyped.is_empty()) {
+                return Err(Missing::Retyped(retyped));
+            }
+            self.known.insert(Arc::clone(&described.name), now.clone());
+        }
+        Ok(plan)
+    }
+
+    /// Builds the decoding plan for a table map without column names, from the columns that were found for it.
+    pub(crate) fn name_columns(&mut self, id: u64, map: &TableMap, resolved: &Resolved) -> Result<(), PlanFailure> {
+        let mut plan = TablePlan::with_columns(map, &resolved.table.columns)
+            .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
+        plan.flaw.clone_from(&resolved.flaw);
+        if let Some(described) = self.by_id.get_mut(&id) {
+            described.draft = Some(plan.with_name_case(self.selector.name_case()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn name_case(&self) -> NameCase {
+        self.selector.name_case()
+    }
+
+    pub(crate) fn is_mariadb(&self) -> bool {
+        self.flavor == MapFlavor::MariaDb
+    }
+
+    /// Stores the result of looking a table up in information_schema.
+    pub(crate) fn describe_from_schema(&mut self, id: u64, answer: TableAnswer) {
+        if let Some(described) = self.by_id.get_mut(&id) {
+            described.from_schema = Some(answer);
+        }
+    }
+
+    /// Stores whether a table's column `id` is a counter that restarts.
+    pub(crate) fn describe_counter(&mut self, table: Arc<str>, id_restarts: bool) {
+        self.id_restarts.insert(table, id_restarts);
+    }
+
+    /// Forgets the counters of the tables that this statement may have changed.
+    pub(crate) fn forget_counters(&mut self, ddl: &Ddl) {
+        let case = self.name_case();
+        self.id_restarts.retain(|table, _| !ddl.changes(&folded(table, case)));
+    }
+
+    /// Stores a guessed table definition, which is then used to decode the table's rows.
+    pub(crate) fn guess(&mut self, id: u64, table: DescribedTable) {
+        if let Some(described) = self.by_id.get_mut(&id) {
+            described.guessed = Some(table);
+        }
+    }
+
+    /// Forgets a table's previous definition, so that the current definition from information_schema is accepted.
+    pub(crate) fn forget_known(&mut self, table: &str) {
+        self.known.remove(table);
+    }
+}
+
+#[cfg(test)]
+mod tests;

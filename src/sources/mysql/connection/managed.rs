@@ -1,0 +1,110 @@
+//! Detects a managed MySQL or MariaDB service, and adapts the advice in error messages to that service.
+
+use super::server::Variables;
+use crate::sources::Hosting;
+
+pub(crate) const SET_RDS_RETENTION: &str = "CALL mysql.rds_set_configuration('binlog retention hours', 168)";
+
+pub(crate) fn recognise(variables: &Variables) -> Hosting {
+    let has = |name| variables.get(name).is_some();
+    let contains = |name, mark| variables.get(name).is_some_and(|value| value.contains(mark));
+    if has("aurora_version") {
+        Hosting::Aurora
+    } else if contains("basedir", "/rdsdbbin/") {
+        Hosting::Rds
+    } else if contains("version", "-google") || has("cloudsql_iam_authentication") {
+        Hosting::CloudSql
+    } else if contains("version", "-azure") || has("aad_auth_only") {
+        Hosting::Azure
+    } else {
+        Hosting::SelfManaged
+    }
+}
+
+/// Returns the advice for changing a setting on the running server. `value` must be in SQL syntax.
+pub(crate) fn set_global(hosting: Hosting, name: &str, value: &str) -> String {
+    let setting = format!("{name} = {value}");
+    hosting.remedy(&format!("set {setting}"), &format!("SET GLOBAL {setting}"))
+}
+
+/// Returns the advice for a `change` of settings that needs a server restart.
+pub(crate) fn change_and_restart(hosting: Hosting, change: &str) -> String {
+    hosting.remedy(change, &format!("{change} in the server's option file")) + ", then restart the server"
+}
+
+pub(crate) fn switch_binlog_on(hosting: Hosting) -> String {
+    match hosting {
+        Hosting::Rds => "on Amazon RDS, switch automated backups on (a backup retention period above 0)".to_owned(),
+        Hosting::CloudSql => "on Cloud SQL, switch point-in-time recovery on (--enable-bin-log)".to_owned(),
+        Hosting::Aurora => change_and_restart(hosting, "set binlog_format = ROW"),
+        _ => change_and_restart(hosting, "set log_bin = ON"),
+    }
+}
+
+pub(crate) fn keep_binlog_longer(hosting: Hosting) -> String {
+    const RAISE: &str = "raise binlog_expire_logs_seconds";
+    match hosting {
+        Hosting::Rds | Hosting::Aurora => {
+            format!("on Amazon RDS and Aurora, keep the binlog longer with {SET_RDS_RETENTION}")
+        }
+        Hosting::CloudSql => {
+            "on Cloud SQL, keep transaction logs for more days (--retained-transaction-log-days)".to_owned()
+        }
+        _ => hosting.remedy(RAISE, RAISE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sources::MysqlError;
+
+    /// These services cannot be started in the tests; the marks are those that their users report.
+    #[test]
+    fn each_service_is_recognised_and_gets_remedies_that_it_allows() {
+        for (mark, binlog_on, setting, retention) in [
+            (
+                ("aurora_version", "3.08.0"),
+                "binlog_format = ROW in the DB cluster",
+                "DB cluster parameter group",
+                "binlog retention hours",
+            ),
+            (
+                ("basedir", "/rdsdbbin/mysql-8.0.40.R1/"),
+                "automated backups",
+                "DB parameter group",
+                "binlog retention hours",
+            ),
+            (
+                ("version", "8.0.37-google"),
+                "point-in-time recovery",
+                "database flags",
+                "transaction logs",
+            ),
+            (
+                ("aad_auth_only", "OFF"),
+                "server parameters",
+                "server parameters",
+                "server parameters",
+            ),
+            (
+                ("basedir", "/usr/"),
+                "option file",
+                "SET GLOBAL",
+                "binlog_expire_logs_seconds",
+            ),
+        ] {
+            let hosting = recognise(&Variables::of(&[mark]));
+            let found = "MIXED".to_owned();
+            for (remedy, expected) in [
+                (MysqlError::BinlogOff { hosting }.to_string(), binlog_on),
+                (MysqlError::BinlogFormat { found, hosting }.to_string(), setting),
+                (keep_binlog_longer(hosting), retention),
+            ] {
+                let is_refused = remedy.contains("SET GLOBAL") || remedy.contains("option file");
+                assert!(remedy.contains(expected), "{remedy}");
+                assert!(!is_refused || hosting == Hosting::SelfManaged, "{remedy}");
+            }
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Reads the binlog from a given position to its end over a separate connection, and skips the rows events.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
+
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::StartedDump;
+use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
+use crate::model::position::{BinlogPlace, ByFile, MysqlBase, TransactionId};
+use crate::sources::mysql::assemble::whole_position;
+use crate::sources::mysql::binlog::{
+    BinlogError, BinlogEvent, EventDecoder, EventHeader, EventKind, PayloadEvent, PayloadReader, RowsKind,
+};
+use crate::sources::mysql::connection::dump;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::flavor;
+use crate::sources::mysql::error::MysqlError;
+
+const SILENCE: Duration = Duration::from_secs(60);
+const CHUNK: usize = 256 << 10;
+
+#[derive(Debug)]
+pub(crate) struct LogReader {
+    connection: StartedDump,
+    decoder: EventDecoder,
+    payload: Option<PayloadReader>,
+    /// The end position of the last event whose header had a file offset.
+    pub(crate) place: BinlogPlace,
+    /// The requested start position, if it lies beyond the 4 GiB that the protocol can address. Events before it are
+    /// skipped.
+    skip_to: Option<BinlogPlace>,
+}
+
+/// The id, start position and commit time of a transaction in the binlog.
+#[derive(Debug, Clone)]
+pub(crate) struct TransactionStart {
+    pub(crate) id: TransactionId,
+    pub(crate) start: BinlogPlace,
+    pub(crate) commit_time_us: i64,
+}
+
+impl LogReader {
+    pub(crate) async fn at(endpoint: &MysqlEndpoint, place: &BinlogPlace) -> Result<Self, MysqlError> {
+        let is_far = u32::try_from(place.pos).is_err();
+        let begin = BinlogPlace {
+            pos: if is_far { BinlogPlace::FILE_START } else { place.pos },
+            ..place.clone()
+        };
+        let mut reader = Self::after(endpoint, (&MysqlBase::File(ByFile), &begin)).await?;
+        reader.skip_to = is_far.then(|| place.clone());
+        Ok(reader)
+    }
+
+    /// Opens a reader for the transactions that come after the given GTIDs or file position.
+    pub(crate) async fn after(endpoint: &MysqlEndpoint, begin: (&MysqlBase, &BinlogPlace)) -> Result<Self, MysqlError> {
+        let mut client = endpoint.connect().await?;
+        for statement in dump::settings(flavor(client.version())?, begin.0, SILENCE) {
+            client
+                .query("prepare the connection for reading the binlog", &statement)
+                .await?;
+        }
+        let connection = client.start(&dump::command(dump::UP_TO_THE_END, begin)).await?;
+        Ok(Self {
+            connection,
+            decoder: EventDecoder::new(MAX_PAYLOAD),
+            payload: None,
+            place: begin.1.clone(),
+            skip_to: None,
+        })
+    }
+
+    /// Returns the transaction that the event just read begins, or `None` if it begins no transaction.
+    pub(crate) fn transaction(&self, header: &EventHeader, event: &BinlogEvent) -> Option<TransactionStart> {
+        let (id, commit_time_us) = match event {
+            BinlogEvent::Gtid(event) => (event.gtid.map(TransactionId::Gtid), event.committed_us(header)),
+            BinlogEvent::MariadbGtid(event) => (Some(TransactionId::Mariadb(event.gtid)), header.time_us()),
+            _ => return None,
+        };
+        let start = BinlogPlace {
+            pos: self.place.pos.saturating_sub(header.size.into()),
+            ..self.place.clone()
+        };
+        let id = id.unwrap_or_else(|| TransactionId::Place {
+            file: start.file.clone(),
+            pos: start.pos,
+        });
+        Some(TransactionStart {
+            id,
+            start,
+            commit_time_us,
+        })
+    }
+
+    /// Returns the next event, or `None` at the end of the binlog. Skips rows events and all events of 16 MiB or more.
+    pub(crate) async fn next(&mut self) -> Result<Option<(EventHeader, BinlogEvent)>, MysqlError> {
+        loop {
+            let decoded = if self.payload.is_some() {
+                self.inner_event()
+            } else {
+                let packet = self.packet().await?;
+                let mut length = packet.len();
+                while length == MAX_PAYLOAD {
+                    length = self.packet().await?.len();
+                }
+                match (packet.first(), MysqlServerError::parse(&packet)) {
+                    (Some(0x00), _) => self.event(packet.slice(1..)),
+                    (Some(0xFE), _) => return Ok(None),
+                    (_, Some(error)) => return Err(MysqlError::server("read the binlog", error)),
+                    _ => {
+                        return Err(MysqlError::Client(MysqlClientError::Malformed {
+                            expected: "a binlog event, an error or the end of the stream",
+                        }));
+                    }
+                }
+            };
+            let decoded = decoded.map_err(|source| MysqlError::Binlog {
+                place: self.place.clone(),
+                source: Box::new(source),
+            })?;
+            if decoded.is_some() {
+                return Ok(decoded);
+            }
+        }
+    }
+
+    fn event(&mut self, bytes: Bytes) -> Result<Option<(EventHeader, BinlogEvent)>, BinlogError> {
+        let header = EventHeader::parse(&bytes)?;
+        if !header.is_made_up() && header.next_position != 0 {
+            self.place.pos = whole_position(self.place.pos, header.next_position);
+        }
+        let is_early = self
+            .skip_to
+            .as_ref()
+            .is_some_and(|start| self.place.log_place() <= start.log_place());
+        if (is_early && header.kind != EventKind::FORMAT_DESCRIPTION)
+            || RowsKind::of(header.kind).is_some()
+            || header.event_len() >= MAX_PAYLOAD - 1
+        {
+            return Ok(None);
+        }
+        match self.decoder.decode(bytes) {
+            Ok((_, BinlogEvent::Rotate(rotate))) => {
+                self.place = BinlogPlace {
+                    file: rotate.file.into(),
+                    pos: rotate.position,
+                }
+            }
+            Ok((_, BinlogEvent::TransactionPayload(payload))) => {
+                self.payload = Some(PayloadReader::new(payload, CHUNK)?)
+            }
+            Err(BinlogError::Expands { .. }) => {}
+            decoded => return decoded.map(Some),
+        }
+        Ok(None)
+    }
+
+    fn inner_event(&mut self) -> Result<Option<(EventHeader, BinlogEvent)>, BinlogError> {
+        match self.payload.as_mut().map(PayloadReader::next).transpose()?.flatten() {
+            Some(PayloadEvent::Event(event)) => return self.decoder.decode_inner(event).map(Some),
+            Some(PayloadEvent::Oversized(_)) => {}
+            None => self.payload = None,
+        }
+        Ok(None)
+    }
+
+    async fn packet(&mut self) -> Result<Bytes, MysqlError> {
+        let StartedDump { transport, buffer, .. } = &mut self.connection;
+        loop {
+            if let Some(length) = payload_len(buffer).filter(|length| buffer.len() >= HEADER_BYTES + length) {
+                buffer.advance(HEADER_BYTES);
+                return Ok(BytesMut::freeze(buffer.split_to(length)));
+            }
+            buffer.reserve(CHUNK);
+            match timeout(SILENCE, transport.read_buf(buffer)).await {
+                Ok(Ok(0)) => return Err(MysqlError::Client(MysqlClientError::Closed)),
+                // Yield, so that a fast server cannot starve the task that keeps the pipeline's lock alive.
+                Ok(Ok(_)) => tokio::task::yield_now().await,
+                Ok(Err(source)) => {
+                    return Err(MysqlError::Client(MysqlClientError::Io {
+                        action: "read the binlog",
+                        source,
+                    }));
+                }
+                Err(_) => return Err(MysqlError::Client(MysqlClientError::Silent { silence: SILENCE })),
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Finds the columns that a table had when a row was written, where the binlog does not name them.
+//!
+//! information_schema shows a table only as it is now. So the position stores the columns of the selected tables, and
+//! each DDL statement in the binlog updates them. If no columns are stored, tailpost undoes later DDL on the current
+//! table, or replays earlier DDL. An uncertain column name is never guessed: the row is marked with a flaw instead.
+//!
+//! | module | its part |
+//! |---|---|
+//! | `forward`, `backward` | DDL applied to columns, and undone; pure |
+//! | `tracker` | the columns that the stream carries along; pure |
+//! | `decide` | the choice between kept columns and the present ones; pure |
+//! | `scan`, `resolver` | reading the rest of the binlog and information_schema |
+
+mod backward;
+mod decide;
+mod forward;
+pub(super) mod log_reader;
+mod resolver;
+mod scan;
+pub(super) mod schema;
+#[cfg(test)]
+mod tests;
+mod tracker;
+
+pub(super) use resolver::Resolver;
+pub(super) use tracker::{Seed, Tracker};
+
+use super::rows::TableMap;
+use crate::model::event::Flaw;
+use crate::model::position::{BinlogPlace, DescribedColumn, KeptTable};
+
+/// A table description (table map) without column names, and its position in the binlog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct NamelessMap {
+    /// The table's name as `schema.table`, normalized by [`ddl::folded`](super::sql::ddl::folded).
+    pub(super) table: String,
+    pub(super) id: u64,
+    pub(super) map: TableMap,
+    /// The start of the transaction that contains the table map.
+    pub(super) start: BinlogPlace,
+    /// The table map's file offset. DDL that ends at or before this offset came before the map.
+    pub(super) pos: u64,
+    pub(super) commit_time_us: i64,
+}
+
+/// The columns that were found for a [`NamelessMap`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Resolved {
+    pub(super) table: KeptTable,
+    /// Set if the names of some columns could not be determined.
+    pub(super) flaw: Option<Flaw>,
+}
+
+impl From<KeptTable> for Resolved {
+    fn from(table: KeptTable) -> Self {
+        Self { table, flaw: None }
+    }
+}
+
+impl Resolved {
+    /// Builds a result in which each unknown (`None`) column is named by its number. `doubtful` lists the possible
+    /// names of those columns; `None` means any name.
+    fn in_part(columns: Vec<Option<DescribedColumn>>, doubtful: Option<Vec<String>>, cause: &str) -> Self {
+        let which = doubtful.as_ref().map_or_else(
+            || "the table's columns".to_owned(),
+            |names| format!("the columns `{}`", names.join("`, `")),
+        );
+        let reason = format!(
+            "{which} cannot be told apart, because the binlog has no column names and {cause}; `tailpost check` \
+             prints a `start` position that skips such rows, and binlog_row_metadata=FULL prevents this error for \
+             new rows"
+        );
+        let numbered = columns
+            .into_iter()
+            .zip(1..)
+            .map(|(column, number)| column.unwrap_or_else(|| DescribedColumn::untyped(format!("@{number}"))));
+        Self {
+            table: KeptTable {
+                columns: numbered.collect(),
+                ..KeptTable::default()
+            },
+            flaw: Some(Flaw {
+                columns: doubtful,
+                reason,
+            }),
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Checks that this server's binlog can carry the changes of every table that the pipeline selects.
+
+mod filters;
+
+pub(crate) use filters::first_known;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use self::filters::Filters;
+use crate::clients::mysql::client::MysqlClient;
+use crate::config::{self, NamePattern, OutboxTable};
+use crate::model::event::Selection;
+use crate::model::report::error_text::error_chain;
+use crate::model::row::NameCase;
+use crate::sources::CaptureReport;
+use crate::sources::capture::CaptureComparison;
+use crate::sources::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::{Variables, matches_any, quote};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::schema::{self, Presence};
+use crate::sources::select::Selector;
+use crate::status::SourceView;
+
+/// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
+/// changes that the binlog does not show.
+const PACE: Duration = Duration::from_secs(20);
+const PACE_WITH_FAULTS: Duration = Duration::from_secs(3);
+/// Delay between a DDL statement and the check of the tables, so that a migration's DROP followed by CREATE raises no
+/// alarm.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// A table or view that may match one of the configured table patterns.
+#[derive(Debug, Clone)]
+pub(crate) struct ListedTable {
+    pub(crate) schema: String,
+    pub(crate) name: String,
+    /// The storage engine, or `None` for a view.
+    pub(crate) engine: Option<String>,
+    /// How the pipeline uses the table. `None` for a view, or if no configured pattern matches the table on this
+    /// server.
+    pub(crate) selection: Option<Selection>,
+}
+
+impl ListedTable {
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+}
+
+/// Checks the selected tables periodically and after DDL. Each check opens its own connection, so that a slow answer
+/// cannot cause the loss of the pipeline's lock.
+pub(crate) async fn watch(
+    endpoint: MysqlEndpoint,
+    config: Arc<config::Mysql>,
+    ddl_seen: Arc<Notify>,
+    report: CaptureReport,
+    view: SourceView,
+) {
+    loop {
+        let pace = if report.has_faults() { PACE_WITH_FAULTS } else { PACE };
+        if timeout(pace, ddl_seen.notified()).await.is_ok() {
+            sleep(SETTLE).await;
+        }
+        let compared = async {
+            let mut client = endpoint.connect().await?;
+            let variables = Variables::ask(&mut client).await?;
+            let compared = compare(&mut client, &config, &variables).await;
+            client.close().await;
+            compared
+        };
+        match compared.await {
+            Ok((comparison, _)) => report.update(&view, comparison),
+            Err(error) => {
+                tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured")
+            }
+        }
+    }
+}
+
+/// Checks the selected tables against the server. Returns the problems found and the selected tables.
+pub(crate) async fn compare(
+    client: &mut MysqlClient,
+    config: &config::Mysql,
+    variables: &Variables,
+) -> Result<(CaptureComparison, Vec<ListedTable>), MysqlError> {
+    let selector = Selector::of_mysql(config).with_name_case(variables.name_case());
+    let mut tables = list_until_steady(client, &selector).await?;
+    let filters = Filters::ask(client, variables).await?;
+    let mut comparison = CaptureComparison::default();
+    for pattern in selector.table_patterns() {
+        let matches = |table: &ListedTable| {
+            table.selection.is_some() && pattern.matches_in(selector.name_case(), &table.schema, &table.name)
+        };
+        if !tables.iter().any(matches) {
+            explain_unmatched(client, pattern, &tables, variables, &mut comparison).await?;
+            // Check the server's filters for the missing table too: it may be hidden from the user, or be created
+            // later.
+            let named = pattern.as_str().split_once('.').filter(|_| pattern.names_one());
+            comparison
+                .faults
+                .extend(named.and_then(|(schema, name)| filters.fault_of(schema, name)));
+        }
+    }
+    tables.retain(|table| table.selection.is_some());
+    for table in &tables {
+        comparison.tables.insert(table.full_name());
+        comparison.faults.extend(filters.fault_of(&table.schema, &table.name));
+        comparison.faults.extend(engine_fault(table, variables));
+        if table.selection == Some(Selection::Outbox) {
+            compare_columns(client, config, selector.name_case(), table, &mut comparison).await?;
+        }
+    }
+    filters.add_server_findings(&selector, variables, &mut comparison);
+    Ok((comparison, tables))
+}
+
+/// Lists the tables, and retries if a pattern matches none. MariaDB lists tables by their files, and ALTER TABLE
+/// briefly removes a table's file. There are always a few retries, and more if the named table can be opened.
+pub(crate) async fn list_until_steady(
+    client: &mut MysqlClient,
+    selector: &Selector,
+) -> Result<Vec<ListedTable>, MysqlError> {
+    const FEWEST_REPEATS: u32 = 2;
+    const MOST_REPEATS: u32 = 20;
+    const PAUSE: Duration = Duration::from_millis(50);
+    let mut tables = list(client, selector).await?;
+    for repeats in 0..MOST_REPEATS {
+        let mut may_appear = false;
+        for pattern in selector.table_patterns() {
+            if !tables
+                .iter()
+                .any(|table| pattern.matches_in(NameCase::Insensitive, &table.schema, &table.name))
+            {
+                let is_full_name = pattern.names_one() && pattern.as_str().contains('.');
+                may_appear |= repeats < FEWEST_REPEATS
+                    || (is_full_name && schema::open(client, pattern.as_str()).await?.is_none());
+            }
+        }
+        if !may_appear {
+            break;
+        }
+        sleep(PAUSE).await;
+        tables = list(client, selector).await?;
+    }
+    Ok(tables)
+}
+
+/// Lists the tables and views that match a configured pattern, ignoring case.
+async fn list(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<ListedTable>, MysqlError> {
+    let statement = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
+         FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
+        SYSTEM_SCHEMAS.map(quote).join(", "),
+        matches_any(selector.table_patterns())
+    );
+    let tables = client
+        .query("list the tables", &statement)
+        .await?
+        .into_iter()
+        .filter_map(|row| {
+            let mut cells = row.into_iter();
+            let (schema, name, engine) = (cells.next()??, cells.next()??, cells.next()?);
+            let selection = selector.table(&schema, &name).filter(|_| engine.is_some());
+            Some(ListedTable {
+                schema,
+                name,
+                engine,
+                selection,
+            })
+        });
+    Ok(tables.collect())
+}
+
+async fn explain_unmatched(
+    client: &mut MysqlClient,
+    pattern: &NamePattern,
+    tables: &[ListedTable],
+    variables: &Variables,
+    comparison: &mut CaptureComparison,
+) -> Result<(), MysqlError> {
+    let is_near = |table: &&ListedTable| {
+        pattern.matches_in(NameCase::Insensitive, &table.schema, &table.name)
+            && (table.engine.is_some() || pattern.names_one())
+    };
+    if let Some(near) = tables.iter().find(is_near) {
+        let name = near.full_name();
+        comparison.faults.push(match near.engine {
+            None => format!(
+                "`{name}` is a view, and the binlog never has rows of a view. Remedy: list the underlying tables in \
+                 the pipeline file instead"
+            ),
+            Some(_) => format!(
+                "`{pattern}` matches no table, because this server distinguishes upper case from lower case in table \
+                 names. Remedy: spell the name as in `{name}`"
+            ),
+        });
+        return Ok(());
+    }
+    let text = format!(
+        "`{pattern}` matches no table that the DSN's user can see. Remedy: create the table, GRANT SELECT on it, or \
+         correct its name in the pipeline file"
+    );
+    let is_gone = match pattern.names_one() {
+        true => {
+            pattern.as_str().contains('.')
+                && matches!(schema::open(client, pattern.as_str()).await?, Some(Presence::Gone))
+        }
+        false => true,
+    };
+    // If the binlog has column names, tailpost needs no privilege on the table. A hidden table is then only a warning.
+    match is_gone || !variables.logs_column_names() {
+        true => comparison.unmatched.push((pattern.clone(), text)),
+        false => comparison.warnings.push(text),
+    }
+    Ok(())
+}
+
+async fn compare_columns(
+    client: &mut MysqlClient,
+    config: &config::Mysql,
+    name_case: NameCase,
+    table: &ListedTable,
+    comparison: &mut CaptureComparison,
+) -> Result<(), MysqlError> {
+    let (schema, name) = (&table.schema, &table.name);
+    let statement = format!(
+        "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+        quote(schema),
+        quote(name)
+    );
+    let rows = client.query("list the columns of an outbox table", &statement).await?;
+    let columns: Vec<String> = rows.into_iter().flatten().flatten().collect();
+    // A table without columns was dropped just after it was listed.
+    if !columns.is_empty() {
+        comparison.add_missing_columns(config.outbox_fields.missing_in(OutboxTable {
+            schema,
+            name,
+            name_case,
+            columns: &columns,
+            unlogged: &[],
+        }));
+    }
+    Ok(())
+}
+
+/// Reports a table that does not use InnoDB on a cluster, because clusters replicate only InnoDB tables.
+fn engine_fault(table: &ListedTable, variables: &Variables) -> Option<String> {
+    let engine = table.engine.as_deref().filter(|engine| *engine != "InnoDB")?;
+    let effect = match variables.galera_node() {
+        Some(_) => "Galera does not replicate: rows written on other nodes never arrive",
+        None if variables.is_in_replication_group() => "Group Replication refuses to write to",
+        None => return None,
+    };
+    let name = table.full_name();
+    // ALTER TABLE ... ENGINE of a BLACKHOLE table never ends on the other Galera nodes.
+    let remedy = match engine {
+        "BLACKHOLE" => "drop it and create it again with".to_owned(),
+        _ => format!("ALTER TABLE {name}"),
+    };
+    Some(format!(
+        "`{name}` is a {engine} table, which {effect}. Remedy: {remedy} ENGINE = InnoDB, with a primary key. An \
+         outbox stays empty if the application deletes each row in the transaction that inserts it"
+    ))
+}

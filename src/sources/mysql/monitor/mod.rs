@@ -1,0 +1,365 @@
+//! Watches the server while the binlog streams: checks that we still hold the pipeline's lock, and finds the end of the
+//! binlog.
+
+pub(super) mod auto_increment;
+pub(super) mod coverage;
+pub(super) mod lock;
+pub(super) mod outbox_size;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::assemble::GtidSwitch;
+use super::connection::server::{Variables, binlog_files, cell};
+use super::error::MysqlError;
+use super::stream::progress::LogEnd;
+use super::stream::semi_sync::{self, WaitPoint};
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
+use crate::model::batch::LogBatch;
+use crate::model::position::{BinlogPlace, LogPlace};
+use crate::model::report::error_text::error_chain;
+use crate::sources::BatchSender;
+use crate::status::{RetainedLog, SourceView};
+use lock::{HeldLock, SeenAt};
+
+/// The monitor queries the end of the binlog once per this number of lock checks.
+const LOOKS_PER_LISTING: u32 = 2;
+
+/// The monitor's latest observations of the server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct MysqlObservation {
+    lock: LockState,
+    /// The end of the binlog, or `None` if it was not queried yet.
+    log_end: Option<LogEnd>,
+    wait_point: Option<WaitPoint>,
+    gtid_switch: Option<GtidSwitch>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum LockState {
+    Held(SeenAt),
+    Lost { reason: String },
+}
+
+/// Polls the server and publishes its observations to the binlog stream.
+#[derive(Debug)]
+pub(super) struct MysqlMonitor {
+    held: HeldLock,
+    view: SourceView,
+    observed: watch::Sender<MysqlObservation>,
+    /// Whether the position has no GTIDs and the monitor still waits for the server to enable them.
+    awaits_gtids: bool,
+}
+
+/// The binlog stream's handle for reading the monitor's observations.
+#[derive(Debug)]
+pub(super) struct Watched {
+    news: watch::Receiver<MysqlObservation>,
+    lock: LockView,
+}
+
+/// A view of the lock's state, which decides whether a batch may go to the relay.
+#[derive(Debug, Clone)]
+pub(super) struct LockView(watch::Receiver<MysqlObservation>);
+
+impl MysqlMonitor {
+    pub(super) fn new(
+        held: HeldLock,
+        view: SourceView,
+        wait_point: Option<WaitPoint>,
+        awaits_gtids: bool,
+    ) -> (Self, Watched) {
+        let (observed, news) = watch::channel(MysqlObservation {
+            lock: LockState::Held(held.seen()),
+            log_end: None,
+            wait_point,
+            gtid_switch: None,
+        });
+        let lock = LockView(news.clone());
+        (
+            Self {
+                held,
+                view,
+                observed,
+                awaits_gtids,
+            },
+            Watched { news, lock },
+        )
+    }
+
+    /// Watches the server until `stop` is cancelled or the pipeline's lock is lost.
+    pub(super) async fn run(mut self, stop: CancellationToken) {
+        let reason = tokio::select! {
+            biased; // check the stop first: the monitor must not outlive the stream
+            () = stop.cancelled() => return,
+            reason = self.watch() => reason,
+        };
+        self.observed
+            .send_modify(|observed| observed.lock = LockState::Lost { reason });
+    }
+
+    /// Polls the server until the lock is lost, and returns the reason for the loss.
+    async fn watch(&mut self) -> String {
+        let mut looks = 0_u32;
+        loop {
+            match self.turn(looks).await {
+                Ok(()) => looks = looks.wrapping_add(1),
+                Err(MysqlError::LockLost { reason }) => return reason,
+                // After a failed statement the connection is given up, so its lock is lost too.
+                Err(error) => return error_chain(&error),
+            }
+        }
+    }
+
+    async fn turn(&mut self, looks: u32) -> Result<(), MysqlError> {
+        self.held.due().await?;
+        let seen = self.held.look().await?;
+        self.observed
+            .send_modify(|observed| observed.lock = LockState::Held(seen));
+        let asking = timeout(lock::ANSWER, self.ask(looks)).await;
+        asking.unwrap_or(Err(MysqlError::Client(MysqlClientError::Silent {
+            silence: lock::ANSWER,
+        })))
+    }
+
+    async fn ask(&mut self, looks: u32) -> Result<(), MysqlError> {
+        let client = &mut self.held.client;
+        let wait_point = WaitPoint::of(&Variables::show(client, semi_sync::SETTINGS).await?);
+        self.observed.send_modify(|observed| observed.wait_point = wait_point);
+        if self.awaits_gtids
+            && let Some(switch) = gtid_switch(client).await?
+        {
+            self.awaits_gtids = false;
+            self.observed
+                .send_modify(|observed| observed.gtid_switch = Some(switch));
+        }
+        if !looks.is_multiple_of(LOOKS_PER_LISTING) {
+            return Ok(());
+        }
+        let asked = Instant::now();
+        let files = binlog_files(client).await?;
+        if let Some(oldest) = files.first() {
+            self.view.kept(RetainedLog::Binlog {
+                oldest_file: oldest.file.to_string(),
+                files: files.len() as u64,
+                bytes: files.iter().map(|file| file.pos).sum(),
+            });
+        }
+        let files: Vec<LogPlace> = files.iter().map(BinlogPlace::log_place).collect();
+        let end = files.last().map(|place| LogEnd { place: *place, asked });
+        self.observed.send_modify(|observed| observed.log_end = end);
+        self.view.log_files(files);
+        Ok(())
+    }
+}
+
+/// Returns the server's executed GTIDs and the end of its binlog, or `None` if MySQL's `gtid_mode` is not ON.
+pub(super) async fn gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidSwitch>, MysqlError> {
+    let rows = client
+        .query(
+            "read the server's GTIDs",
+            "SELECT @@GLOBAL.gtid_executed FROM DUAL WHERE @@GLOBAL.gtid_mode = 'ON'",
+        )
+        .await?;
+    if rows.is_empty() {
+        return Ok(None);
+    }
+    let executed = cell(&rows, 0, "gtid_executed", "a GTID set")?;
+    // Query the end of the binlog after the GTIDs, so that all those transactions lie before that end.
+    let end = binlog_files(client).await?.last().map(BinlogPlace::log_place);
+    Ok(end.map(|end| GtidSwitch { executed, end }))
+}
+
+impl Watched {
+    pub(super) fn wait_point(&self) -> Option<WaitPoint> {
+        self.news.borrow().wait_point
+    }
+
+    pub(super) fn gtid_switch(&self) -> Option<GtidSwitch> {
+        self.news.borrow().gtid_switch.clone()
+    }
+
+    /// Waits for a new observation from the monitor. Returns at once if the monitor has ended. Cancel safe.
+    pub(super) async fn changed(&mut self) {
+        // Ignore the error: the caller's next lock check detects that the monitor has ended.
+        let _ = self.news.changed().await;
+    }
+
+    /// Returns a separate view of the lock, which can be used while [`Watched::changed`] is awaited.
+    pub(super) fn lock(&self) -> LockView {
+        self.lock.clone()
+    }
+
+    /// The end of the binlog as the server last reported it.
+    pub(super) fn log_end(&self) -> Option<LogEnd> {
+        self.news.borrow().log_end
+    }
+
+    /// Waits until the monitor has checked the lock again.
+    ///
+    /// # Errors
+    /// Returns [`MysqlError::LockLost`] if the lock is lost.
+    pub(super) async fn recheck_lock(&mut self) -> Result<(), MysqlError> {
+        let before = self.news.borrow_and_update().lock.clone();
+        // The check must be recent too. An answer that was in transit while this process was paused proves nothing.
+        while !self.lock.is_sure()? || self.news.borrow_and_update().lock == before {
+            self.changed().await;
+        }
+        Ok(())
+    }
+}
+
+impl LockView {
+    /// Whether the last lock check is so recent that we must still hold the lock. `false` means that a new check is
+    /// needed, for example after the process was paused.
+    ///
+    /// # Errors
+    /// Returns [`MysqlError::LockLost`] if the lock is lost or the monitor has ended.
+    pub(super) fn is_sure(&self) -> Result<bool, MysqlError> {
+        let reason = match &self.0.borrow().lock {
+            LockState::Lost { reason } => reason.clone(),
+            LockState::Held(seen) if self.0.has_changed().is_ok() => return Ok(seen.is_fresh()),
+            LockState::Held(_) => "the task that monitors the lock has ended".to_owned(),
+        };
+        Err(MysqlError::LockLost { reason })
+    }
+
+    /// Waits for room in the relay's channel, then sends the batch only if we certainly still hold the lock. The wait
+    /// can be long, and the process may be paused during it. Cancel safe.
+    pub(super) async fn hand_over(&self, batch: &mut Option<LogBatch>, batches: &mut BatchSender) {
+        let sure = || self.is_sure().is_ok_and(|sure| sure);
+        batches.hand_over_if(batch, sure).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::mpsc;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::model::position::{ByFile, MysqlBase, MysqlPosition, Position, ServerIdentity};
+    use crate::model::skip::SkipCounts;
+
+    fn seen_now() -> (watch::Sender<MysqlObservation>, Watched) {
+        let (sender, news) = watch::channel(MysqlObservation {
+            lock: LockState::Held(SeenAt::now()),
+            log_end: None,
+            wait_point: None,
+            gtid_switch: None,
+        });
+        let lock = LockView(news.clone());
+        (sender, Watched { news, lock })
+    }
+
+    fn look(sender: &watch::Sender<MysqlObservation>) {
+        sender.send_modify(|observed| observed.lock = LockState::Held(SeenAt::now()));
+    }
+
+    fn lost(sender: &watch::Sender<MysqlObservation>) {
+        let reason = "gone".to_owned();
+        sender.send_modify(|observed| observed.lock = LockState::Lost { reason });
+    }
+
+    fn batch() -> Option<LogBatch> {
+        let place = BinlogPlace {
+            file: "binlog.000001".into(),
+            pos: 4,
+        };
+        let position = MysqlPosition {
+            server: ServerIdentity { uuid: None, id: 1 },
+            base: MysqlBase::File(ByFile),
+            place,
+            partial: Vec::new(),
+            reread: None,
+            mark: Default::default(),
+            tables: None,
+            read_by: None,
+        };
+        Some(LogBatch {
+            events: Vec::new(),
+            skipped: SkipCounts::default(),
+            end: Position::Mysql(Box::new(position)),
+            more_follows: false,
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_is_in_doubt_when_it_was_not_looked_at_for_as_long_as_the_server_waits() {
+        let (sender, watched) = seen_now();
+        let lock = watched.lock();
+        assert!(lock.is_sure().unwrap());
+        advance(Duration::from_millis(7_900)).await;
+        assert!(lock.is_sure().unwrap());
+        advance(Duration::from_millis(200)).await;
+        assert!(!lock.is_sure().unwrap());
+        look(&sender);
+        assert!(lock.is_sure().unwrap());
+        lost(&sender);
+        let error = lock.is_sure().unwrap_err().to_string();
+        assert!(error.contains("was lost: gone"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_nobody_watches_counts_as_lost() {
+        let (sender, mut watched) = seen_now();
+        drop(sender);
+        watched.changed().await;
+        let error = watched.lock().is_sure().unwrap_err().to_string();
+        assert!(error.contains("was lost"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_that_waited_for_room_stays_while_the_lock_is_in_doubt() {
+        let (sender, watched) = seen_now();
+        let lock = watched.lock();
+        let (out, mut relay) = mpsc::channel(1);
+        let mut batches = BatchSender::new(out, None);
+        let mut first = batch();
+        lock.hand_over(&mut first, &mut batches).await;
+        assert!(first.is_none());
+        let mut second = batch();
+        let waiting = async {
+            lock.hand_over(&mut second, &mut batches).await;
+        };
+        // As after the process was suspended: the channel has room before any new check of the lock arrives.
+        let stopped = async {
+            advance(Duration::from_secs(60)).await;
+            relay.recv().await.expect("the first");
+        };
+        tokio::join!(waiting, stopped);
+        assert!(second.is_some(), "it was handed over on an old word");
+        look(&sender);
+        lock.hand_over(&mut second, &mut batches).await;
+        assert!(second.is_none());
+        relay.recv().await.expect("the second");
+        lost(&sender);
+        let mut third = batch();
+        lock.hand_over(&mut third, &mut batches).await;
+        assert!(third.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_look_that_began_after_the_question_answers_it() {
+        let (sender, mut watched) = seen_now();
+        let early = SeenAt::now();
+        advance(Duration::from_secs(30)).await;
+        let asked = Instant::now();
+        let answer = async { watched.recheck_lock().await.map(|()| asked.elapsed()) };
+        let monitor = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            // This check was in progress when the process was suspended.
+            sender.send_modify(|observed| observed.lock = LockState::Held(early));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            look(&sender);
+        };
+        let (answer, ()) = tokio::join!(answer, monitor);
+        assert_eq!(answer.unwrap(), Duration::from_secs(2));
+        let (answer, ()) = tokio::join!(watched.recheck_lock(), async { lost(&sender) });
+        assert!(matches!(answer, Err(MysqlError::LockLost { .. })));
+    }
+}

@@ -1,0 +1,47 @@
+//! Queries the sizes of the outbox tables for the metrics.
+
+use crate::clients::mysql::client::MysqlClient;
+use crate::config;
+use crate::model::event::Selection;
+use crate::sources::mysql::assemble::tables::TABLE_TYPES;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::{Variables, matches_any};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::select::Selector;
+use crate::status::OutboxSize;
+
+const ACTION: &str = "read the sizes of the outbox tables";
+
+/// Disables MySQL's cache of table statistics, which by default keeps them for a day. MariaDB ignores the versioned
+/// comment.
+const SETTINGS: &str = "SET SESSION lock_wait_timeout = 1 /*!80003 , SESSION information_schema_stats_expiry = 0 */";
+
+/// Queries the sizes of the outbox tables over a separate connection.
+pub(crate) async fn outbox_sizes(config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
+    let (_, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let sizes = read(&mut client, config).await;
+    client.close().await;
+    sizes
+}
+
+async fn read(client: &mut MysqlClient, config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
+    let selector = Selector::of_mysql(config).with_name_case(Variables::ask(client).await?.name_case());
+    client.query(ACTION, SETTINGS).await?;
+    let statement = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES \
+         WHERE ({}) AND TABLE_TYPE IN ({TABLE_TYPES}) ORDER BY 1, 2",
+        matches_any(&config.outbox)
+    );
+    let sizes = client.query(ACTION, &statement).await?.into_iter().filter_map(|row| {
+        let [Some(schema), Some(name), Some(rows), Some(bytes)] = row.as_slice() else {
+            return None;
+        };
+        let size = OutboxSize {
+            table: format!("{schema}.{name}"),
+            rows: rows.parse().ok()?,
+            bytes: bytes.parse().ok()?,
+        };
+        (selector.table(schema, name) == Some(Selection::Outbox)).then_some(size)
+    });
+    Ok(sizes.collect())
+}

@@ -1,0 +1,353 @@
+//! The checks that `tailpost check` runs on a MySQL or MariaDB server.
+
+mod retention;
+mod start;
+mod tables;
+
+use super::connection::endpoint::MysqlEndpoint;
+use super::connection::managed;
+use super::connection::server::{Flavor, LogGtids, MysqlFacts, Variables};
+use super::error::MysqlError;
+use super::monitor::lock::Lock;
+use super::start::ownership::BinlogClaimant;
+use super::start::session::{is_whole, register};
+use super::stream::semi_sync::WaitPoint;
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
+use crate::config::{self, MysqlHost};
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::sources::{Beginning, PipelineIdentity};
+
+pub use self::tables::FirstStart;
+
+/// Runs all checks without changing anything on the server. `first_start` is `None` if there is a checkpoint, and
+/// `beginning` is `None` if the checkpoint could not be read.
+pub(crate) async fn preflight(
+    config: &config::Mysql,
+    identity: &PipelineIdentity,
+    first_start: Option<FirstStart<'_>>,
+    beginning: Option<&Beginning>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Err(error) = Box::pin(look(config, identity, first_start, beginning, &mut findings)).await {
+        let subject = match (&error, config.dsn.hosts.as_slice()) {
+            (MysqlError::Client(MysqlClientError::TlsSetup(_)), _) => "TLS".to_owned(),
+            (_, [host]) => host.to_string(),
+            _ => "servers".to_owned(),
+        };
+        findings.push(Finding::bad(subject, error_chain(&error)));
+    }
+    findings
+}
+
+async fn look(
+    config: &config::Mysql,
+    identity: &PipelineIdentity,
+    first_start: Option<FirstStart<'_>>,
+    beginning: Option<&Beginning>,
+    findings: &mut Vec<Finding>,
+) -> Result<(), MysqlError> {
+    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let encrypted = match (client.is_tls(), endpoint.host()) {
+        (true, _) => "over TLS",
+        (false, MysqlHost::Socket(_)) => "over a socket file",
+        (false, MysqlHost::Tcp { .. }) => "not encrypted",
+    };
+    let facts = MysqlFacts::ask(&mut client).await?;
+    findings.push(Finding::good(
+        format!("{} {}", facts.flavor.name(), endpoint.host()),
+        format!("version {}, {encrypted}", client.version()),
+    ));
+    findings.extend(facts.variables.hosting().finding());
+    successors(config, &endpoint, findings).await?;
+    replication(config, &endpoint, findings).await;
+    if let Err(error) = Lock::try_out(&mut client).await {
+        findings.push(Finding::bad("lock", error_chain(&error)));
+    }
+    findings.extend(other_replica(&mut client, config, identity, facts.flavor).await);
+    format(config, &facts, findings);
+    findings.extend(fragments(&facts.variables));
+    gtids(config, &facts, findings);
+    findings.extend(retention::findings(&mut client, &facts.variables).await?);
+    durability(&facts, findings);
+    let claimant = BinlogClaimant {
+        identity,
+        endpoint: &endpoint,
+    };
+    if let Some(beginning) = beginning
+        && let Err(error) = Box::pin(start::look(claimant, config, &mut client, beginning, findings)).await
+    {
+        findings.push(Finding::bad("binlog", error_chain(&error)));
+    }
+    tables::selected(&mut client, config, &facts, first_start.is_some(), findings).await?;
+    if let Some(first_start) = first_start.filter(|_| !facts.variables.logs_column_names()) {
+        findings.extend(Box::pin(tables::old_rows(&endpoint, config, &facts, first_start)).await?);
+    }
+    Ok(())
+}
+
+/// Checks the DSN's other servers, to which the pipeline may have to fail over.
+async fn successors(
+    config: &config::Mysql,
+    endpoint: &MysqlEndpoint,
+    findings: &mut Vec<Finding>,
+) -> Result<(), MysqlError> {
+    for other in MysqlEndpoint::all(&config.dsn)? {
+        if other.host() == endpoint.host() || config.galera_node.is_some() {
+            continue;
+        }
+        let asked = async {
+            let mut client = other.connect().await?;
+            let writes = Variables::ask(&mut client).await?.takes_writes();
+            Ok::<_, MysqlError>((writes, MysqlFacts::ask(&mut client).await?))
+        };
+        let subject = format!("fail-over server {}", other.host());
+        findings.push(match asked.await {
+            Err(error) => Finding::warning(subject, error_chain(&error)),
+            Ok((true, facts)) => Finding::warning(
+                subject,
+                format!(
+                    "this server also accepts writes, so the order of the servers in the DSN decides which server \
+                     tailpost reads; on the server that is the replica, {}",
+                    managed::set_global(facts.variables.hosting(), "read_only", "ON")
+                ),
+            ),
+            Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
+                subject,
+                "the pipeline cannot fail over to this server without gtid_mode = ON. Remedy: set gtid_mode = ON on \
+                 all servers",
+            ),
+            Ok((false, facts)) if !facts.variables.logs_what_it_replicates() => Finding::warning(
+                subject,
+                format!(
+                    "log_replica_updates (log_slave_updates) is off, so this server's binlog lacks the changes that \
+                     it replicates. Remedy: {}",
+                    managed::change_and_restart(facts.variables.hosting(), "turn that setting on")
+                ),
+            ),
+            Ok((false, _)) => Finding::good(
+                subject,
+                "the pipeline can fail over to this replica once it accepts writes",
+            ),
+        });
+    }
+    Ok(())
+}
+
+/// Tests the user's replication privilege by registering as a replica.
+async fn replication(config: &config::Mysql, endpoint: &MysqlEndpoint, findings: &mut Vec<Finding>) {
+    let tried = async {
+        let mut client = endpoint.connect().await?;
+        // Register with a different `server_id`, so that a running pipeline stays in the server's list of replicas.
+        register(&mut client, config.server_id ^ 0x2000_0000).await
+    };
+    findings.push(match tried.await {
+        Ok(()) => Finding::good("replication", format!("allowed, as server_id {}", config.server_id)),
+        Err(error) => Finding::bad("replication", error_chain(&error)),
+    });
+}
+
+/// Warns if another replica uses the pipeline's `server_id`. The server disconnects one of two replicas with the same
+/// id.
+async fn other_replica(
+    client: &mut MysqlClient,
+    config: &config::Mysql,
+    identity: &PipelineIdentity,
+    flavor: Flavor,
+) -> Option<Finding> {
+    // MySQL before 8.0.22 knows only SHOW SLAVE HOSTS. MariaDB requires REPLICATION MASTER ADMIN for it, which tailpost
+    // does not otherwise need. Without that privilege, this check is silently skipped.
+    let statements: &[&str] = match flavor {
+        Flavor::Mysql => &["SHOW REPLICAS", "SHOW SLAVE HOSTS"],
+        Flavor::Mariadb => &["SHOW SLAVE HOSTS"],
+    };
+    let mut replicas = None;
+    for statement in statements {
+        replicas = client.query("list the replicas", statement).await.ok();
+        if replicas.is_some() {
+            break;
+        }
+    }
+    let wanted = config.server_id.to_string();
+    let cell = |row: &[Option<String>], column: usize| row.get(column).cloned().flatten().unwrap_or_default();
+    let found = replicas?.into_iter().find(|row| cell(row, 0) == wanted)?;
+    if !matches!(Lock::of(identity).holder(client).await, Ok(None)) {
+        // The pipeline is running, so the replica with this id is the pipeline itself.
+        return None;
+    }
+    Some(Finding::warning(
+        "server_id",
+        format!(
+            "{wanted} is also the server_id of a connected replica (which reports the host `{}`), and the server \
+             disconnects one of two replicas with the same id; expected a unique id. Remedy: set another `server_id` \
+             in spec.source.config",
+            cell(&found, 1)
+        ),
+    ))
+}
+
+fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+    let hosting = facts.variables.hosting();
+    let set = |name, value| managed::set_global(hosting, name, value);
+    let setting = |name: &str| facts.variables.get(name).unwrap_or_default();
+    findings.push(match setting("binlog_format") {
+        "ROW" | "" => Finding::good(
+            "binlog_format",
+            "ROW; a connection of the application can still set another format, and a change that is logged as a \
+             statement halts the pipeline",
+        ),
+        found => Finding::bad(
+            "binlog_format",
+            MysqlError::BinlogFormat {
+                found: found.to_owned(),
+                hosting,
+            }
+            .to_string(),
+        ),
+    });
+    findings.push(match setting("binlog_row_image") {
+        "" => Finding::good("binlog_row_image", "FULL"),
+        found if is_whole(found) => Finding::good("binlog_row_image", found),
+        found if config.outbox.is_empty() => Finding::warning(
+            "binlog_row_image",
+            format!(
+                "{found}: the records lack the columns that an INSERT leaves at their default, and the columns that \
+                 an UPDATE does not change. Remedy: {}",
+                set("binlog_row_image", "'FULL'")
+            ),
+        ),
+        found => Finding::bad(
+            "binlog_row_image",
+            MysqlError::RowImage {
+                found: found.to_owned(),
+                hosting,
+            }
+            .to_string(),
+        ),
+    });
+    findings.push(match setting("binlog_row_metadata") {
+        "FULL" => Finding::good("binlog_row_metadata", "FULL"),
+        found => Finding::warning(
+            "binlog_row_metadata",
+            format!(
+                "{found}: the binlog does not name columns, so tailpost derives the names from the DDL statements in \
+                 the binlog; if an ALTER TABLE is missing from the binlog, rows before or after it can become \
+                 invalid events; {}",
+                set("binlog_row_metadata", "'FULL'")
+            ),
+        ),
+    });
+    if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
+        let text = format!(
+            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, \
+             JSON_REPLACE, JSON_REMOVE) halts the pipeline. Remedy: {}",
+            set("binlog_row_value_options", "''")
+        );
+        findings.push(if config.tables.is_empty() {
+            Finding::warning("binlog_row_value_options", text)
+        } else {
+            Finding::bad("binlog_row_value_options", text)
+        });
+    }
+    if facts.variables.is_on("log_bin_compress") {
+        findings.push(Finding::good("log_bin_compress", "ON: tailpost decompresses the rows"));
+    }
+    if facts.variables.is_on("binlog_transaction_compression") {
+        findings.push(Finding::good(
+            "binlog_transaction_compression",
+            "ON: tailpost decompresses the transactions, and holds each compressed transaction in memory while it \
+             reads it",
+        ));
+    }
+}
+
+/// Warns if `binlog_row_event_fragment_threshold` is below its default, which equals the largest packet size. MariaDB
+/// 12.3 splits larger rows events into fragments.
+fn fragments(variables: &Variables) -> Option<Finding> {
+    const SETTING: &str = "binlog_row_event_fragment_threshold";
+    const DEFAULT: u64 = 1 << 30;
+    let bytes = variables
+        .get(SETTING)?
+        .parse::<u64>()
+        .ok()
+        .filter(|bytes| *bytes < DEFAULT)?;
+    let remedy = managed::set_global(variables.hosting(), SETTING, &DEFAULT.to_string());
+    let text = format!(
+        "{bytes}: the server splits rows above this size into fragments, and a fragment from any table halts the \
+         pipeline. Remedy: {remedy}"
+    );
+    Some(Finding::warning(SETTING, text))
+}
+
+fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+    findings.push(match (&facts.gtids, facts.variables.get("gtid_mode")) {
+        (LogGtids::Mysql { .. }, _) => Finding::good("gtid_mode", "ON"),
+        (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("the newest is {newest}")),
+        (LogGtids::Off, mode) => Finding::warning(
+            "gtid_mode",
+            format!(
+                "{}: positions are offsets in this server's binlog files, so the pipeline cannot fail over to \
+                 another server, and cannot start beyond 4 GiB in a file. Remedy: set gtid_mode = ON",
+                mode.unwrap_or("OFF")
+            ),
+        ),
+    });
+    if facts.identity.id == config.server_id {
+        findings.push(Finding::bad(
+            "server_id",
+            format!(
+                "{} is the database server's own id. Remedy: set another `server_id` in spec.source.config",
+                config.server_id
+            ),
+        ));
+    }
+}
+
+/// Checks the settings that decide whether a crash of the server's machine can lose transactions that were already
+/// published.
+fn durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+    const SEMI_SYNC: &str = "semi-synchronous replication";
+    findings.extend(WaitPoint::of(&facts.variables).map(|wait_point| {
+        match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
+            true => Finding::good(
+                SEMI_SYNC,
+                "tailpost publishes an event only after its transaction is committed",
+            ),
+            false => Finding::warning(
+                SEMI_SYNC,
+                "the server does not show which transactions wait for a replica, so an event can be published just \
+                 before a replica has its transaction. Remedy: use the wait point AFTER_SYNC, and on MySQL set \
+                 gtid_mode = ON",
+            ),
+        }
+    }));
+    findings.push(match facts.variables.get("sync_binlog") {
+        Some("1") => Finding::good("sync_binlog", "1"),
+        found => Finding::warning(
+            "sync_binlog",
+            format!(
+                "{}: if the server's machine crashes, the binlog can lose transactions whose events were published, \
+                 and new transactions can reuse their GTIDs. Remedy: set sync_binlog = 1",
+                found.unwrap_or("unknown")
+            ),
+        ),
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lowered_threshold_for_fragments_is_warned_of() {
+        let at = |bytes| fragments(&Variables::of(&[("binlog_row_event_fragment_threshold", bytes)]));
+        assert!(
+            at("1024")
+                .unwrap()
+                .to_string()
+                .contains("binlog_row_event_fragment_threshold = 1073741824")
+        );
+        assert_eq!((at("1073741824"), fragments(&Variables::of(&[]))), (None, None));
+    }
+}

@@ -1,0 +1,434 @@
+//! Decodes the rows of one WRITE_ROWS, UPDATE_ROWS or DELETE_ROWS event.
+//!
+//! An event lists the columns that its rows contain (`binlog_row_image`), separately for the old and the new image of
+//! an UPDATE. The other columns are absent. Each row begins with a NULL bit for each present column, followed by the
+//! cells. The event has no row count: the rows continue to its end.
+//!
+//! For the format, see `Rows_event` in MySQL's source.
+
+mod cut;
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::cell::{CellError, Printer};
+use super::plan::TablePlan;
+use super::reader::{ReadError, RowReader, bit};
+use crate::model::event::Flaw;
+use crate::model::report::error_text::error_chain;
+use crate::model::row::{Row, Value};
+use crate::sources::mysql::RowsKind;
+
+pub(crate) use cut::{CutRow, RowCutter};
+
+/// A changed row, before and after the change. Only an UPDATE has both images.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RowPair {
+    pub(crate) before: Option<Row>,
+    pub(crate) after: Option<Row>,
+}
+
+/// Why the rows of an event cannot be decoded. A retry cannot help, but other events are not affected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RowError {
+    #[error("a rows event of `{table}` has {found} columns, expected {expected} as in the table's TABLE_MAP event")]
+    ColumnCount { table: String, found: u64, expected: usize },
+    /// An update logged only a JSON diff, which tailpost does not apply to the old document. The following rows can
+    /// still be read.
+    #[error(
+        "an update of `{table}` has only the changed part of the JSON document `{column}`, expected the whole \
+         document"
+    )]
+    Difference { table: String, column: String },
+    #[error("a rows event of `{table}` lists no columns, but has {found} bytes of row data")]
+    BareRows { table: String, found: usize },
+    #[error("cannot read a rows event of `{table}`")]
+    Event { table: String, source: ReadError },
+    /// A row ends in the middle of a cell, so the start of the next row is unknown.
+    #[error("cannot read column `{column}` of `{table}`")]
+    Cut {
+        table: String,
+        column: String,
+        source: ReadError,
+    },
+    /// A cell's value cannot be decoded. The following rows can still be read.
+    #[error("cannot read column `{column}` of `{table}`")]
+    Cell {
+        table: String,
+        column: String,
+        source: CellError,
+    },
+}
+
+/// An iterator over the rows of one event, in order. It continues after an invalid cell or a JSON diff, and ends after
+/// any other error.
+pub(crate) struct Rows<'p> {
+    walk: Walk<'p>,
+    body: Bytes,
+    /// The offset of the next row in `body`.
+    at: usize,
+    /// Whether the event holds a single row with no columns and no bytes, which has not been returned yet.
+    bare_row: bool,
+    printer: Printer<'p>,
+}
+
+/// The layout of the rows in one event: which images they have, and which columns those contain.
+struct Walk<'p> {
+    plan: &'p TablePlan,
+    before: Option<Image>,
+    after: Option<Image>,
+    /// Whether each new row image begins with value options, as in a PARTIAL_UPDATE_ROWS event.
+    has_value_options: bool,
+}
+
+/// The columns that are present in the old or the new image of each row.
+struct Image {
+    /// A bitmap with one bit for each column of the table, set if the row image contains that column.
+    present: Bytes,
+    null_bytes: usize,
+}
+
+/// The JSON columns of an updated row that the binlog holds only as diffs against the old row
+/// (`binlog_row_value_options`).
+#[derive(Clone, Copy)]
+struct Differences<'r> {
+    /// A bitmap with one bit for each JSON column of the table, set if the column holds a diff. Empty if there are no
+    /// diffs.
+    documents: &'r [u8],
+    before: Option<&'r Row>,
+}
+
+impl Differences<'_> {
+    const NONE: Self = Self {
+        documents: &[],
+        before: None,
+    };
+
+    /// The value of a JSON column whose diff is empty, which is the old row's document. Returns `None` if the old value
+    /// was NULL.
+    fn unchanged(self, index: usize) -> Option<Value> {
+        let Some(before) = self.before else {
+            // The old row could not be decoded. Return a placeholder, because that error is reported instead of this
+            // row.
+            return Some(Value::Unchanged);
+        };
+        match before.values.get(index)? {
+            Value::Null => None,
+            Value::Absent => Some(Value::Unchanged),
+            document => Some(document.clone()),
+        }
+    }
+}
+
+impl<'p> Rows<'p> {
+    /// Creates an iterator over an event's rows. `body` starts with the column count, after the table id, the flags and
+    /// any extra data.
+    ///
+    /// # Errors
+    /// The event does not match the plan's table, or its rows cannot be delimited.
+    pub(crate) fn new(plan: &'p TablePlan, kind: RowsKind, body: Bytes) -> Result<Self, RowError> {
+        let (walk, at) = Walk::new(plan, kind, &body)?;
+        let printer = Printer::new(plan, body.clone());
+        Ok(Self {
+            bare_row: walk.is_bare(),
+            walk,
+            body,
+            at,
+            printer,
+        })
+    }
+
+    /// Makes cells that cannot be decoded keep their raw bytes instead of failing. [`Self::take_flaws`] then reports
+    /// them.
+    pub(crate) fn salvage_cells(&mut self) {
+        self.printer.bad_cells = Some(Vec::new());
+    }
+
+    pub(crate) fn has_flaws(&self) -> bool {
+        self.printer.bad_cells.as_ref().is_some_and(|cells| !cells.is_empty())
+    }
+
+    /// Returns the problems of the cells that could not be decoded since the last call.
+    pub(crate) fn take_flaws(&mut self) -> Vec<Flaw> {
+        let bad_cells = self.printer.bad_cells.as_mut().map(mem::take).unwrap_or_default();
+        let flaws = bad_cells.into_iter().map(|(index, error)| {
+            let column = self.walk.column_name(index);
+            Flaw {
+                reason: format!("column `{column}` cannot be read: {}", error_chain(&error)),
+                columns: Some(vec![column]),
+            }
+        });
+        flaws.collect()
+    }
+
+    /// Skips up to `count` rows, and returns the number skipped. That is less than `count` if the event ends first.
+    ///
+    /// # Errors
+    /// A row is truncated. No further rows can then be read.
+    pub(crate) fn skip_rows(&mut self, count: u64) -> Result<u64, RowError> {
+        let mut skipped = 0;
+        if count > 0 && mem::take(&mut self.bare_row) {
+            return Ok(1);
+        }
+        while skipped < count && self.at < self.body.len() {
+            let mut reader = RowReader::new(self.body.get(self.at..).unwrap_or_default());
+            let passed = self.walk.pass(&mut reader);
+            self.at = match passed {
+                Ok(()) => self.body.len() - reader.rest().len(),
+                Err(_) => self.body.len(),
+            };
+            passed?;
+            skipped += 1;
+        }
+        Ok(skipped)
+    }
+}
+
+/// Counts an event's rows without decoding their values. `body` has the same form as for [`Rows::new`].
+///
+/// # Errors
+/// Fails like [`Rows::new`], and also if a row is truncated.
+pub(crate) fn count_rows(plan: &TablePlan, kind: RowsKind, body: &Bytes) -> Result<u64, RowError> {
+    let (walk, at) = Walk::new(plan, kind, body)?;
+    let mut reader = RowReader::new(body.get(at..).unwrap_or_default());
+    let mut count = u64::from(walk.is_bare());
+    while !reader.is_empty() {
+        walk.pass(&mut reader)?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+impl Iterator for Rows<'_> {
+    type Item = Result<RowPair, RowError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut reader = RowReader::new(self.body.get(self.at..).unwrap_or_default());
+        if reader.is_empty() && !mem::take(&mut self.bare_row) {
+            return None;
+        }
+        let pair = self.walk.pair(&mut reader, &mut self.printer);
+        self.at = match &pair {
+            Ok(_) | Err(RowError::Cell { .. } | RowError::Difference { .. }) => self.body.len() - reader.rest().len(),
+            Err(_) => self.body.len(),
+        };
+        Some(pair)
+    }
+}
+
+impl<'p> Walk<'p> {
+    fn new(plan: &'p TablePlan, kind: RowsKind, body: &Bytes) -> Result<(Self, usize), RowError> {
+        let mut reader = RowReader::new(body);
+        let in_event = |source| RowError::Event {
+            table: full_name(plan),
+            source,
+        };
+        let expected = plan.cells().len();
+        let found = reader.lenenc("column count").map_err(in_event)?;
+        if usize::try_from(found) != Ok(expected) {
+            let table = full_name(plan);
+            return Err(RowError::ColumnCount { table, found, expected });
+        }
+        let mut image = || -> Result<Image, RowError> {
+            let present = reader
+                .take("bitmap of columns", expected.div_ceil(8))
+                .map_err(in_event)?;
+            let count = (0..expected).filter(|index| bit(present, *index)).count();
+            Ok(Image {
+                present: body.slice_ref(present),
+                null_bytes: count.div_ceil(8),
+            })
+        };
+        let (before, after) = match kind {
+            RowsKind::Write => (None, Some(image()?)),
+            RowsKind::Delete => (Some(image()?), None),
+            RowsKind::Update | RowsKind::PartialUpdate => (Some(image()?), Some(image()?)),
+        };
+        let walk = Self {
+            plan,
+            before,
+            after,
+            has_value_options: kind == RowsKind::PartialUpdate,
+        };
+        // Rows without columns take no bytes, so reading them would never consume the remaining bytes.
+        if walk.is_bare() && !reader.is_empty() {
+            let (table, found) = (full_name(plan), reader.rest().len());
+            return Err(RowError::BareRows { table, found });
+        }
+        let at = body.len() - reader.rest().len();
+        Ok((walk, at))
+    }
+
+    /// Whether the event's row has no columns and no bytes. With `binlog_row_image=MINIMAL`, MySQL logs a row of only
+    /// default values this way. Such an event has exactly one row, because MySQL refuses to log a second (error 1534).
+    fn is_bare(&self) -> bool {
+        self.before.iter().chain(&self.after).all(|image| image.null_bytes == 0)
+    }
+
+    fn pair(&self, reader: &mut RowReader<'_>, printer: &mut Printer<'_>) -> Result<RowPair, RowError> {
+        // Read both row images before returning a cell error from either, so that the start of the next row is known.
+        let before = match &self.before {
+            Some(image) => self.row(image, Differences::NONE, reader, printer)?.map(Some),
+            None => Ok(None),
+        };
+        let after = match &self.after {
+            Some(image) => {
+                let differences = Differences {
+                    documents: self.value_options(reader)?,
+                    before: before.as_ref().ok().and_then(Option::as_ref),
+                };
+                self.row(image, differences, reader, printer)?.map(Some)
+            }
+            None => Ok(None),
+        };
+        Ok(RowPair {
+            before: before?,
+            after: after?,
+        })
+    }
+
+    /// Decodes the old or the new image of a row. The outer error means that the row's end is unknown. The inner error
+    /// concerns only one cell.
+    fn row(
+        &self,
+        image: &Image,
+        differences: Differences<'_>,
+        reader: &mut RowReader<'_>,
+        printer: &mut Printer<'_>,
+    ) -> Result<Result<Row, RowError>, RowError> {
+        let nulls = reader
+            .take("bitmap of NULLs", image.null_bytes)
+            .map_err(|source| self.in_event(source))?;
+        let mut values = Vec::with_capacity(self.plan.cells().len());
+        let (mut present_count, mut document_count, mut fault) = (0, 0, None);
+        for (index, cell) in self.plan.cells().iter().enumerate() {
+            let is_difference = cell.is_document() && bit(differences.documents, document_count);
+            document_count += usize::from(cell.is_document());
+            if !bit(&image.present, index) {
+                values.push(Value::Absent);
+                continue;
+            }
+            let is_null = bit(nulls, present_count);
+            present_count += 1;
+            if is_null {
+                values.push(Value::Null);
+                continue;
+            }
+            let raw = cell.take(reader).map_err(|source| self.cut(index, source))?;
+            if fault.is_some() {
+                continue;
+            }
+            let value = if is_difference {
+                let unchanged = differences.unchanged(index).filter(|_| raw.is_empty());
+                unchanged.ok_or_else(|| self.difference(index))
+            } else {
+                match printer.value(*cell, raw) {
+                    Ok(value) => {
+                        values.push(value);
+                        continue;
+                    }
+                    Err(error) => printer
+                        .salvage(index, raw, error)
+                        .map_err(|source| self.cell_error(index, source)),
+                }
+            };
+            match value {
+                Ok(value) => values.push(value),
+                Err(error) => fault = Some(error),
+            }
+        }
+        // Drop the hidden hash columns that MariaDB adds for long unique keys.
+        values.truncate(self.plan.table().columns.len());
+        Ok(match fault {
+            None => Ok(Row { values }),
+            Some(error) => Err(error),
+        })
+    }
+
+    /// Skips one row without decoding its values.
+    fn pass(&self, reader: &mut RowReader<'_>) -> Result<(), RowError> {
+        if let Some(before) = &self.before {
+            self.skip_side(before, reader)?;
+        }
+        if let Some(after) = &self.after {
+            self.value_options(reader)?;
+            self.skip_side(after, reader)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the value options before a new row image. Returns a bitmap of the table's JSON columns that hold diffs, or
+    /// an empty slice if none does. A diff has a length prefix, just like a full document.
+    fn value_options<'b>(&self, reader: &mut RowReader<'b>) -> Result<&'b [u8], RowError> {
+        const PARTIAL_JSON_UPDATES: u64 = 1;
+        if !self.has_value_options {
+            return Ok(&[]);
+        }
+        let options = reader.lenenc("value options");
+        if options.map_err(|source| self.in_event(source))? & PARTIAL_JSON_UPDATES == 0 {
+            return Ok(&[]);
+        }
+        let documents = self.plan.cells().iter().filter(|cell| cell.is_document()).count();
+        let differences = reader.take("bitmap of partial JSON updates", documents.div_ceil(8));
+        differences.map_err(|source| self.in_event(source))
+    }
+
+    fn skip_side(&self, image: &Image, reader: &mut RowReader<'_>) -> Result<(), RowError> {
+        let nulls = reader
+            .take("bitmap of NULLs", image.null_bytes)
+            .map_err(|source| self.in_event(source))?;
+        let mut present_count = 0;
+        for (index, cell) in self.plan.cells().iter().enumerate() {
+            if !bit(&image.present, index) {
+                continue;
+            }
+            if !bit(nulls, present_count) {
+                cell.take(reader).map_err(|source| self.cut(index, source))?;
+            }
+            present_count += 1;
+        }
+        Ok(())
+    }
+
+    fn in_event(&self, source: ReadError) -> RowError {
+        let table = full_name(self.plan);
+        RowError::Event { table, source }
+    }
+
+    fn cut(&self, index: usize, source: ReadError) -> RowError {
+        RowError::Cut {
+            table: full_name(self.plan),
+            column: self.column_name(index),
+            source,
+        }
+    }
+
+    fn cell_error(&self, index: usize, source: CellError) -> RowError {
+        RowError::Cell {
+            table: full_name(self.plan),
+            column: self.column_name(index),
+            source,
+        }
+    }
+
+    fn difference(&self, index: usize) -> RowError {
+        RowError::Difference {
+            table: full_name(self.plan),
+            column: self.column_name(index),
+        }
+    }
+
+    fn column_name(&self, index: usize) -> String {
+        let column = self.plan.table().columns.get(index);
+        column.map(|column| column.name.clone()).unwrap_or_default()
+    }
+}
+
+fn full_name(plan: &TablePlan) -> String {
+    let table = plan.table();
+    format!("{}.{}", table.schema, table.name)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! Converts a start point that the user gave into a position in the server's binlog.
+
+use std::time::{Duration, SystemTime};
+
+use jiff::Timestamp;
+
+use super::setup::plan;
+use crate::config::{self, MysqlStart};
+use crate::model::position::{BinlogPlace, MysqlPosition};
+use crate::sources::OperatorWord;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::log_reader::LogReader;
+
+/// Returns the binlog position for the given GTIDs, or for the given file and offset, on the DSN's server.
+///
+/// # Errors
+/// Fails if the server cannot be queried or its binlog has no such position.
+pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Result<MysqlPosition, MysqlError> {
+    let (_, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let facts = MysqlFacts::ask(&mut client).await?;
+    let place = match &start {
+        MysqlStart::File { file, position } => Some(BinlogPlace {
+            file: file.as_str().into(),
+            pos: *position,
+        }),
+        _ => None,
+    };
+    let gtids = match (&place, facts.flavor) {
+        (Some(place), Flavor::Mariadb) => gtids_at(&mut client, place).await?,
+        _ => None,
+    };
+    let plan = plan(None, &facts, &start, gtids.as_ref(), OperatorWord::Nothing, None)?;
+    if let (Some(place), Flavor::Mysql) = (place, facts.flavor) {
+        check_event_at(&mut client, place).await?;
+    }
+    Ok(plan.position)
+}
+
+/// Finds the last binlog file that was begun before `time`, or else the oldest. Returns its name and when it was begun.
+///
+/// # Errors
+/// Fails if the server's binlog cannot be read.
+pub(crate) async fn file_at(config: &config::Mysql, time: SystemTime) -> Result<(String, Timestamp), MysqlError> {
+    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let facts = MysqlFacts::ask(&mut client).await?;
+    // The rows of an XA transaction may be in any file before that of its commit.
+    let runs_xa = crate::sources::mysql::connection::server::runs_xa(&mut client).await?;
+    client.close().await;
+    let (mut found, mut later) = (
+        facts.oldest(),
+        facts.files.get(1..).filter(|_| !runs_xa).unwrap_or_default(),
+    );
+    while let Some(middle) = later.get(later.len() / 2) {
+        // A file's time has no fraction, so the file before it can have events of the same second.
+        let begun = begun_at(&endpoint, middle).await?;
+        if SystemTime::from(begun) + Duration::from_secs(1) <= time {
+            (found, later) = (middle.clone(), &later[later.len() / 2 + 1..]);
+        } else {
+            later = &later[..later.len() / 2];
+        }
+    }
+    Ok((found.file.to_string(), begun_at(&endpoint, &found).await?))
+}
+
+async fn begun_at(endpoint: &MysqlEndpoint, file: &BinlogPlace) -> Result<Timestamp, MysqlError> {
+    let start = BinlogPlace {
+        pos: BinlogPlace::FILE_START,
+        ..file.clone()
+    };
+    let first = LogReader::at(endpoint, &start).await?.next().await?;
+    let seconds = first.map_or(0, |(header, _)| header.timestamp);
+    Ok(Timestamp::from_second(seconds.into()).unwrap_or(Timestamp::UNIX_EPOCH))
+}

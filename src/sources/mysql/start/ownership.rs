@@ -1,0 +1,182 @@
+//! Decides whether the checkpoint is this pipeline's, and where a start without a checkpoint begins.
+
+use jiff::Timestamp;
+
+use super::identity::{compare, next_transaction};
+use super::setup::plan;
+use crate::clients::mysql::client::MysqlClient;
+use crate::config::MysqlStart;
+use crate::model::position::{LogPosition, MysqlPosition, Position};
+use crate::sources::OperatorWord;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::MysqlFacts;
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::log_reader::LogReader;
+use crate::sources::mysql::monitor::lock::Lock;
+use crate::sources::ownership::{Admission, Badge, EarlierRuns, PipelineIdentity};
+use crate::stores::marks::Mark;
+
+/// A pipeline that wants to read one server's binlog.
+#[derive(Clone, Copy)]
+pub(crate) struct BinlogClaimant<'a> {
+    pub(crate) identity: &'a PipelineIdentity,
+    pub(crate) endpoint: &'a MysqlEndpoint,
+}
+
+/// The terms for a start, with what is known of earlier runs.
+#[derive(Debug)]
+pub(crate) struct BinlogAdmission {
+    pub(crate) terms: Admission,
+    pub(crate) earlier: EarlierRun,
+}
+
+/// What the marks say about a pipeline without a checkpoint.
+#[derive(Debug)]
+pub(crate) enum EarlierRun {
+    /// No mark was found, or none was needed.
+    None,
+    /// The pipeline continues at the position of a mark in this place.
+    Continued { position: Position, place: String },
+    /// The operator has accepted this gap since an earlier run.
+    Skipped { gap: String },
+}
+
+impl BinlogClaimant<'_> {
+    /// Refuses a checkpoint that is plainly another pipeline's, or another server's.
+    pub(crate) async fn refuse_foreign(
+        self,
+        client: &mut MysqlClient,
+        saved: Position,
+        word: OperatorWord,
+    ) -> Result<(), MysqlError> {
+        let terms = self.identity.admit(None, Some(&saved), &EarlierRuns::default(), word)?;
+        let (LogPosition::Mysql(saved), OperatorWord::Nothing) = (saved.in_log(), terms.word) else {
+            return Ok(());
+        };
+        let facts = MysqlFacts::ask(client).await?;
+        match saved.server.is_same(&facts.identity) {
+            true => Ok(()),
+            false => other_server(saved, &facts).map_or(Ok(()), Err),
+        }
+    }
+
+    /// Compares the pipeline with its checkpoint, or else with the marks of earlier runs.
+    ///
+    /// # Errors
+    /// The checkpoint is another pipeline's, or the pipeline has run before and cannot continue by itself.
+    pub(crate) async fn admit(
+        self,
+        from: Option<&Position>,
+        marks: Vec<Mark>,
+        word: OperatorWord,
+    ) -> Result<BinlogAdmission, MysqlError> {
+        let mut runs = self.identity.sort(marks, None);
+        if !runs.own.is_empty() || !runs.alike.is_empty() {
+            let mut client = self.endpoint.connect().await?;
+            let facts = MysqlFacts::ask(&mut client).await?;
+            runs.own = self.in_this_log(runs.own, &facts).await?;
+            let alike = self.in_this_log(runs.alike, &facts).await?;
+            runs.alike = self.not_running(alike, &mut client).await?;
+            client.close().await;
+        }
+        let terms = self.identity.admit(None, from, &runs, word)?;
+        let resumable = runs.own.iter().find_map(|mark| {
+            let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
+            Some(EarlierRun::Continued {
+                position: checkpoint.position.clone(),
+                place: mark.place.to_string(),
+            })
+        });
+        let gone = runs.own.first().map(|mark| self.identity.checkpoint_gone(mark));
+        let obstacle = gone.or_else(|| runs.alike.first().map(|mark| self.identity.renamed(mark)));
+        let earlier = match (terms.word, resumable, obstacle) {
+            (_, None, None) => EarlierRun::None,
+            (OperatorWord::FromSlot, ..) => EarlierRun::Skipped {
+                gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
+            },
+            (_, Some(continued), _) => continued,
+            (OperatorWord::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
+            (OperatorWord::Nothing, None, Some(error)) => return Err(error.into()),
+        };
+        Ok(BinlogAdmission { terms, earlier })
+    }
+
+    /// Drops the marks of other servers, such as those of a staging system with the same names.
+    async fn in_this_log(self, marks: Vec<Mark>, facts: &MysqlFacts) -> Result<Vec<Mark>, MysqlError> {
+        let mut kept = Vec::new();
+        for mark in marks {
+            let counts = match mark.position().map(Position::in_log) {
+                _ if self.identity.is_in_own_folder(&mark) => true,
+                None => true,
+                Some(LogPosition::Postgres(_)) => false,
+                Some(LogPosition::Mysql(saved))
+                    if saved.server.uuid.is_some() && saved.server.is_same(&facts.identity) =>
+                {
+                    true
+                }
+                Some(LogPosition::Mysql(saved)) => {
+                    other_server(saved, facts).is_none() && compare(self.endpoint, facts, saved).await?.is_none()
+                }
+            };
+            kept.extend(counts.then_some(mark));
+        }
+        Ok(kept)
+    }
+
+    /// Drops the marks of the pipelines that are reading these tables now.
+    async fn not_running(self, marks: Vec<Mark>, client: &mut MysqlClient) -> Result<Vec<Mark>, MysqlError> {
+        let mut kept = Vec::new();
+        for mark in marks {
+            let lock = Lock::new(&mark.pipeline, Badge::new(&mark.pipeline, self.identity.scope()));
+            let holder = lock.holder(client).await?;
+            let is_running = holder.is_some_and(|(_, holder)| !holder.is_other_pipeline());
+            kept.extend((!is_running).then_some(mark));
+        }
+        Ok(kept)
+    }
+}
+
+/// The error for a position with transactions or files that this server never had.
+fn other_server(saved: &MysqlPosition, facts: &MysqlFacts) -> Option<MysqlError> {
+    let planned = plan(
+        Some(saved),
+        facts,
+        &MysqlStart::Earliest,
+        None,
+        OperatorWord::Nothing,
+        None,
+    );
+    planned.err().filter(|error| {
+        matches!(
+            error,
+            MysqlError::Ahead { .. } | MysqlError::OtherServer { .. } | MysqlError::OtherKind { .. }
+        )
+    })
+}
+
+/// Says from which date a first start at `position` publishes. A binlog keeps no trace of its readers, so only the operator
+/// can know whether the pipeline has run before.
+pub(crate) async fn first_start_notice(
+    endpoint: &MysqlEndpoint,
+    start: &MysqlStart,
+    position: &MysqlPosition,
+) -> String {
+    let first_commit = async {
+        let mut reader = LogReader::after(endpoint, position.begin()).await.ok()?;
+        let first = next_transaction(&mut reader).await.ok()??;
+        Timestamp::from_microsecond(first.commit_time_us).ok()
+    };
+    let since = match start {
+        MysqlStart::Latest => None,
+        _ => first_commit.await,
+    };
+    let since = since.unwrap_or_else(Timestamp::now).strftime("%Y-%m-%d %H:%M:%S UTC");
+    let does = match start {
+        MysqlStart::Earliest => format!("sends all events that the binlog has, which begins at {since}"),
+        _ => format!("skips the binlog's events before {since}, and sends the later ones"),
+    };
+    format!(
+        "this is a first start, because no checkpoint and no trace of an earlier run was found: the pipeline {does}. If it \
+         has run before, give it its earlier --state-dir and checkpoint"
+    )
+}

@@ -1,0 +1,264 @@
+//! Opens a binlog stream: chooses the server, takes the lock, checks the settings and decides the start position.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::identity;
+use super::ownership::BinlogClaimant;
+use super::setup::{plan, plan_in_other_log};
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::{MysqlClient, StartedDump};
+use crate::clients::password::MYSQL_ACCESS_DENIED;
+use crate::config::{self, MysqlStart};
+use crate::model::event::Selection;
+use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition};
+use crate::model::report::error_text::error_chain;
+use crate::model::row::NameCase;
+use crate::sources::capture::CaptureComparison;
+use crate::sources::mysql::assemble::GtidSwitch;
+use crate::sources::mysql::connection::dump;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::Seed;
+use crate::sources::mysql::history::schema::SchemaConnection;
+use crate::sources::mysql::monitor;
+use crate::sources::mysql::monitor::coverage::{self, ListedTable};
+use crate::sources::mysql::monitor::lock::{HeldLock, Lock};
+use crate::sources::mysql::sql::ddl::folded;
+use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceOptions};
+use crate::stores::marks::NoteKind;
+
+/// The server sends a heartbeat after this much time without an event.
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
+
+/// Maximum number of tables whose columns are queried at the start. Other tables are looked up at their first row.
+const MAX_SEEDS: usize = 64;
+
+/// A started binlog stream, with its lock and the facts gathered while opening it.
+#[derive(Debug)]
+pub(crate) struct MysqlConnection {
+    pub(crate) held: HeldLock,
+    pub(crate) started: StartedDump,
+    pub(crate) endpoint: MysqlEndpoint,
+    pub(crate) facts: MysqlFacts,
+    pub(crate) position: MysqlPosition,
+    /// A description of the gap in the binlog that the operator accepted, if any.
+    pub(crate) gap: Option<String>,
+    /// The end of the binlog when the stream started.
+    pub(crate) log_end: BinlogPlace,
+    pub(crate) comparison: CaptureComparison,
+    /// The selected tables' definitions from information_schema, or `None` if the server logs column names.
+    pub(crate) seeds: Option<Vec<Seed>>,
+    pub(crate) gtid_switch: Option<GtidSwitch>,
+}
+
+/// A server on which this instance holds the pipeline's lock.
+#[derive(Debug)]
+pub(crate) struct Locked {
+    pub(crate) held: HeldLock,
+    pub(crate) endpoint: MysqlEndpoint,
+}
+
+/// Connects and takes the lock that keeps other instances of the pipeline out.
+///
+/// # Errors
+/// Returns [`MysqlError::InUse`] if another instance holds the lock. A foreign checkpoint is refused before the lock is
+/// taken, because its own pipeline needs that lock.
+pub(crate) async fn lock(
+    config: &config::Mysql,
+    identity: &PipelineIdentity,
+    word: OperatorWord,
+    log: &LogChannel,
+) -> Result<Locked, MysqlError> {
+    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let claimant = BinlogClaimant {
+        identity,
+        endpoint: &endpoint,
+    };
+    let asking = &mut client;
+    identity
+        .glance(log, move |saved| claimant.refuse_foreign(asking, saved, word))
+        .await?;
+    let held = Lock::of(identity)
+        .take(client, identity, identity.has_checkpoint(log))
+        .await;
+    // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
+    let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
+    if is_taken && config.start == MysqlStart::Latest {
+        identity.remember(NoteKind::StoodBy, "another instance of this pipeline has run");
+    }
+    Ok(Locked { held: held?, endpoint })
+}
+
+/// Decides the start position and starts the binlog stream.
+///
+/// `refused` is the server's error from the previous attempt, if the operator accepted such a gap with `--accept-gap`.
+pub(crate) async fn open(
+    config: &config::Mysql,
+    locked: Locked,
+    from: Option<&MysqlPosition>,
+    options: SourceOptions,
+    refused: Option<&MysqlError>,
+) -> Result<MysqlConnection, MysqlError> {
+    let Locked { mut held, endpoint } = locked;
+    let control = &mut held.client;
+    // Query the server only after reading the checkpoint. The previous instance may have saved a position that is newer
+    // than an earlier answer.
+    let facts = MysqlFacts::ask(control).await?;
+    if !options.again {
+        check_format(config, &facts)?;
+    }
+    let fresh = from.is_none() || options.word == OperatorWord::FromSlot;
+    if fresh && config.start != MysqlStart::Earliest {
+        warn_of_prepared(control).await;
+    }
+    let start_place = match &config.start {
+        MysqlStart::File { file, position } if fresh => Some(BinlogPlace {
+            file: file.as_str().into(),
+            pos: *position,
+        }),
+        _ => None,
+    };
+    let mismatch = match from.filter(|_| !fresh) {
+        Some(saved) => held.keep_during(identity::compare(&endpoint, &facts, saved)).await??,
+        None => None,
+    };
+    let unread_from = mismatch.as_ref().and_then(|mismatch| mismatch.unread_from.as_ref());
+    let start_gtids = match (start_place.as_ref().or(unread_from), facts.flavor) {
+        (Some(place), Flavor::Mariadb) => gtids_at(&mut held.client, place).await?,
+        _ => None,
+    };
+    let mut plan = match from.zip(mismatch) {
+        Some((saved, mismatch)) => plan_in_other_log(saved, &facts, mismatch, start_gtids.as_ref(), options.word)?,
+        None => plan(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
+    };
+    plan.position.mark.galera_node = config.galera_node.as_deref().map(Into::into);
+    let control = &mut held.client;
+    if let (Some(place), Flavor::Mysql) = (start_place, facts.flavor) {
+        check_event_at(control, place).await?;
+    }
+    let gtid_switch = match (&plan.position.base, facts.flavor) {
+        (MysqlBase::File(_), Flavor::Mysql) => monitor::gtid_switch(control).await?,
+        _ => None,
+    };
+    let (comparison, tables) = coverage::compare(control, config, &facts.variables).await?;
+    let seeds = match facts.variables.logs_column_names() {
+        true => None,
+        false => Some(
+            held.keep_during(seeds(&endpoint, tables, &plan.position, facts.variables.name_case()))
+                .await??,
+        ),
+    };
+    let mut replication = endpoint.connect().await?;
+    for statement in dump::settings(facts.flavor, plan.position.begin().0, options.stall_timeout) {
+        replication
+            .query("prepare the connection for reading the binlog", &statement)
+            .await?;
+    }
+    register(&mut replication, config.server_id).await?;
+    let command = dump::command(config.server_id, plan.position.begin());
+    let started = replication.start(&command).await?;
+    Ok(MysqlConnection {
+        held,
+        started,
+        endpoint,
+        log_end: facts.end(),
+        facts,
+        position: plan.position,
+        gap: plan.gap,
+        comparison,
+        seeds,
+        gtid_switch,
+    })
+}
+
+/// Queries the definitions of the selected tables whose columns are not in the position yet, outboxes first.
+async fn seeds(
+    endpoint: &MysqlEndpoint,
+    mut tables: Vec<ListedTable>,
+    position: &MysqlPosition,
+    case: NameCase,
+) -> Result<Vec<Seed>, MysqlError> {
+    tables.sort_by_key(|table| table.selection != Some(Selection::Outbox));
+    let names = tables
+        .iter()
+        .take(MAX_SEEDS)
+        .map(|table| folded(&table.full_name(), case));
+    let names: BTreeSet<_> = names
+        .filter(|name| position.tables.as_ref().is_none_or(|kept| !kept.contains_key(name)))
+        .collect();
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut catalog = SchemaConnection::connect(endpoint).await?;
+    let snapshot = catalog.snapshot(&names).await?;
+    catalog.close().await;
+    let seeds = snapshot.tables.into_iter().map(|(name, present)| Seed {
+        name,
+        table: present.table,
+        from: snapshot.from,
+        to: snapshot.to,
+    });
+    Ok(seeds.collect())
+}
+
+/// Registers the connection as a replica.
+///
+/// # Errors
+/// Fails if the user may not replicate, or if the command fails for another reason.
+pub(crate) async fn register(client: &mut MysqlClient, server_id: u32) -> Result<(), MysqlError> {
+    let registered = client
+        .simple_command("register as a replica", &dump::register(server_id))
+        .await;
+    registered.map_err(|error| match error {
+        // Here "access denied" does not mean a failed login. It means that the replication privilege is missing.
+        MysqlClientError::Server { source, .. } if source.code == MYSQL_ACCESS_DENIED => MysqlError::MayNotReplicate {
+            code: source.code,
+            message: source.message,
+        },
+        error => error.into(),
+    })
+}
+
+/// Checks that the server's global binlog format settings are usable. Applications can override them per connection, so
+/// each row is checked too.
+fn check_format(config: &config::Mysql, facts: &MysqlFacts) -> Result<(), MysqlError> {
+    // `binlog_format` is deprecated. A server without this setting supports only row format.
+    if let Some(found) = facts.variables.get("binlog_format").filter(|format| *format != "ROW") {
+        return Err(MysqlError::BinlogFormat {
+            found: found.to_owned(),
+            hosting: facts.variables.hosting(),
+        });
+    }
+    match facts.variables.get("binlog_row_image") {
+        Some(found) if !is_whole(found) && !config.outbox.is_empty() => Err(MysqlError::RowImage {
+            found: found.to_owned(),
+            hosting: facts.variables.hosting(),
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether this `binlog_row_image` gives all columns of a new row. MariaDB's FULL_NODUP omits only columns that an
+/// UPDATE did not change, and the old row has those.
+pub(crate) fn is_whole(row_image: &str) -> bool {
+    matches!(row_image, "FULL" | "FULL_NODUP")
+}
+
+/// Warns about XA transactions that are already prepared. Their rows were logged at XA PREPARE, so a start later in the
+/// binlog misses them even if they commit afterwards.
+async fn warn_of_prepared(client: &mut MysqlClient) {
+    match client.query("list prepared XA transactions", "XA RECOVER").await {
+        Ok(prepared) if !prepared.is_empty() => tracing::warn!(
+            transactions = prepared.len(),
+            "the server has prepared XA transactions; the rows that they wrote before this start are not published, \
+             even if the transactions commit later, unless a backfill waits for them"
+        ),
+        Ok(_) => {}
+        // On MySQL, XA RECOVER needs an extra privilege, so a failure is expected.
+        Err(error) => {
+            tracing::debug!(error = %error_chain(&error), "cannot check the server for prepared XA transactions")
+        }
+    }
+}

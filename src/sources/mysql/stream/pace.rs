@@ -1,0 +1,91 @@
+//! Measures how fast the server sends, to detect a backlog. During a backlog, data should accumulate in the socket
+//! between reads.
+//!
+//! The server sends each small transaction separately, so one read returns little even if many transactions are
+//! waiting. The size of a single read is therefore not enough to detect a backlog.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A single read of this many bytes indicates a backlog.
+const BACKLOG_READ: usize = 16 << 10;
+/// Receiving this many bytes within `PACE_WINDOW` indicates a backlog. That is about 20,000 small transactions per
+/// second.
+const BACKLOG_PACE: usize = 32 << 10;
+const PACE_WINDOW: Duration = Duration::from_millis(4);
+
+/// Measures the rate of data from the server to detect a backlog.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    last_read: usize,
+    filled: bool,
+    since: Instant,
+    bytes: usize,
+    is_high: bool,
+}
+
+impl Pace {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            last_read: 0,
+            filled: false,
+            since: now,
+            bytes: 0,
+            is_high: false,
+        }
+    }
+
+    /// Records one read from the socket. `filled` means that the read filled the buffer.
+    pub(crate) fn read(&mut self, bytes: usize, filled: bool, now: Instant) {
+        self.last_read = bytes;
+        self.filled = filled;
+        self.bytes = self.bytes.saturating_add(bytes);
+        let elapsed = now.saturating_duration_since(self.since);
+        if elapsed >= PACE_WINDOW {
+            // A measuring window that lasted too long had a pause in the data, so it never counts as a high rate.
+            self.is_high = self.bytes >= BACKLOG_PACE && elapsed < 2 * PACE_WINDOW;
+            (self.since, self.bytes) = (now, 0);
+        }
+    }
+
+    /// Whether the data rate was high throughout the last measuring window.
+    pub(crate) fn is_high(&self) -> bool {
+        self.is_high
+    }
+
+    /// Whether to let data accumulate in the socket before the next read. This is not needed if the last read filled
+    /// the buffer, because data is already waiting.
+    pub(crate) fn gathers(&self) -> bool {
+        self.is_busy() && !self.filled
+    }
+
+    /// Whether the server sends enough data to justify a larger read buffer.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_high || self.last_read >= BACKLOG_READ
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pace_is_high_by_one_large_read_or_by_many_small_ones_in_a_row() {
+        let begun = Instant::now();
+        let after = |micros| begun + Duration::from_micros(micros);
+        let mut pace = Pace::new(begun);
+        (1..=100).for_each(|read| pace.read(400, false, after(read * 1000)));
+        assert!(!pace.is_busy(), "a thousand a second");
+        (1..=100).for_each(|read| pace.read(400, false, after(100_000 + read * 40)));
+        assert!(pace.is_busy(), "twenty-five a millisecond");
+        pace.read(400, false, after(200_000));
+        assert!(!pace.is_busy(), "a pause");
+        pace.read(BACKLOG_READ, false, after(201_000));
+        assert!(pace.is_busy(), "one read that found much");
+        assert!(!pace.is_high(), "a single one");
+        assert!(pace.gathers());
+        pace.read(BACKLOG_READ, true, after(202_000));
+        assert!(pace.is_busy() && !pace.gathers(), "more is there already");
+    }
+}

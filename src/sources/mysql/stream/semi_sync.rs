@@ -1,0 +1,203 @@
+//! Holds events back until their transaction is committed, on a server with semi-synchronous replication.
+//!
+//! Such a server sends a transaction to its binlog readers first, and then waits for a replica's acknowledgement. If
+//! the server fails in between, the transaction is lost, so its events must not be published yet.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::clients::mysql::client::MysqlClient;
+use crate::model::batch::LogBatch;
+use crate::model::event::ChangeEvent;
+use crate::model::position::gtid::GtidSet;
+use crate::model::position::{BinlogPlace, EventPosition, LogPlace, MysqlPosition, Position, TransactionId};
+use crate::model::skip::SkipCounts;
+use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
+use crate::sources::mysql::connection::server::{Flavor, Variables, cell};
+use crate::sources::mysql::error::MysqlError;
+
+pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync%'";
+/// Delay before counting the database sessions that wait for a replica. A session starts to wait shortly after its
+/// transaction was sent.
+const GRACE: Duration = Duration::from_millis(5);
+
+/// The point in a commit at which a transaction waits for a semi-synchronous replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitPoint {
+    /// The transaction waits before other database sessions can see it.
+    AfterSync,
+    /// The transaction waits after other database sessions can see it. The server then reports only how many sessions
+    /// are waiting.
+    AfterCommit,
+}
+
+impl WaitPoint {
+    /// Reads the wait point from the server's settings. Returns `None` if semi-synchronous replication is off.
+    pub(crate) fn of(variables: &Variables) -> Option<Self> {
+        let is_after_commit = setting(variables, "wait_point") == Some("AFTER_COMMIT");
+        (setting(variables, "enabled")? == "ON").then_some(if is_after_commit {
+            Self::AfterCommit
+        } else {
+            Self::AfterSync
+        })
+    }
+}
+
+/// Returns a semi-synchronous replication setting. MySQL names these with either `source` or `master`.
+fn setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
+    ["source", "master"]
+        .iter()
+        .find_map(|role| variables.get(&format!("rpl_semi_sync_{role}_{name}")))
+}
+
+/// The transactions that are known to be committed.
+#[derive(Debug)]
+enum Committed {
+    Gtids(GtidSet),
+    /// All transactions that begin before this binlog position.
+    Before(LogPlace),
+}
+
+#[derive(Debug)]
+pub(crate) struct CommitGate {
+    endpoint: MysqlEndpoint,
+    flavor: Flavor,
+    client: Option<MysqlClient>,
+    committed: Committed,
+    /// A position that was read while commits waited for a replica. It counts as committed once the server's number of
+    /// finished waits reaches the second value.
+    awaited: Option<(LogPlace, u64)>,
+}
+
+impl CommitGate {
+    pub(crate) fn new(endpoint: MysqlEndpoint, flavor: Flavor) -> Self {
+        Self {
+            endpoint,
+            flavor,
+            client: None,
+            committed: Committed::Before(LogPlace::default()),
+            awaited: None,
+        }
+    }
+
+    /// Whether the whole batch is known to be committed.
+    pub(crate) fn passes(&self, batch: &LogBatch) -> bool {
+        let Position::Mysql(end) = &batch.end else { return true };
+        // A batch can end inside a large transaction, which must then be committed too.
+        let is_open = |event: &ChangeEvent| matches!(&event.position, EventPosition::Mysql(at) if at.transaction.before.place == end.place);
+        let open = end.partial.last().filter(|_| batch.events.last().is_some_and(is_open));
+        self.has_all_before(end) && open.is_none_or(|open| self.has(&open.transaction, end.place.log_place()))
+    }
+
+    /// Splits the committed transactions off the front of a batch that is not fully committed.
+    pub(crate) fn split(&self, batch: &mut LogBatch) -> Option<LogBatch> {
+        let starts = batch
+            .events
+            .iter()
+            .enumerate()
+            .filter_map(|(index, event)| match &event.position {
+                EventPosition::Mysql(at) => Some((index, &at.transaction.before)),
+                _ => None,
+            });
+        let (_, end) = starts.clone().rfind(|(_, before)| self.has_all_before(before))?;
+        let (count, _) = starts
+            .clone()
+            .find(|(_, before)| std::ptr::eq(*before, end))
+            .filter(|(count, _)| *count > 0)?;
+        let end = Position::Mysql(Box::new(end.clone()));
+        Some(LogBatch {
+            events: batch.events.drain(..count).collect(),
+            skipped: SkipCounts::default(),
+            end,
+            more_follows: false,
+        })
+    }
+
+    /// Whether all transactions before the position are committed. They commit in binlog order, so checking the last is
+    /// enough.
+    fn has_all_before(&self, position: &MysqlPosition) -> bool {
+        let last = position.mark.last_transaction.as_ref();
+        // A transaction in an earlier binlog file is committed, because the server starts a new file only after that.
+        last.is_none_or(|last| {
+            last.start.is_none_or(|offset| {
+                self.has(
+                    &last.id,
+                    LogPlace {
+                        offset,
+                        ..position.place.log_place()
+                    },
+                )
+            })
+        })
+    }
+
+    fn has(&self, transaction: &TransactionId, start: LogPlace) -> bool {
+        match (&self.committed, transaction) {
+            (Committed::Gtids(executed), TransactionId::Gtid(gtid)) => executed.contains(gtid),
+            (Committed::Gtids(_), _) => false,
+            (Committed::Before(end), _) => start < *end,
+        }
+    }
+
+    /// Asks the server which transactions are committed. `read` is the position that the stream has reached.
+    pub(crate) async fn refresh(
+        &mut self,
+        wait_point: WaitPoint,
+        has_gtids: bool,
+        read: LogPlace,
+    ) -> Result<(), MysqlError> {
+        // The server closes idle connections, so if the cached connection fails, retry on a new connection.
+        if let Some(mut client) = self.client.take()
+            && self.ask(&mut client, wait_point, has_gtids, read).await.is_ok()
+        {
+            self.client = Some(client);
+            return Ok(());
+        }
+        let mut client = self.endpoint.connect().await?;
+        self.ask(&mut client, wait_point, has_gtids, read).await?;
+        self.client = Some(client);
+        Ok(())
+    }
+
+    async fn ask(
+        &mut self,
+        client: &mut MysqlClient,
+        wait_point: WaitPoint,
+        has_gtids: bool,
+        read: LogPlace,
+    ) -> Result<(), MysqlError> {
+        match (wait_point, self.flavor) {
+            (WaitPoint::AfterSync, Flavor::Mysql) if has_gtids => {
+                let rows = client
+                    .query("read the server's GTIDs", "SELECT @@GLOBAL.gtid_executed")
+                    .await?;
+                self.committed = Committed::Gtids(cell(&rows, 0, "gtid_executed", "a GTID set")?);
+            }
+            // Unlike `gtid_binlog_pos`, the binlog snapshot position advances only at the commit.
+            (WaitPoint::AfterSync, Flavor::Mariadb) => {
+                let status = Variables::show(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
+                let place = BinlogPlace {
+                    file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
+                    pos: status.parse("binlog_snapshot_position", "a number")?,
+                };
+                self.committed = Committed::Before(place.log_place());
+            }
+            _ => {
+                sleep(GRACE).await;
+                let status = Variables::show(client, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await?;
+                let count = |name| {
+                    setting(&status, name)
+                        .and_then(|count| count.parse::<u64>().ok())
+                        .unwrap_or(0)
+                };
+                let (waiting, ended) = (count("wait_sessions"), count("yes_tx") + count("no_tx"));
+                let (place, enough) = *self.awaited.get_or_insert((read, ended + waiting));
+                if waiting == 0 || ended >= enough {
+                    (self.committed, self.awaited) = (Committed::Before(place), None);
+                }
+            }
+        }
+        Ok(())
+    }
+}

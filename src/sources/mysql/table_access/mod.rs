@@ -1,0 +1,394 @@
+//! Reads and deletes the rows of the selected tables.
+
+mod delete;
+pub(super) mod lock_watch;
+mod swap_watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::connection::endpoint::MysqlEndpoint;
+use super::connection::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote, runs_xa};
+use super::error::MysqlError;
+use super::history::schema::{Presence, SchemaConnection, quoted_table};
+use super::monitor::coverage::{self, ListedTable};
+use crate::clients::mysql::MysqlClientError;
+use crate::clients::mysql::client::MysqlClient;
+use crate::config;
+use crate::model::event::Selection;
+use crate::model::position::gtid::MariadbGtids;
+use crate::model::position::{BinlogPlace, DescribedColumn, MysqlBase, Position};
+use crate::model::row::{Column, ColumnKind, Table};
+use crate::sources::SourceError;
+use crate::sources::select::Selector;
+use crate::sources::table_access::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
+use lock_watch::LockWatch;
+use swap_watch::SwapWatch;
+
+const READ: &str = "read a table's rows";
+const COMMIT_POLL: Duration = Duration::from_millis(50);
+
+/// Values get the same text as in the binlog. READ COMMITTED keeps a DELETE from locking the gaps between rows, into which
+/// the application inserts.
+const SETTINGS: [&str; 3] = [
+    "SET NAMES utf8mb4",
+    "SET SESSION time_zone = '+00:00', sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 1, \
+     sql_select_limit = 18446744073709551615, \
+     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0 */",
+    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+];
+
+pub(in crate::sources) struct MysqlTables {
+    client: MysqlClient,
+    endpoint: MysqlEndpoint,
+    facts: MysqlFacts,
+    selector: Selector,
+    swaps: SwapWatch,
+}
+
+impl MysqlTables {
+    pub(in crate::sources) async fn connect(config: &config::Mysql) -> Result<Self, MysqlError> {
+        let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+        let facts = MysqlFacts::ask(&mut client).await?;
+        for statement in SETTINGS {
+            client
+                .query("prepare the connection for reading rows", statement)
+                .await?;
+        }
+        Ok(Self {
+            selector: Selector::of_mysql(config).with_name_case(facts.variables.name_case()),
+            client,
+            endpoint,
+            facts,
+            swaps: SwapWatch::default(),
+        })
+    }
+
+    pub(in crate::sources) fn is_primary(&self) -> bool {
+        self.facts.variables.takes_writes()
+    }
+
+    /// A stopped channel counts too, because somebody may start it again.
+    pub(in crate::sources) async fn has_replication_channel(&mut self) -> Result<bool, MysqlError> {
+        let statements = match self.facts.flavor {
+            Flavor::Mysql => &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"][..],
+            Flavor::Mariadb => &["SHOW ALL SLAVES STATUS"],
+        };
+        // Group Replication lists its own channels on the primary too.
+        let is_of_group = |channel: &Variables| {
+            channel
+                .get("channel_name")
+                .is_some_and(|name| name.starts_with("group_replication_"))
+        };
+        if !coverage::first_known(&mut self.client, statements)
+            .await?
+            .iter()
+            .all(is_of_group)
+        {
+            return Ok(true);
+        }
+        // MariaDB lists its channels only with the privilege SLAVE MONITOR. These counters need none.
+        let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
+        let is_set = |name| status.get(name).and_then(|text| text.parse::<f64>().ok()) > Some(0.0);
+        Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
+    }
+
+    pub(in crate::sources) fn has_gtids(&self) -> bool {
+        self.facts.gtids != LogGtids::Off
+    }
+
+    pub(in crate::sources) async fn close(self) {
+        self.client.close().await;
+    }
+
+    pub(in crate::sources) async fn tables(&mut self) -> Result<Vec<StoredTable>, MysqlError> {
+        let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
+        let mut tables = Vec::new();
+        for listed in coverage::list_until_steady(&mut self.client, &self.selector).await? {
+            let Some(selection) = listed.selection.filter(|_| !has_engine(&listed, "BLACKHOLE")) else {
+                continue;
+            };
+            match catalog.table(&listed.full_name()).await? {
+                Presence::There(present) => {
+                    tables.push(self.describe(&listed, selection, &present.table.columns).await?)
+                }
+                Presence::Gone => {}
+                Presence::Hidden => {
+                    return Err(MysqlError::ColumnsHidden {
+                        table: listed.full_name(),
+                    });
+                }
+            }
+        }
+        catalog.close().await;
+        Ok(tables)
+    }
+
+    async fn describe(
+        &mut self,
+        listed: &ListedTable,
+        selection: Selection,
+        described: &[DescribedColumn],
+    ) -> Result<StoredTable, MysqlError> {
+        let (columns, mut stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(column).unzip();
+        let of_table = format!(
+            "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+            quote(&listed.schema),
+            quote(&listed.name)
+        );
+        let statement = format!("SELECT COLUMN_NAME, lower(EXTRA) FROM information_schema.COLUMNS WHERE {of_table}");
+        for row in self
+            .client
+            .query("read the columns that the server fills", &statement)
+            .await?
+        {
+            let [Some(name), Some(extra)] = &row[..] else { continue };
+            let Some(at) = columns.iter().position(|column| column.name == *name) else {
+                continue;
+            };
+            stored[at].follows_updates = extra.contains("on update");
+            if extra.contains("auto_increment") && columns[at].kind == ColumnKind::Integer {
+                stored[at].usable_as = ColumnUse::Counter { is_in_blocks: false };
+            }
+        }
+        let statement = format!(
+            "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE {of_table} AND INDEX_NAME = 'PRIMARY' \
+             ORDER BY SEQ_IN_INDEX"
+        );
+        let order = self.client.query("read a table's primary key", &statement).await?;
+        let order: Vec<String> = order.into_iter().flatten().flatten().collect();
+        let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
+        key.sort_by_key(|at| order.iter().position(|name| *name == columns[*at].name));
+        let obstacle = "its storage engine has no snapshots. Remedy: run ALTER TABLE ... ENGINE = InnoDB";
+        Ok(StoredTable {
+            dialect: Dialect::Mysql,
+            name: listed.full_name().into(),
+            quoted: quoted_table(&listed.full_name()),
+            partitions: Vec::new(),
+            selection,
+            table: Arc::new(Table {
+                database: listed.schema.clone(),
+                schema: listed.schema.clone(),
+                name: listed.name.clone(),
+                keyed: !key.is_empty(),
+                id_restarts: false,
+                name_case: self.selector.name_case(),
+                columns,
+            }),
+            columns: stored,
+            key,
+            key_index: (!order.is_empty()).then_some("PRIMARY"),
+            hides_rows: false,
+            hides_columns: self.hides_columns(listed).await?,
+            published: None,
+            obstacle: (!has_engine(listed, "InnoDB")).then(|| obstacle.to_owned()),
+        })
+    }
+
+    /// The catalog lists only the columns on which the user has a right. `*` needs the right on all of them.
+    async fn hides_columns(&mut self, listed: &ListedTable) -> Result<bool, MysqlError> {
+        const DENIED: [u16; 2] = [1142, 1143];
+        let statement = format!("SELECT * FROM {} LIMIT 0", quoted_table(&listed.full_name()));
+        match self.client.query(READ, &statement).await {
+            Err(MysqlClientError::Server { source, .. }) if DENIED.contains(&source.code) => Ok(true),
+            answer => Ok(answer.map(|_| false)?),
+        }
+    }
+
+    pub(in crate::sources) async fn hidden_tables(&self, seen: &[StoredTable]) -> Result<Vec<String>, MysqlError> {
+        let named = self
+            .selector
+            .table_patterns()
+            .filter(|pattern| pattern.names_one())
+            .map(|pattern| pattern.as_str());
+        let unseen: Vec<_> = named
+            .filter(|name| name.contains('.') && !seen.iter().any(|table| table.is_logged_as(name)))
+            .collect();
+        let mut hidden = Vec::new();
+        for name in unseen {
+            let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
+            hidden.extend(matches!(catalog.table(name).await?, Presence::Hidden).then(|| name.to_owned()));
+            catalog.close().await;
+        }
+        Ok(hidden)
+    }
+
+    /// The binlog has the rows of an XA transaction at its XA PREPARE, and a snapshot only after its commit.
+    pub(in crate::sources) async fn wait_for_prepared_transactions(&mut self) -> Result<(), MysqlError> {
+        let mut awaited = match self.prepared_transactions().await {
+            Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.heals() => {
+                if runs_xa(&mut self.client).await? {
+                    tracing::warn!(
+                        "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
+                         rows may be missing. Remedy: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
+                    );
+                }
+                return Ok(());
+            }
+            listed => listed?,
+        };
+        while !awaited.is_empty() {
+            sleep(COMMIT_POLL).await;
+            let prepared = self.prepared_transactions().await?;
+            awaited.retain(|id| prepared.contains(id));
+        }
+        Ok(())
+    }
+
+    async fn prepared_transactions(&mut self) -> Result<Vec<Cells>, MysqlError> {
+        let mut ids = Vec::new();
+        self.each_row("XA RECOVER", &mut |cells| ids.push(cells)).await?;
+        Ok(ids)
+    }
+
+    pub(in crate::sources) async fn begin_snapshot(
+        &mut self,
+        tables: &[&StoredTable],
+        since: Option<&Position>,
+    ) -> Result<(), SourceError> {
+        self.swaps = SwapWatch::begin(&mut self.client, tables).await?;
+        // A condition with NOW() must choose the same rows in each query. MariaDB's `secure_timestamp` forbids this.
+        let _ = self.client.query(READ, "SET timestamp = UNIX_TIMESTAMP(NOW(6))").await;
+        let since = match since {
+            Some(Position::Mysql(position)) => Some(&position.base),
+            _ => None,
+        };
+        loop {
+            for statement in [
+                "ROLLBACK",
+                "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+                "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
+                "SAVEPOINT unlocked",
+            ] {
+                self.client.query(READ, statement).await?;
+            }
+            match since {
+                // MySQL adds a transaction to `gtid_executed` only when it is visible.
+                None | Some(MysqlBase::Gtids(_)) => return Ok(()),
+                Some(MysqlBase::Mariadb(gtids)) if self.snapshot_has(gtids).await? => return Ok(()),
+                Some(MysqlBase::Mariadb(_)) => sleep(COMMIT_POLL).await,
+                Some(MysqlBase::File(_)) => return Err(TableError::NoGtids.into()),
+            }
+        }
+    }
+
+    /// Whether MariaDB's current snapshot has all transactions up to these GTIDs.
+    async fn snapshot_has(&mut self, wanted: &MariadbGtids) -> Result<bool, MysqlError> {
+        let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
+        let place = BinlogPlace {
+            file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
+            pos: status.parse("binlog_snapshot_position", "a number")?,
+        };
+        // Without `gtid_strict_mode`, the numbers can go back. The binlog's end was read after the wanted GTIDs.
+        if place.log_place() >= self.facts.end().log_place() {
+            return Ok(true);
+        }
+        let found = gtids_at(&mut self.client, &place).await?.unwrap_or_default();
+        let mut wanted = wanted.iter();
+        Ok(wanted.all(|gtid| {
+            found
+                .get(gtid.domain)
+                .is_some_and(|last| last.sequence >= gtid.sequence)
+        }))
+    }
+
+    pub(in crate::sources) async fn release(&mut self, table: &StoredTable) -> Result<(), SourceError> {
+        if !self.swaps.is_same(&mut self.client, table).await? {
+            return Err(TableError::Rewritten {
+                table: table.name.to_string(),
+            }
+            .into());
+        }
+        self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await?;
+        Ok(())
+    }
+
+    /// `None` on MySQL, where [`Self::release`] is enough.
+    pub(in crate::sources) async fn lock_watch(
+        &self,
+        tables: &[&StoredTable],
+    ) -> Result<Option<LockWatch>, MysqlError> {
+        match self.facts.flavor {
+            Flavor::Mysql => Ok(None),
+            Flavor::Mariadb => LockWatch::connect(&self.endpoint, tables).await.map(Some),
+        }
+    }
+
+    pub(in crate::sources) async fn log_end(&mut self) -> Result<LogEnd, MysqlError> {
+        self.facts.files = binlog_files(&mut self.client).await?;
+        Ok(LogEnd::Binlog {
+            server: self.facts.identity.clone(),
+            place: self.facts.end().log_place(),
+        })
+    }
+
+    pub(in crate::sources) async fn each_row(
+        &mut self,
+        statement: &str,
+        take: &mut (dyn FnMut(Cells) + Send),
+    ) -> Result<(), MysqlError> {
+        Ok(self.client.each_row(READ, statement, take).await?)
+    }
+}
+
+fn has_engine(table: &ListedTable, name: &str) -> bool {
+    table
+        .engine
+        .as_ref()
+        .is_some_and(|engine| engine.eq_ignore_ascii_case(name))
+}
+
+/// Describes a column with the kind that the binlog's decoder gives it.
+fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
+    let quoted = format!("`{}`", described.name.replace('`', "``"));
+    let type_name = described.column_type.split(['(', ' ']).next().unwrap_or_default();
+    let (kind, usable_as) = match type_name {
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "year" => (ColumnKind::Integer, ColumnUse::Order),
+        "bit" => (ColumnKind::Binary, ColumnUse::Nothing),
+        "decimal" => (ColumnKind::Numeric, ColumnUse::Order),
+        "float" | "double" => (ColumnKind::Float, ColumnUse::Nothing),
+        "json" => (ColumnKind::Json, ColumnUse::Nothing),
+        "uuid" => (ColumnKind::Uuid, ColumnUse::Order),
+        "date" => (ColumnKind::Text, ColumnUse::Date),
+        "datetime" => (ColumnKind::Text, ColumnUse::LocalTime),
+        "timestamp" => (ColumnKind::Text, ColumnUse::Time),
+        "time" | "inet4" | "inet6" => (ColumnKind::Text, ColumnUse::Order),
+        // These sort by their number, and compare by their text.
+        "enum" | "set" => (ColumnKind::Text, ColumnUse::Nothing),
+        _ if described.charset.is_some() => (ColumnKind::Text, ColumnUse::Order),
+        _ => (ColumnKind::Binary, ColumnUse::Order),
+    };
+    // Each byte of latin1 is a character.
+    let has_gaps = |charset: &String| !charset.starts_with("utf") && charset != "latin1";
+    let is_converted =
+        usable_as == ColumnUse::Order && !described.key && described.charset.as_ref().is_some_and(has_gaps);
+    // The binlog has no leading zeros, and all digits of a float.
+    let selected = match described.column_type.ends_with("zerofill") {
+        _ if kind == ColumnKind::Float => format!("{quoted} * 1e0"),
+        true => format!("{quoted} + 0"),
+        // The server would write `?` for a byte that is no character. Such a text comes as its bytes, after the byte FF.
+        false if is_converted => {
+            let text = format!("CONVERT({quoted} USING utf8mb4)");
+            format!(
+                "IF(CHAR_LENGTH(REPLACE({text}, '?', '')) < CHAR_LENGTH(REPLACE({quoted}, '?', '')), \
+                 CONCAT(X'FF', CAST({quoted} AS BINARY)), CAST({text} AS BINARY))"
+            )
+        }
+        false => quoted.clone(),
+    };
+    let column = Column {
+        name: described.name.clone(),
+        kind,
+        key: described.key,
+    };
+    let stored = StoredColumn {
+        quoted,
+        selected,
+        usable_as,
+        is_widened: type_name == "float",
+        follows_updates: false,
+    };
+    (column, stored)
+}

@@ -1,0 +1,133 @@
+//! A replication connection: its settings, simple queries and START_REPLICATION.
+//!
+//! `postgres-protocol` provides the messages, except for the CopyBoth mode that a replication stream uses.
+//! Protocol: PostgreSQL documentation, "Streaming Replication Protocol".
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use postgres_protocol::message::backend::Message;
+use rustls::ClientConfig;
+use tokio::time::timeout;
+use tokio_postgres::error::SqlState;
+
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::backend::{
+    Backend, PostgresTextRow, server_error, server_fields, show_notice, unexpected,
+};
+use crate::clients::postgres::endpoint::PostgresEndpoint;
+use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, no_timeouts};
+use crate::config::PostgresDsn;
+use crate::sources::postgres::error::PostgresError;
+
+/// The time limit for the set-up statements after the log-in.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Settings that fix the text format of values, overriding those of the role or database. tailpost publishes that text.
+pub(crate) const TEXT_SETTINGS: [(&str, &str); 6] = [
+    ("client_encoding", "UTF8"),
+    ("DateStyle", "ISO"),
+    ("IntervalStyle", "postgres"),
+    ("TimeZone", "UTC"),
+    ("extra_float_digits", "3"),
+    ("bytea_output", "hex"),
+];
+
+/// An authenticated connection in replication mode.
+#[derive(Debug)]
+pub(crate) struct ReplicationClient {
+    backend: Backend,
+}
+
+impl ReplicationClient {
+    /// Connects to one server and logs in.
+    ///
+    /// # Errors
+    /// The server is unreachable, which is retried, or refuses the log-in, which needs an operator.
+    pub(crate) async fn connect(
+        dsn: &PostgresDsn,
+        endpoint: &PostgresEndpoint,
+        tls: &Arc<ClientConfig>,
+    ) -> Result<Self, PostgresError> {
+        let backend = login::connect(dsn, endpoint, tls, ConnectionKind::Replication).await?;
+        let mut client = Self { backend };
+        let set_up = timeout(SETUP_TIMEOUT, client.set_up(dsn, endpoint)).await;
+        set_up.map_err(|_| PostgresError::Silent { silence: SETUP_TIMEOUT })??;
+        Ok(client)
+    }
+
+    async fn set_up(&mut self, dsn: &PostgresDsn, endpoint: &PostgresEndpoint) -> Result<(), PostgresError> {
+        // Some poolers drop the `replication` parameter. The server then reports this command as an SQL syntax error.
+        match self.query("IDENTIFY_SYSTEM").await {
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
+                if source.code == SqlState::SYNTAX_ERROR.code() =>
+            {
+                let address = endpoint.address();
+                return Err(PostgresError::Client(PostgresClientError::PoolerWithoutReplication {
+                    address,
+                    answer: source,
+                }));
+            }
+            result => result?,
+        };
+        let mut settings = TEXT_SETTINGS.to_vec();
+        // With a short timeout, the server soon frees the slot of a lost connection for the next instance. Any role may
+        // set it.
+        if !dsn
+            .config
+            .get_options()
+            .is_some_and(|given| given.contains("wal_sender_timeout"))
+        {
+            settings.push(("wal_sender_timeout", "10s"));
+        }
+        let statements: String = settings
+            .iter()
+            .map(|(name, value)| format!("SET {name} = '{value}';"))
+            .collect();
+        self.query(&(statements + &no_timeouts(SettingScope::Session)))
+            .await
+            .map(drop)
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        self.backend.transport.is_tls()
+    }
+
+    /// Runs statements by the simple protocol and returns their rows.
+    pub(crate) async fn query(&mut self, statement: &str) -> Result<Vec<PostgresTextRow>, PostgresError> {
+        Ok(self.backend.query(statement).await?)
+    }
+
+    /// Starts streaming. Returns the socket, with any bytes already received after the server's answer.
+    ///
+    /// `command` is in the connection's encoding. The frames in `following` go out in the same write.
+    ///
+    /// # Errors
+    /// The server refuses to stream from the slot; see [`PostgresError::recovery`].
+    pub(crate) async fn start_replication(self, command: &[u8], following: &[u8]) -> Result<Backend, PostgresError> {
+        let mut backend = self.backend;
+        let mut out = BytesMut::new();
+        out.put_u8(b'Q');
+        out.put_u32(u32::try_from(command.len() + 5).unwrap_or(u32::MAX));
+        out.put_slice(command);
+        out.put_u8(0);
+        out.put_slice(following);
+        backend.send(&mut out).await?;
+        loop {
+            // CopyBothResponse, which the message parser does not know.
+            if backend.next_tag().await? == b'W' {
+                backend.skip_frame().await?;
+                return Ok(backend);
+            }
+            match backend.frame().await? {
+                Message::NoticeResponse(body) => show_notice(&server_fields(body.fields())?),
+                Message::ErrorResponse(body) => {
+                    return Err(PostgresError::server("start replication", server_error(&body)?));
+                }
+                Message::ParameterStatus(_) => {}
+                other => return Err(unexpected(&other, "the start of a replication stream").into()),
+            }
+        }
+    }
+}

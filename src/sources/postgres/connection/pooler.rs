@@ -1,0 +1,78 @@
+//! A pooler between tailpost and the server, such as PgBouncer.
+//!
+//! PgBouncer 1.23 and later gives each replication connection a server process of its own. In transaction mode an ordinary
+//! connection shares its process with other clients. Only the adoption of a new table cannot work that way.
+
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+
+use super::control::{Control, first};
+use crate::clients::postgres::endpoint::PostgresEndpoint;
+use crate::config::PostgresDsn;
+use crate::sources::postgres::error::PostgresError;
+
+/// Checks that `control` keeps its server process between transactions.
+///
+/// A second connection opens a transaction. A pooler in transaction mode lends it the process that was used last, or moves
+/// `control` to another one.
+///
+/// # Errors
+/// [`PostgresError::SharedSession`]
+pub(crate) async fn check_own_session(
+    control: &Control,
+    dsn: &PostgresDsn,
+    endpoint: &PostgresEndpoint,
+    tls: &Arc<ClientConfig>,
+) -> Result<(), PostgresError> {
+    const ACTION: &str = "check whether the pooler shares sessions between clients";
+    async fn pid(control: &Control) -> Result<i32, PostgresError> {
+        first(&control.rows(ACTION, "SELECT pg_backend_pid()", &[]).await?, ACTION)
+    }
+    let before = pid(control).await?;
+    let other = Control::connect(dsn, endpoint, tls).await?;
+    other.execute(ACTION, "BEGIN").await?;
+    let is_own = pid(&other).await? != before && pid(control).await? == before;
+    other.execute(ACTION, "ROLLBACK").await?;
+    match is_own {
+        true => Ok(()),
+        false => Err(PostgresError::SharedSession {
+            address: endpoint.address(),
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::postgres::PostgresServerError;
+    use crate::sources::Recovery;
+
+    fn error(code: &str, message: &str, routine: &str) -> PostgresServerError {
+        PostgresServerError {
+            code: code.to_owned(),
+            message: message.to_owned(),
+            routine: routine.to_owned(),
+            ..PostgresServerError::default()
+        }
+    }
+
+    #[test]
+    fn a_refusal_of_the_pooler_halts_and_a_full_pooler_is_waited_for() {
+        for (message, expected) in [
+            ("unsupported startup parameter in options: work_mem", Recovery::Halt),
+            ("SASL authentication failed", Recovery::Halt),
+            ("no such database: shop", Recovery::Halt),
+            ("no more connections allowed (max_client_conn)", Recovery::Retry),
+            ("query_wait_timeout", Recovery::Retry),
+        ] {
+            let error = error("08P01", message, "");
+            assert_eq!(
+                error.to_string().contains("PgBouncer"),
+                expected == Recovery::Halt,
+                "{error}"
+            );
+            assert_eq!(PostgresError::server("log in", error).recovery(), expected, "{message}");
+        }
+    }
+}

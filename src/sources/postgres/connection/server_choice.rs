@@ -1,0 +1,204 @@
+//! Chooses one of the DSN's servers. Streaming and commands that take a position choose alike, so they use the same
+//! log.
+//!
+//! Standbys are tried last, unless the DSN asks for one. A slot that is missing on a standby, or on a replaced primary
+//! with an older timeline, does not count as lost.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use tokio_postgres::config::TargetSessionAttrs;
+
+use super::client::ReplicationClient;
+use super::control::{Control, SlotFacts, session_attributes};
+use super::managed;
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::endpoint::{PostgresEndpoint, rounds};
+use crate::clients::tls;
+use crate::config;
+use crate::model::report::error_text::error_chain;
+use crate::sources::Recovery;
+use crate::sources::postgres::OLDEST_VERSION;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::encoding::Encoding;
+use crate::sources::postgres::start::setup::ClusterFacts;
+use crate::sources::postgres::start::timeline::TimelineHistory;
+use crate::sources::postgres::start::wal_level;
+use crate::sources::postgres::stream::starter::Starter;
+
+/// The state of a search for a usable server among those in the DSN.
+pub(crate) struct ServerChoice<'a> {
+    config: &'a Arc<config::Postgres>,
+    tls: Arc<ClientConfig>,
+    /// The DSN has more than one server.
+    several: bool,
+    untried: VecDeque<Candidate>,
+    /// The error to report if no server is usable.
+    failure: Option<PostgresError>,
+}
+
+/// A server to try, and the role (such as primary or standby) that it must have in this round.
+struct Candidate {
+    endpoint: PostgresEndpoint,
+    attributes: TargetSessionAttrs,
+}
+
+/// A server that passed the checks, with an open connection to it.
+pub(crate) struct ReachedServer {
+    pub(crate) starter: Starter,
+    pub(crate) control: Control,
+    pub(crate) in_recovery: bool,
+    pub(crate) database: String,
+    pub(crate) slot: Option<SlotFacts>,
+}
+
+impl<'a> ServerChoice<'a> {
+    pub(crate) fn new(config: &'a Arc<config::Postgres>) -> Result<Self, PostgresError> {
+        let endpoints = PostgresEndpoint::all(&config.dsn);
+        let round = |attributes| {
+            endpoints
+                .iter()
+                .cloned()
+                .map(move |endpoint| Candidate { endpoint, attributes })
+        };
+        Ok(Self {
+            config,
+            tls: tls::client_config(&config.dsn.ssl, tls::LIBPQ)?,
+            several: endpoints.len() > 1,
+            untried: rounds(&config.dsn).into_iter().flat_map(round).collect(),
+            failure: None,
+        })
+    }
+
+    /// Connects to the next usable server.
+    ///
+    /// # Errors
+    /// No server is left, or a server failed in a way that trying another cannot fix.
+    pub(crate) async fn next(&mut self) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
+        while let Some(candidate) = self.untried.pop_front() {
+            match Box::pin(self.reach(&candidate)).await {
+                Ok(reached) => return Ok(reached),
+                Err(error) => self.skip_server(error)?,
+            }
+        }
+        Err(self
+            .failure
+            .take()
+            .unwrap_or(PostgresError::Client(PostgresClientError::Closed)))
+    }
+
+    /// Records the error of one server. Returns the error if no other server may be tried.
+    pub(crate) fn skip_server(&mut self, error: PostgresError) -> Result<(), PostgresError> {
+        if !(self.several && error.concerns_one_server()) {
+            return Err(error);
+        }
+        tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");
+        // Prefer a temporary error, so that the pipeline retries whatever is wrong with the other servers.
+        if self.failure.is_none() || error.recovery() == Recovery::Retry {
+            self.failure = Some(error);
+        }
+        Ok(())
+    }
+
+    /// Connects to a server, checks its settings, and reads its identity and the slot's state.
+    async fn reach(&self, candidate: &Candidate) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
+        let config = self.config;
+        let Candidate { endpoint, attributes } = candidate;
+        let control = Control::connect(&config.dsn, endpoint, &self.tls).await?;
+        let in_recovery = control.in_recovery().await?;
+        session_attributes(*attributes, in_recovery)?;
+        if control.version() < OLDEST_VERSION {
+            return Err(PostgresError::Version {
+                found: control.setting("server_version").await?,
+            });
+        }
+        wal_level::check(&control, in_recovery)
+            .await
+            .map_err(|error| match in_recovery {
+                true => error.on_standby(endpoint.address()),
+                false => error,
+            })?;
+        // Test the right to replicate by connecting, because managed services grant it in their own ways.
+        let mut client = match ReplicationClient::connect(&config.dsn, endpoint, &self.tls).await {
+            Ok(client) => client,
+            Err(error) => return Err(managed::explain(&control, error).await),
+        };
+        let server = identify(&mut client).await?;
+        let database = control.database().await?;
+        let slot = control.slot(&config.slot).await?;
+        match &slot {
+            None if self.several && in_recovery => {
+                return Err(PostgresError::SlotNotOnStandby {
+                    slot: config.slot.clone(),
+                    address: endpoint.address(),
+                });
+            }
+            Some(slot) if slot.synced && in_recovery => {
+                return Err(PostgresError::SlotOfPrimary {
+                    slot: config.slot.clone(),
+                    address: endpoint.address(),
+                });
+            }
+            _ => {}
+        }
+        let reached = ReachedServer {
+            starter: Starter {
+                config: Arc::clone(config),
+                endpoint: endpoint.clone(),
+                tls: Arc::clone(&self.tls),
+                server,
+                encoding: Encoding::named(&control.setting("server_encoding").await?),
+                badge: None,
+            },
+            control,
+            in_recovery,
+            database,
+            slot,
+        };
+        Ok((reached, client))
+    }
+}
+
+pub(crate) async fn identify(client: &mut ReplicationClient) -> Result<ClusterFacts, PostgresError> {
+    let rows = client.query("IDENTIFY_SYSTEM").await?;
+    let row = rows.first().map(Vec::as_slice).unwrap_or_default();
+    let cell = |index: usize| row.get(index).and_then(Option::as_deref);
+    let facts = cell(0)
+        .and_then(|text| text.parse().ok())
+        .zip(cell(1).and_then(|text| text.parse().ok()));
+    match facts.zip(cell(2).and_then(|text| text.parse().ok())) {
+        Some(((system_identifier, timeline), log_end)) => Ok(ClusterFacts {
+            system_identifier,
+            timeline,
+            log_end,
+            history: history(client, timeline).await?,
+        }),
+        None => Err(PostgresError::Client(PostgresClientError::Unexpected {
+            found: "an invalid reply to IDENTIFY_SYSTEM".to_owned(),
+            expected: "the system identifier, the timeline and the log position",
+        })),
+    }
+}
+
+/// Reads the server's timeline history. A failure (the inner error) matters only if the checkpoint is from another
+/// timeline.
+async fn history(
+    client: &mut ReplicationClient,
+    timeline: u32,
+) -> Result<Result<TimelineHistory, String>, PostgresError> {
+    if timeline <= 1 {
+        return Ok(Ok(TimelineHistory::default()));
+    }
+    match client.query(&format!("TIMELINE_HISTORY {timeline}")).await {
+        // The row holds the history file's name and then its content.
+        Ok(rows) => Ok(
+            match rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten()) {
+                Some(content) => TimelineHistory::parse(&content, timeline),
+                None => Err("the server returned no timeline history".to_owned()),
+            },
+        ),
+        Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => Ok(Err(source.to_string())),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,273 @@
+//! Polls the server while the stream runs: the end of the log, the slot and the publication. The monitor also answers
+//! the stream's catalog lookups.
+//!
+//! The monitor has its own connection, which also reveals a shutdown: a fast shutdown ends ordinary connections with
+//! `admin_shutdown` before it waits for replication connections.
+
+pub(super) mod lookup;
+pub(super) mod outbox_size;
+pub(super) mod replay_slot;
+mod table_watch;
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio_postgres::error::SqlState;
+use tokio_util::sync::CancellationToken;
+
+use super::connection::control::{Control, Walsender};
+use super::error::PostgresError;
+use super::publication::adoption::Adopter;
+use super::stream::starter::Starter;
+use super::stream::synchronous;
+use crate::clients::postgres::PostgresClientError;
+use crate::model::position::{LogPlace, Lsn, PublicationRevision};
+use crate::model::report::error_text::error_chain;
+use crate::sources::CaptureReport;
+use crate::sources::select::Selector;
+use crate::status::{RetainedLog, SourceView};
+use lookup::{LookupRequest, LookupRequests};
+use table_watch::TableWatch;
+
+const POLL: Duration = Duration::from_secs(2);
+/// An observation of the server that is older than this is stale.
+const FRESH: Duration = Duration::from_secs(10);
+const RECONNECT: Duration = Duration::from_secs(5);
+
+/// The server's state at the monitor's last poll.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PostgresObservation {
+    pub(super) at: Option<Instant>,
+    pub(super) wal_status: Option<String>,
+    pub(super) active_pid: Option<i32>,
+    pub(super) log_end: Lsn,
+    /// The state of the server process that sends our stream.
+    pub(super) walsender: Option<Walsender>,
+    pub(super) shutting_down: bool,
+    pub(super) slot_confirmed: Lsn,
+    pub(super) slot_restart: Lsn,
+    /// `max_slot_wal_keep_size`; read only while confirmations need a new stream.
+    pub(super) slot_limit: Option<u64>,
+    /// The latest position to confirm for which the monitor has checked `synchronous_standby_names`.
+    pub(super) examined: Lsn,
+    /// The latest position that the running stream may confirm without acting as a synchronous standby.
+    pub(super) cleared: Lsn,
+    /// The publication's state at the last comparison of the tables.
+    pub(super) revision: Option<PublicationRevision>,
+}
+
+/// The state that the stream shares with the monitor.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct StreamState {
+    /// The process id of the stream's walsender.
+    pub(super) pid: i32,
+    /// The position that the stream wants to confirm.
+    pub(super) offered: Lsn,
+}
+
+impl PostgresObservation {
+    /// Whether our walsender still holds the slot. If so, a silent stream only means that the server has nothing to
+    /// send.
+    pub(super) fn shows_alive(&self, pid: i32) -> bool {
+        self.active_pid == Some(pid) && self.is_fresh()
+    }
+
+    /// Whether this observation is recent enough to rely on.
+    pub(super) fn is_fresh(&self) -> bool {
+        self.at.is_some_and(|at| at.elapsed() < FRESH)
+    }
+}
+
+/// The task that polls the server while the stream runs.
+#[derive(Debug)]
+pub(super) struct PostgresMonitor {
+    pub(super) starter: Starter,
+    pub(super) selector: Selector,
+    pub(super) view: SourceView,
+    pub(super) report: CaptureReport,
+    /// The publication's state when the stream started.
+    pub(super) revision: Option<PublicationRevision>,
+    pub(super) stream: watch::Receiver<StreamState>,
+}
+
+impl PostgresMonitor {
+    /// Polls the server until `stop` is cancelled, and reconnects when the connection is lost.
+    pub(super) async fn run(
+        self,
+        control: Control,
+        observed: watch::Sender<PostgresObservation>,
+        requests: LookupRequests,
+        stop: CancellationToken,
+    ) {
+        let Starter {
+            config, endpoint, tls, ..
+        } = &self.starter;
+        let (mut tables, adopting) = TableWatch::new(
+            self.revision,
+            Adopter {
+                starter: &self.starter,
+                selector: &self.selector,
+                report: &self.report,
+                view: &self.view,
+            },
+        );
+        let watching = async {
+            let mut control = Some(control);
+            let mut asked = OpenLookups { requests, open: None };
+            loop {
+                let connection = match control.take() {
+                    Some(connection) => Ok(connection),
+                    None => Control::connect(&config.dsn, endpoint, tls).await,
+                };
+                let ended = match connection {
+                    Ok(connection) => self.watch(connection, &observed, &mut asked, &mut tables).await,
+                    Err(error) => {
+                        if server_code(&error) == Some(SqlState::CANNOT_CONNECT_NOW.code()) {
+                            observed.send_modify(|observed| observed.shutting_down = true);
+                        }
+                        error
+                    }
+                };
+                tracing::debug!(error = %error_chain(&ended), "the SQL connection that monitors the server ended; reconnecting");
+                sleep(RECONNECT).await;
+            }
+        };
+        tokio::select! {
+            biased; // nothing here must outlive the stream
+            () = stop.cancelled() => {}
+            () = watching => {}
+            () = adopting => {}
+        }
+    }
+
+    async fn watch(
+        &self,
+        mut control: Control,
+        observed: &watch::Sender<PostgresObservation>,
+        asked: &mut OpenLookups,
+        tables: &mut TableWatch<'_>,
+    ) -> PostgresError {
+        let mut timer = interval(POLL);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut stream = self.stream.clone();
+        stream.mark_changed();
+        let mut warned = None;
+        loop {
+            let result = tokio::select! {
+                biased; // the end of the connection before the next use of it
+                ended = control.ended() => {
+                    let code = ended.as_ref().and_then(tokio_postgres::Error::code).cloned();
+                    if code == Some(SqlState::ADMIN_SHUTDOWN) || code == Some(SqlState::CRASH_SHUTDOWN) {
+                        observed.send_modify(|observed| observed.shutting_down = true);
+                        return PostgresError::ShuttingDown;
+                    }
+                    return PostgresError::Client(PostgresClientError::Closed);
+                }
+                Ok(()) = stream.changed() => self.examine_offer(&control, observed, &mut warned).await,
+                request = asked.next() => {
+                    let answered = request.put_to(&control, &self.starter.config.publication).await;
+                    answered.map_err(|(request, error)| {
+                        asked.open = Some(request);
+                        error
+                    })
+                }
+                _ = timer.tick() => self.poll(&control, observed, tables).await,
+            };
+            if let Err(error) = result {
+                // The statement can fail on a connection that a shutdown has just ended.
+                if server_code(&error) == Some(SqlState::ADMIN_SHUTDOWN.code()) {
+                    observed.send_modify(|observed| observed.shutting_down = true);
+                }
+                return error;
+            }
+        }
+    }
+
+    /// Allows the stream to confirm its offered position, unless the server would treat tailpost as a synchronous
+    /// standby.
+    async fn examine_offer(
+        &self,
+        control: &Control,
+        observed: &watch::Sender<PostgresObservation>,
+        warned: &mut Option<String>,
+    ) -> Result<(), PostgresError> {
+        let offered = self.stream.borrow().offered;
+        let warning = synchronous::warning(control, &self.starter.config.dsn).await?;
+        if let Some(text) = &warning {
+            if *warned != warning {
+                tracing::warn!("{text}");
+            }
+            let slot_limit = control.slot_limit().await?;
+            observed.send_modify(|observed| (observed.examined, observed.slot_limit) = (offered, slot_limit));
+        } else {
+            observed.send_modify(|observed| (observed.examined, observed.cleared) = (offered, offered));
+        }
+        *warned = warning;
+        Ok(())
+    }
+
+    async fn poll(
+        &self,
+        control: &Control,
+        observed: &watch::Sender<PostgresObservation>,
+        tables: &mut TableWatch<'_>,
+    ) -> Result<(), PostgresError> {
+        let end = control.log_end().await?;
+        self.view.log_files(vec![LogPlace { file: 0, offset: end.0 }]);
+        if let Some(slot) = control.slot(&self.starter.config.slot).await? {
+            self.view.kept(RetainedLog::Slot {
+                slot: self.starter.config.slot.clone(),
+                bytes: slot.restart.map(|restart| end.0.saturating_sub(restart.0)),
+                wal_status: slot.wal_status.clone(),
+            });
+            let pid = self.stream.borrow().pid;
+            let walsender = control.walsender(pid).await?;
+            observed.send_modify(|observed| {
+                *observed = PostgresObservation {
+                    at: Some(Instant::now()),
+                    wal_status: slot.wal_status,
+                    active_pid: slot.active_pid,
+                    log_end: end,
+                    walsender: Some(walsender),
+                    shutting_down: false,
+                    slot_confirmed: slot.confirmed.unwrap_or_default(),
+                    slot_restart: slot.restart.unwrap_or_default(),
+                    ..*observed
+                };
+            });
+        }
+        tables.poll(control).await?;
+        observed.send_modify(|observed| observed.revision = tables.revision);
+        Ok(())
+    }
+}
+
+/// The stream's unanswered catalog lookups.
+struct OpenLookups {
+    requests: LookupRequests,
+    /// A lookup to retry, because the connection failed before it was answered.
+    open: Option<LookupRequest>,
+}
+
+impl OpenLookups {
+    /// Waits for the next lookup, forever if the stream is gone. Cancel safe.
+    async fn next(&mut self) -> LookupRequest {
+        if let Some(request) = self.open.take() {
+            return request;
+        }
+        match self.requests.recv().await {
+            Some(request) => request,
+            None => pending().await,
+        }
+    }
+}
+
+/// The SQLSTATE, if the error came from the server.
+fn server_code(error: &PostgresError) -> Option<&str> {
+    match error {
+        PostgresError::Client(PostgresClientError::Server { source, .. }) => Some(&source.code),
+        _ => None,
+    }
+}

@@ -1,0 +1,64 @@
+//! The sizes of the outbox tables, for the metrics.
+
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::endpoint::PostgresEndpoint;
+use crate::clients::tls;
+use crate::config::{self, NamePattern};
+use crate::model::event::Selection;
+use crate::sources::postgres::connection::control::{Control, column};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::select::Selector;
+use crate::status::OutboxSize;
+
+const ACTION: &str = "read the sizes of the outbox tables";
+
+/// The query for outbox sizes, including partitions and child tables. A standby has no live row counts, so it uses the
+/// planner's estimate.
+const SIZES: &str = "
+WITH RECURSIVE family(schema, name, member) AS (
+    SELECT n.nspname::text, c.relname::text, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
+      AND EXISTS (SELECT FROM unnest($1::text[], $2::text[]) p(schema, name) WHERE n.nspname LIKE p.schema AND c.relname LIKE p.name)
+    UNION SELECT f.schema, f.name, i.inhrelid FROM family f JOIN pg_inherits i ON i.inhparent = f.member
+)
+SELECT f.schema, f.name,
+       sum(CASE WHEN pg_is_in_recovery() THEN greatest(c.reltuples, 0)::int8 ELSE pg_stat_get_live_tuples(c.oid) END)::int8,
+       coalesce(sum(pg_total_relation_size(c.oid)), 0)::int8
+FROM family f JOIN pg_class c ON c.oid = f.member AND c.relkind = 'r' GROUP BY 1, 2 ORDER BY 1, 2";
+
+/// Reads the outbox sizes over a new connection to the first reachable server of the DSN.
+pub(crate) async fn outbox_sizes(config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
+    let tls = tls::client_config(&config.dsn.ssl, tls::LIBPQ)?;
+    let mut last = PostgresError::Client(PostgresClientError::Closed);
+    for endpoint in PostgresEndpoint::all(&config.dsn) {
+        match Control::connect(&config.dsn, &endpoint, &tls).await {
+            Ok(control) => return read(&control, config).await,
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+async fn read(control: &Control, config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
+    // Reading a size waits for a table that a migration has locked, and would make the next migration wait in turn.
+    // The setting is local, because a pooler may give this connection to the application next.
+    control
+        .execute(ACTION, "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'")
+        .await?;
+    let (schemas, names): (Vec<String>, Vec<String>) = config.outbox.tables.iter().map(NamePattern::like).unzip();
+    let selector = Selector::of_postgres(config);
+    let mut sizes = Vec::new();
+    for row in control.rows(ACTION, SIZES, &[&schemas, &names]).await? {
+        let (schema, name): (String, String) = (column(&row, 0, ACTION)?, column(&row, 1, ACTION)?);
+        let count = |index| column::<i64>(&row, index, ACTION).map(|count| u64::try_from(count).unwrap_or(0));
+        if selector.table(&schema, &name) == Some(Selection::Outbox) {
+            sizes.push(OutboxSize {
+                table: format!("{schema}.{name}"),
+                rows: count(2)?,
+                bytes: count(3)?,
+            });
+        }
+    }
+    control.execute(ACTION, "COMMIT").await?;
+    Ok(sizes)
+}

@@ -1,0 +1,230 @@
+//! A second slot that stays `replay.keep` behind the pipeline, so that the server keeps published events for a replay.
+//!
+//! The commit times in the log itself say how far the slot may move. So a restart changes nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::error::SqlState;
+
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::login::{SettingScope, no_timeouts};
+use crate::config;
+use crate::model::position::Lsn;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::sources::SourceError;
+use crate::sources::postgres::connection::control::{Control, SlotFacts, quote_identifier, quote_literal};
+use crate::sources::postgres::connection::server_choice::ServerChoice;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::wire::EPOCH_US;
+use crate::status::Access;
+use crate::status::{PipelineStatus, State};
+
+/// The most log that one query looks through. The server keeps the query's rows in a temporary file.
+const STEP_BYTES: u64 = 64 << 20;
+const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The time between two warnings while the slot cannot be moved.
+const REMINDER: Duration = Duration::from_secs(600);
+
+/// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
+/// stop the pipeline. Returns true if the slot is new.
+pub(crate) async fn prepare(control: &Control, config: &config::Postgres) -> bool {
+    let name = config.replay_slot();
+    let prepared = match config.replay_keep {
+        _ if config.temporary => return false,
+        Some(_) => ensure(control, config).await,
+        None => control.slot(&name).await.map(|slot| {
+            slot.inspect(|_| tracing::warn!("{}", unwanted(&name)));
+            false
+        }),
+    };
+    let warn = |error: &PostgresError| tracing::warn!(slot = name, error = %error_chain(error), "cannot keep the log for a replay");
+    prepared.inspect_err(warn).unwrap_or(false)
+}
+
+fn unwanted(name: &str) -> String {
+    format!(
+        "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`. Remedy: run \
+         SELECT pg_drop_replication_slot('{name}')"
+    )
+}
+
+/// Returns true if the slot had to be created.
+async fn ensure(control: &Control, config: &config::Postgres) -> Result<bool, PostgresError> {
+    let name = config.replay_slot();
+    match control.slot(&name).await? {
+        Some(slot) if slot.invalidation().is_none() => return Ok(false),
+        Some(_) => {
+            tracing::warn!(
+                slot = name,
+                "the server gave up the log that was kept for a replay. Remedy: raise max_slot_wal_keep_size, or \
+                 lower `replay.keep`"
+            );
+            control.drop_useless_slot(&name).await?;
+        }
+        None => {}
+    }
+    let copy = "SELECT FROM pg_copy_logical_replication_slot($1::text::name, $2::text::name, false)";
+    control
+        .rows("create the slot for replays", copy, &[&config.slot, &name])
+        .await?;
+    tracing::info!(slot = name, "slot for replays created");
+    Ok(true)
+}
+
+/// Moves the second slot of one pipeline.
+pub(crate) struct ReplaySlot {
+    pub(crate) config: Arc<config::Postgres>,
+    pub(crate) keep: Duration,
+    pub(crate) status: Arc<PipelineStatus>,
+}
+
+impl ReplaySlot {
+    /// Advances the slot from time to time, while this instance reads the pipeline's slot. Never returns.
+    pub(crate) async fn keep_behind(self) {
+        let (pause, mut warned) = ((self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE), None);
+        loop {
+            if self.status.state() == State::Streaming {
+                self.advance(&mut warned).await;
+                sleep(pause).await;
+            } else {
+                sleep(SHORTEST_PAUSE).await;
+            }
+        }
+    }
+
+    /// Advances the slot once. `warned` is the time of the last warning about a failure that still lasts.
+    pub(crate) async fn advance(&self, warned: &mut Option<Instant>) {
+        let advancing = async {
+            let (reached, _) = ServerChoice::new(&self.config)?.next().await?;
+            let control = &reached.control;
+            let advanced = match reached.slot.and_then(|slot| slot.confirmed) {
+                Some(published) => advance(control, self, published).await,
+                None => Ok(()),
+            };
+            let slot = control.slot(&self.config.replay_slot()).await?;
+            self.status.replay_keeps(kept_bytes(control, slot.as_ref()).await?);
+            advanced
+        };
+        let advanced = Box::pin(advancing).await.map_err(SourceError::Postgres);
+        let denial = advanced.as_ref().err().filter(|error| error.is_denial());
+        let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
+        self.status.show_denial(Access::ReplaySlot, denial);
+        match advanced {
+            Ok(()) => *warned = None,
+            Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
+            Err(error) => {
+                *warned = Some(Instant::now());
+                tracing::warn!(
+                    error = error_chain(&error),
+                    "cannot advance the slot for replays, so the server keeps more log"
+                );
+            }
+        }
+    }
+}
+
+/// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
+async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
+    let (config, name) = (&slot.config, slot.config.replay_slot());
+    if ensure(control, config).await? {
+        slot.status.replay_slot_made();
+    }
+    let mut at = control
+        .slot(&name)
+        .await?
+        .and_then(|slot| slot.confirmed)
+        .unwrap_or(published);
+    let oldest = Timestamp::now()
+        .saturating_sub(slot.keep)
+        .unwrap_or(Timestamp::UNIX_EPOCH);
+    while at < published {
+        let until = published.min(Lsn(at.0 + STEP_BYTES));
+        let young = match first_commit_since(control, config, oldest, until).await {
+            // No replay could read this log either.
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
+                if source.code == SqlState::UNDEFINED_OBJECT.code() =>
+            {
+                tracing::warn!(
+                    slot = name,
+                    "the log that was kept for replays is older than the publication, so it is given up"
+                );
+                slot.status.replay_slot_made();
+                None
+            }
+            young => young?,
+        };
+        let to = young.map_or(until, |young| young.min(until));
+        if to > at {
+            let timeouts = no_timeouts(SettingScope::Transaction);
+            let statements = format!("{timeouts}; SELECT pg_replication_slot_advance('{name}', '{to}')");
+            control.execute("advance the slot for replays", &statements).await?;
+        }
+        at = if young.is_some() { published } else { to };
+    }
+    Ok(())
+}
+
+async fn kept_bytes(control: &Control, slot: Option<&SlotFacts>) -> Result<Option<u64>, PostgresError> {
+    let end = control.log_end().await?;
+    Ok(slot.and_then(|slot| Some(end.0.saturating_sub(slot.restart?.0))))
+}
+
+/// The start of the first commit record before `until` that is not older than `oldest`. A slot at that position still
+/// has the transaction.
+async fn first_commit_since(
+    control: &Control,
+    config: &config::Postgres,
+    oldest: Timestamp,
+    until: Lsn,
+) -> Result<Option<Lsn>, PostgresError> {
+    // A Begin message is `B`, the commit's position and the commit's time. Both numbers have their high byte first.
+    // With SQL_ASCII the server converts no text, which could fail.
+    let statements = format!(
+        "DO $$ BEGIN {}; END $$; SET LOCAL client_encoding = 'SQL_ASCII'; \
+         SELECT encode(substring(data FROM 2 FOR 8), 'hex') FROM pg_logical_slot_peek_binary_changes('{}', '{until}', NULL, \
+         'proto_version', '1', 'publication_names', {}, 'messages', 'true') \
+         WHERE get_byte(data, 0) = ascii('B') AND substring(data FROM 10 FOR 8) >= int8send({}::int8) LIMIT 1",
+        no_timeouts(SettingScope::Transaction).replacen("SELECT", "PERFORM", 1),
+        config.replay_slot(),
+        quote_literal(&quote_identifier(&config.publication)),
+        (oldest.as_microsecond() - EPOCH_US).max(0),
+    );
+    let mut found = None;
+    let mut take = |cells: Vec<Option<bytes::Bytes>>| found = cells.into_iter().flatten().next();
+    control
+        .each_row("read the log that is kept for replays", &statements, &mut take)
+        .await?;
+    let parse = |digits: bytes::Bytes| u64::from_str_radix(str::from_utf8(&digits).ok()?, 16).ok().map(Lsn);
+    // An answer that cannot be read keeps the slot where it is.
+    Ok(found.map(|digits| parse(digits).unwrap_or(Lsn::ZERO)))
+}
+
+/// The line of `tailpost check` about the second slot; `None` if it is neither wanted nor there.
+pub(crate) async fn finding(control: &Control, config: &config::Postgres) -> Result<Option<Finding>, PostgresError> {
+    const SUBJECT: &str = "replay";
+    let name = config.replay_slot();
+    let slot = control.slot(&name).await?;
+    if config.replay_keep.is_none() {
+        return Ok(slot.map(|_| Finding::warning(SUBJECT, unwanted(&name))));
+    }
+    let holds = match kept_bytes(control, slot.as_ref()).await? {
+        Some(bytes) => format!(
+            "slot `{name}` makes the server keep {} MiB of WAL",
+            bytes.div_ceil(1 << 20)
+        ),
+        None => format!("tailpost creates slot `{name}` when it runs"),
+    };
+    let text = format!("{holds}; for `replay.keep`, the server keeps the WAL of all its databases");
+    Ok(Some(match control.slot_limit().await? {
+        Some(limit) => Finding::good(SUBJECT, format!("{text}, up to {} MiB", limit >> 20)),
+        None => Finding::warning(
+            SUBJECT,
+            format!("{text}, without a limit. Remedy: set max_slot_wal_keep_size"),
+        ),
+    }))
+}

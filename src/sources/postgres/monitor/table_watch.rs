@@ -1,0 +1,90 @@
+//! Compares the selected tables with the publication while the pipeline runs, and starts adoptions.
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::model::position::PublicationRevision;
+use crate::model::report::error_text::error_chain;
+use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::publication::adoption::Adopter;
+use crate::sources::postgres::publication::{Survey, fingerprint};
+
+/// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
+/// a renamed column.
+const FULL_COMPARISON: Duration = Duration::from_secs(30);
+
+pub(crate) struct TableWatch<'a> {
+    adopter: Adopter<'a>,
+    wake_adopter: mpsc::Sender<()>,
+    obstacles: watch::Receiver<Vec<String>>,
+    /// The catalog's fingerprint at the last comparison that left nothing to do, and its time.
+    settled: Option<(String, Instant)>,
+    /// The publication's state at the last comparison.
+    pub(crate) revision: Option<PublicationRevision>,
+}
+
+impl<'a> TableWatch<'a> {
+    /// Returns the watcher, and the future that adds new tables to the publication.
+    pub(crate) fn new(revision: Option<PublicationRevision>, adopter: Adopter<'a>) -> (Self, impl Future<Output = ()>) {
+        let (wake_adopter, mut woken) = mpsc::channel(1);
+        let (sender, obstacles) = watch::channel(Vec::new());
+        let adopting = async move {
+            let report_obstacles = |obstacles| drop(sender.send_replace(obstacles));
+            while woken.recv().await.is_some() {
+                if let Err(error) = Box::pin(adopter.run(report_obstacles)).await {
+                    report_obstacles(vec![format!(
+                        "cannot start to read a new table, and tailpost will retry: {}",
+                        error_chain(&error)
+                    )]);
+                }
+            }
+        };
+        (
+            Self {
+                adopter,
+                wake_adopter,
+                obstacles,
+                settled: None,
+                revision,
+            },
+            adopting,
+        )
+    }
+
+    pub(crate) async fn poll(&mut self, control: &Control) -> Result<(), PostgresError> {
+        let Adopter {
+            starter,
+            selector,
+            report,
+            view,
+        } = self.adopter;
+        let fingerprint = match selector.has_tables() {
+            true => fingerprint(control).await?,
+            false => String::new(),
+        };
+        if self
+            .settled
+            .as_ref()
+            .is_some_and(|(before, at)| *before == fingerprint && at.elapsed() < FULL_COMPARISON)
+        {
+            return Ok(());
+        }
+        let survey = Survey::read(control, &starter.config, selector).await?;
+        if let Some(doubt) = survey.doubt_since(std::mem::replace(&mut self.revision, survey.revision()), None) {
+            tracing::warn!("{doubt}");
+        }
+        let mut comparison = survey.comparison();
+        let needs_adoption = survey.needs_adoption();
+        if needs_adoption {
+            comparison.faults.extend_from_slice(&self.obstacles.borrow());
+            // A full channel means that the adopter is about to run anyway.
+            let _ = self.wake_adopter.try_send(());
+        }
+        self.settled = (!needs_adoption && comparison.faults.is_empty()).then(|| (fingerprint, Instant::now()));
+        report.update(view, comparison);
+        Ok(())
+    }
+}

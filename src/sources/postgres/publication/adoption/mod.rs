@@ -1,0 +1,381 @@
+//! Adds a new table to tailpost's own publication, and brings the rows that it already has into the stream, once.
+//!
+//! An adoption takes no lock that a writer waits for. It has three steps:
+//! 1. One transaction adds the table and writes [`AdoptionStep::Added`] into the log. From there on the stream holds the table's
+//!    changes back.
+//! 2. The transactions that were writing to the table end. The stream has only a part of their rows.
+//! 3. One transaction writes [`AdoptionStep::Copied`] and each row of the table into the log, as logical messages. The stream publishes
+//!    these rows, and then the changes that it held back.
+//!
+//! The copied rows are in the log like any event, so they have positions and stable ids, and a crash loses none of them.
+//! The stream's side is `assemble::adoption`.
+
+pub(in crate::sources::postgres) mod copy;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::catalog::TableFacts;
+use super::journal::{AdoptionJournal, PendingTable};
+use super::survey::Survey;
+use crate::model::failpoint;
+use crate::model::position::Lsn;
+use crate::model::report::error_text::error_chain;
+use crate::sources::postgres::connection::client::TEXT_SETTINGS;
+use crate::sources::postgres::connection::control::{Control, column, first, lsn, quote_identifier};
+use crate::sources::postgres::connection::pooler;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::relation::RelationName;
+use crate::sources::postgres::stream::starter::Starter;
+use crate::sources::select::Selector;
+use crate::sources::{CaptureReport, Recovery};
+use crate::status::SourceView;
+
+/// The prefix of messages that hold a [`Marker`] as JSON.
+pub(crate) const MARKER_PREFIX: &str = "tailpost.adoption";
+/// The prefix of messages that hold a copied row, as a pgoutput Insert message.
+pub(crate) const ROW_PREFIX: &str = "tailpost.adoption.row";
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// A longer wait for open transactions makes the pipeline not ready.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+pub(crate) fn is_own_prefix(prefix: &str) -> bool {
+    matches!(prefix, MARKER_PREFIX | ROW_PREFIX)
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Marker {
+    pub publication: String,
+    pub relation: u32,
+    pub selected_as: RelationName,
+    pub step: AdoptionStep,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AdoptionStep {
+    Added {
+        is_child: bool,
+    },
+    /// The table's existing rows follow this marker in the same transaction.
+    Copied {
+        columns: Vec<CopiedColumn>,
+        snapshot: CopySnapshot,
+    },
+    /// The table is gone, or its rows could not be copied.
+    NotCopied,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopiedColumn {
+    pub name: String,
+    /// The column's type id. For a domain, this is the id of its base type.
+    pub type_id: u32,
+    pub is_key: bool,
+}
+
+/// Says which transactions the copied rows contain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopySnapshot {
+    pub first_unseen: u32,
+    pub open: Vec<u32>,
+}
+
+impl CopySnapshot {
+    /// Whether the copy includes transaction `xid`. Transaction ids wrap around, so they are compared by their
+    /// distance.
+    pub(crate) fn contains(&self, xid: u32) -> bool {
+        xid.wrapping_sub(self.first_unseen).cast_signed() < 0 && !self.open.contains(&xid)
+    }
+}
+
+/// Adds new tables to the publication. It uses its own connection, because copying their rows can take long.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Adopter<'a> {
+    pub starter: &'a Starter,
+    pub selector: &'a Selector,
+    pub report: &'a CaptureReport,
+    pub view: &'a SourceView,
+}
+
+/// The open transactions that must end before a new table's rows are copied.
+struct Writers {
+    xids: Vec<String>,
+    since: Instant,
+}
+
+impl Adopter<'_> {
+    /// Adds all missing tables to the publication and copies their rows. After each round, `report_obstacles` gets
+    /// the problems that block this.
+    pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
+        let control = self.connect().await?;
+        let mut journal = AdoptionJournal::read(&control, self.publication()).await?;
+        if journal.is_over_at(slowest_slot(&control).await?) {
+            journal.transactions.clear();
+        }
+        let mut waits = HashMap::new();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let mut obstacles = Vec::new();
+            let survey = Survey::read(&control, &self.starter.config, self.selector).await?;
+            for table in survey.addable() {
+                waits.remove(&table.oid);
+                if let Err(error) = self.add(&control, &mut journal, &survey, table).await {
+                    control
+                        .execute(
+                            "roll back the transaction that adds a table to the publication",
+                            "ROLLBACK",
+                        )
+                        .await?;
+                    let (name, error, statement) = (&table.name, error_chain(&error), survey.add_statement(table));
+                    obstacles.push(format!(
+                        "table `{name}` is not in the publication: {error}. Remedy: fix this error, or run {statement}"
+                    ));
+                }
+            }
+            for table in journal.pending.clone() {
+                let open = writers(&control, table.oid).await?;
+                let wait = waits.entry(table.oid).or_insert_with(|| Writers {
+                    xids: open.clone(),
+                    since: Instant::now(),
+                });
+                wait.xids.retain(|xid| open.contains(xid));
+                if wait.xids.is_empty() {
+                    self.finish(&control, &mut journal, &table).await?;
+                } else if wait.since.elapsed() >= PATIENCE {
+                    obstacles.push(format!(
+                        "events of the new table `{}` are held back until the open transactions {} end. Remedy: look \
+                         for these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts",
+                        table.selected_as,
+                        wait.xids.join(", ")
+                    ));
+                }
+            }
+            report_obstacles(obstacles);
+            if journal.pending.is_empty() {
+                return Ok(());
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    async fn connect(self) -> Result<Control, PostgresError> {
+        const ACTION: &str = "prepare to add tables to the publication";
+        let Starter {
+            config, endpoint, tls, ..
+        } = self.starter;
+        let control = Control::connect(&config.dsn, endpoint, tls).await?;
+        if control.is_pooled() {
+            pooler::check_own_session(&control, &config.dsn, endpoint, tls).await?;
+            control.claim_session().await?;
+        }
+        // Pipelines that share a publication take turns. The lock ends with the connection.
+        let lock = "SELECT pg_advisory_lock(tableoid::int, oid::int) FROM pg_publication WHERE pubname = $1";
+        control.rows(ACTION, lock, &[&config.publication]).await?;
+        let settings = [
+            // Wait longer than deadlock_timeout, after which autovacuum releases its lock.
+            ("lock_timeout", "3s"),
+            ("statement_timeout", "0"),
+            // Time out idle sessions, so that a frozen tailpost process does not keep its locks.
+            ("idle_in_transaction_session_timeout", "10s"),
+            ("idle_session_timeout", "30s"),
+            ("synchronous_commit", "local"),
+            // A policy that hides rows makes the copy fail, rather than miss them.
+            ("row_security", "off"),
+        ];
+        let statements: String = TEXT_SETTINGS
+            .iter()
+            .chain(&settings)
+            .map(|(name, value)| format!("SET {name} = '{value}';"))
+            .collect();
+        control.execute(ACTION, &statements).await?;
+        Ok(control)
+    }
+
+    /// Step 1 of an adoption: adds the table to the publication and writes a marker into the log.
+    async fn add(
+        self,
+        control: &Control,
+        journal: &mut AdoptionJournal,
+        survey: &Survey<'_>,
+        table: &TableFacts,
+    ) -> Result<(), PostgresError> {
+        const ACTION: &str = "add the table to the publication";
+        let pending = PendingTable {
+            oid: table.oid,
+            selected_as: table.selected_as(self.selector).unwrap_or(&table.name).clone(),
+        };
+        control
+            .execute(ACTION, &format!("BEGIN; {}", survey.add_statement(table)))
+            .await?;
+        // Another table may have taken this name since the catalog was read. If so, roll back; the next comparison
+        // finds that table.
+        let sql = "SELECT $1::text::regclass::oid";
+        if first::<u32>(&control.rows(ACTION, sql, &[&table.name.quoted()]).await?, ACTION)? != table.oid {
+            return control.execute(ACTION, "ROLLBACK").await;
+        }
+        let is_child = pending.selected_as != table.name;
+        let next = self
+            .mark(control, journal, &pending, AdoptionStep::Added { is_child })
+            .await?;
+        control.execute(ACTION, "COMMIT").await?;
+        *journal = next;
+        failpoint::hit("after_add_table");
+        let count = format!(
+            "SELECT count(*) FROM (SELECT FROM {} LIMIT 10000000) counted",
+            table.name.quoted()
+        );
+        let rows = control
+            .rows(ACTION, &count, &[])
+            .await
+            .and_then(|rows| first::<i64>(&rows, ACTION));
+        tracing::warn!(
+            table = %table.name,
+            rows = rows.ok(),
+            publication = self.publication(),
+            "a new table was added to the publication; its existing rows are published, but rows that were deleted \
+             before are lost"
+        );
+        Ok(())
+    }
+
+    /// Step 3 of an adoption: copies the table's rows into the log. If that fails, the adoption ends without them, so
+    /// that new events still flow.
+    async fn finish(
+        self,
+        control: &Control,
+        journal: &mut AdoptionJournal,
+        table: &PendingTable,
+    ) -> Result<(), PostgresError> {
+        const ACTION: &str = "finish adding a table to the publication";
+        clear_caches(control, self.publication()).await?;
+        let copied = async {
+            let Some(copy) = copy::begin(control, table.oid).await? else {
+                return Ok(None);
+            };
+            let next = self.mark(control, journal, table, copy.step).await?;
+            control
+                .execute("copy the table's existing rows into the log", &copy.statement)
+                .await?;
+            Ok::<_, PostgresError>(Some(next))
+        };
+        let next = match copied.await {
+            Ok(Some(next)) => next,
+            Err(error) if error.recovery() == Recovery::Retry => return Err(error),
+            not_copied => {
+                control.execute(ACTION, "ROLLBACK; BEGIN").await?;
+                if let Err(error) = not_copied {
+                    let text = format!(
+                        "the rows that `{}` had before it was added to the publication were not published: {}. \
+                         Remedy: insert the missing events again, then restart tailpost",
+                        table.selected_as,
+                        error_chain(&error)
+                    );
+                    self.report.lost(self.view, text);
+                }
+                self.mark(control, journal, table, AdoptionStep::NotCopied).await?
+            }
+        };
+        control.execute(ACTION, "COMMIT").await?;
+        *journal = next;
+        Ok(())
+    }
+
+    /// Records an adoption step in the log and the journal. Returns the journal as it will be once the open transaction
+    /// commits.
+    async fn mark(
+        self,
+        control: &Control,
+        journal: &AdoptionJournal,
+        table: &PendingTable,
+        step: AdoptionStep,
+    ) -> Result<AdoptionJournal, PostgresError> {
+        const ACTION: &str = "write a marker for the new table into the log";
+        let mut next = journal.clone();
+        next.pending.retain(|pending| pending.oid != table.oid);
+        if matches!(step, AdoptionStep::Added { .. }) {
+            next.pending.push(table.clone());
+        }
+        let marker = Marker {
+            publication: self.publication().to_owned(),
+            relation: table.oid,
+            selected_as: table.selected_as.clone(),
+            step,
+        };
+        let content = serde_json::json!(marker).to_string().into_bytes();
+        let sql = "SELECT pg_logical_emit_message(true, $1, $2::bytea)::text, pg_current_xact_id()::xid::text::oid";
+        for row in control.rows(ACTION, sql, &[&MARKER_PREFIX, &content]).await? {
+            next.last = lsn(column(&row, 0, ACTION)?, ACTION)?;
+            next.transactions.push(column(&row, 1, ACTION)?);
+        }
+        control
+            .execute(ACTION, &next.comment_statement(self.publication()))
+            .await?;
+        Ok(next)
+    }
+
+    fn publication(&self) -> &str {
+        &self.starter.config.publication
+    }
+}
+
+/// PostgreSQL minor versions from before May 2025 can cache a table as "not published" while they decode a transaction that
+/// was open when it was added. Any change of the publication clears that cache.
+async fn clear_caches(control: &Control, publication: &str) -> Result<(), PostgresError> {
+    let touch = format!(
+        "ALTER PUBLICATION {} SET (publish_via_partition_root = true)",
+        quote_identifier(publication)
+    );
+    control
+        .execute("finish adding a table to the publication", &touch)
+        .await
+}
+
+/// Finishes the addition of tables that get no copy. Afterwards the log has every new row of them.
+pub(super) async fn outwait_writers(
+    control: &Control,
+    publication: &str,
+    relations: &[u32],
+) -> Result<(), PostgresError> {
+    let mut warn_at = Some(Instant::now() + PATIENCE);
+    for relation in relations {
+        let mut xids = writers(control, *relation).await?;
+        while !xids.is_empty() {
+            if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+                tracing::warn!(
+                    transactions = xids.join(", "),
+                    "the start waits for open transactions that write to a new table"
+                );
+            }
+            sleep(FIRST_PAUSE).await;
+            let open = writers(control, *relation).await?;
+            xids.retain(|xid| open.contains(xid));
+        }
+    }
+    clear_caches(control, publication).await
+}
+
+/// The ids of the open transactions that may have written to the table or its partitions.
+async fn writers(control: &Control, relation: u32) -> Result<Vec<String>, PostgresError> {
+    const ACTION: &str = "list the transactions that write to a table";
+    let sql = "WITH RECURSIVE locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted), \
+         tree(oid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid) \
+         SELECT ARRAY(SELECT DISTINCT x.transactionid::text FROM locks r JOIN locks x USING (virtualtransaction) \
+         WHERE r.relation IN (SELECT oid FROM tree) AND r.mode = 'RowExclusiveLock' \
+         AND r.database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+         AND x.locktype = 'transactionid' AND x.mode = 'ExclusiveLock')";
+    first(&control.rows(ACTION, sql, &[&relation]).await?, ACTION)
+}
+
+/// The lowest confirmed position among the database's slots.
+async fn slowest_slot(control: &Control) -> Result<Lsn, PostgresError> {
+    const ACTION: &str = "read the replication slots";
+    let sql = "SELECT coalesce(min(confirmed_flush_lsn), '0/0')::text FROM pg_replication_slots WHERE database = current_database()";
+    lsn(first(&control.rows(ACTION, sql, &[]).await?, ACTION)?, ACTION)
+}

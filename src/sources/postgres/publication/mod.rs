@@ -1,0 +1,183 @@
+//! Creates the publication if it is missing and `create` allows that, and compares it with the tables that the pipeline
+//! selects.
+//!
+//! A selected table that is not in the publication would lose events silently. tailpost adds such a table to its own
+//! publication. With any other publication, the start fails, and a running pipeline becomes not ready.
+
+pub(super) mod adoption;
+pub(super) mod age;
+pub(super) mod catalog;
+pub(super) mod journal;
+pub(super) mod readers;
+mod revision;
+mod statements;
+mod survey;
+
+use crate::config;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::sources::backfill::OldRows;
+use crate::sources::select::Selector;
+
+use self::survey::Gap;
+use super::connection::control::Control;
+use super::error::PostgresError;
+
+pub(super) use self::catalog::fingerprint;
+pub(super) use self::survey::Survey;
+
+/// Creates the publication if it is missing, and refuses a start that would miss a selected table.
+///
+/// `again` says that this process was connected before. The publication must be created before the slot: the server
+/// looks it up as of the LSN being decoded, and does not find a newer publication.
+pub(super) async fn ensure<'a>(
+    control: &Control,
+    config: &'a config::Postgres,
+    selector: &'a Selector,
+    first_start: bool,
+    again: bool,
+) -> Result<Survey<'a>, PostgresError> {
+    let name = &config.publication;
+    let mut survey = Survey::read(control, config, selector).await?;
+    // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
+    if first_start && !again && !config.temporary {
+        for gap in survey.gaps() {
+            if let Gap::Fault(error) = gap {
+                return Err(error);
+            }
+        }
+    }
+    if survey.publication.is_none() {
+        let statement = survey.create_statement()?;
+        if !config.create {
+            return Err(PostgresError::PublicationMissing {
+                publication: name.clone(),
+                remedy: statement,
+            });
+        }
+        if !first_start {
+            return Err(PostgresError::PublicationLost {
+                publication: name.clone(),
+                remedy: statement,
+            });
+        }
+        // Another instance may create the publication first. Either way, it is checked below.
+        if control.create_publication(name, &statement).await? {
+            tracing::info!(publication = name, statement, "publication created");
+        }
+        survey = Survey::read(control, config, selector).await?;
+    }
+    if let Some(statement) = survey.publish_generated_columns().filter(|_| survey.is_ours()) {
+        control.execute("publish the generated columns", &statement).await?;
+        tracing::info!(
+            statement,
+            "publication changed, so that the server accepts the application's updates"
+        );
+        survey = Survey::read(control, config, selector).await?;
+    }
+    match survey.misfit() {
+        // After a reconnect, keep streaming the other tables. The pipeline reports that it is not ready.
+        Some(PostgresError::PublicationLacksTables { .. }) if again => Ok(survey),
+        Some(error) => Err(error),
+        None => Ok(survey),
+    }
+}
+
+/// Adds the missing tables whose rows a backfill sends, or the pipeline file skips. The others are left to an adoption.
+/// Returns true if it added any.
+pub(super) async fn add_without_copy(
+    control: &Control,
+    survey: &Survey<'_>,
+    old_rows: &OldRows,
+) -> Result<bool, PostgresError> {
+    let mut tables = survey.addable();
+    tables.retain(|table| {
+        table
+            .selected_as(survey.selector)
+            .is_some_and(|name| old_rows.needs_no_copy(&name.schema, &name.name))
+    });
+    for table in &tables {
+        control
+            .execute("add the table to the publication", &survey.add_statement(table))
+            .await?;
+        tracing::info!(table = %table.name, "a new table was added to the publication");
+    }
+    if !tables.is_empty() {
+        let relations: Vec<u32> = tables.iter().map(|table| table.oid).collect();
+        adoption::outwait_writers(control, &survey.config.publication, &relations).await?;
+    }
+    Ok(!tables.is_empty())
+}
+
+/// The lines of `tailpost check` about the publication and the tables.
+pub(super) async fn findings(
+    control: &Control,
+    config: &config::Postgres,
+    is_first_start: bool,
+) -> Result<Vec<Finding>, PostgresError> {
+    const SUBJECT: &str = "publication";
+    let (name, selector) = (&config.publication, Selector::of_postgres(config));
+    let survey = Survey::read(control, config, &selector).await?;
+    let addable = survey.addable();
+    let mut findings = vec![match (&survey.publication, survey.misfit()) {
+        (None, _) if !config.create => Finding::bad(
+            SUBJECT,
+            format!(
+                "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: create the publication \
+                 before you create the slot"
+            ),
+        ),
+        (None, _) if !is_first_start => {
+            let lost = survey.create_statement().map(|remedy| PostgresError::PublicationLost {
+                publication: name.clone(),
+                remedy,
+            });
+            Finding::bad(SUBJECT, error_chain(&lost.unwrap_or_else(|error| error)))
+        }
+        (None, _) => match check_can_create(control, &survey).await {
+            Ok(()) => Finding::good(
+                SUBJECT,
+                format!("`{name}` does not exist; tailpost creates it at the pipeline's first start"),
+            ),
+            Err(error) => Finding::bad(SUBJECT, error_chain(&error)),
+        },
+        (Some(_), Some(error)) => Finding::bad(SUBJECT, error_chain(&error)),
+        (Some(_), None) if addable.is_empty() => {
+            Finding::good(SUBJECT, format!("`{name}` has all tables that the pipeline lists"))
+        }
+        (Some(_), None) => Finding::warning(
+            SUBJECT,
+            format!(
+                "`{name}` does not include {} yet; tailpost adds the missing tables when it runs",
+                statements::names(&addable)
+            ),
+        ),
+    }];
+    if selector.has_tables() && config.create && survey.publication.as_ref().is_none_or(|found| found.is_ours) {
+        findings.push(Finding::good(
+            "new tables",
+            "a running pipeline adds each new matching table to the publication within 10 seconds, and publishes the \
+             table's existing rows; rows that were deleted before that are lost",
+        ));
+    }
+    findings.extend(survey.compare_tables().into_findings(is_first_start));
+    Ok(findings)
+}
+
+/// Checks that a first start can create the publication.
+async fn check_can_create(control: &Control, survey: &Survey<'_>) -> Result<(), PostgresError> {
+    survey.create_statement()?;
+    let mut foreign = survey.listed();
+    foreign.retain(|table| !table.owned);
+    let can_create = control.may_create_in_database().await?;
+    if can_create && foreign.is_empty() {
+        return Ok(());
+    }
+    Err(PostgresError::MayNotPublish {
+        publication: survey.config.publication.clone(),
+        what: match can_create {
+            true => format!("is not the owner of {}", statements::names(&foreign)),
+            false => "has no CREATE privilege on this database".to_owned(),
+        },
+    })
+}

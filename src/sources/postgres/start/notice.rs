@@ -1,0 +1,46 @@
+//! Says what a start without a checkpoint cannot vouch for. The log and `tailpost check` use the same words.
+
+use super::ownership::SlotAdmission;
+use crate::config::{self, Start};
+use crate::sources::postgres::connection::control::SlotFacts;
+use crate::sources::postgres::publication::Survey;
+
+/// `start` is where the pipeline begins in `slot`. `None` for a first start that an earlier one would have prevented.
+pub(crate) fn without_checkpoint(
+    config: &config::Postgres,
+    survey: &Survey<'_>,
+    admission: &SlotAdmission,
+    slot: Option<&SlotFacts>,
+    start: Start,
+) -> Option<String> {
+    let (name, publication) = (&config.slot, &config.publication);
+    let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
+        return (!survey.can_keep_marks()).then(|| {
+            format!(
+                "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline sends the log's \
+                 events from now on. tailpost can leave no mark on publication `{publication}`, so only a checkpoint \
+                 that lasts can show that the slot was lost"
+            )
+        });
+    };
+    Some(match (&admission.has_run, start) {
+        (Some(place), _) => {
+            let unknown = admission.reached.filter(|reached| *reached < confirmed).map(|reached| {
+                format!(". If somebody else has moved the slot, the events from {reached} to {confirmed} are missing")
+            });
+            format!(
+                "the pipeline has no checkpoint, but {place} shows that it has run before: it continues at its slot's \
+                 position, so the last events can arrive again{}",
+                unknown.unwrap_or_default()
+            )
+        }
+        (None, Start::Latest) => format!(
+            "slot `{name}` is older than publication `{publication}`, so it cannot be read, and `start: latest` skips \
+             its events from {confirmed} up to now"
+        ),
+        (None, Start::Earliest | Start::Lsn(_)) => format!(
+            "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot that \
+             is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`"
+        ),
+    })
+}

@@ -1,0 +1,343 @@
+//! Decides whether the slot and the checkpoint are this pipeline's, and where a start without a checkpoint begins.
+
+use std::collections::BTreeSet;
+
+use tokio::time::sleep;
+
+use super::setup::{ClusterFacts, check_same_server};
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::login::application_name;
+use crate::config::{self, Start};
+use crate::model::position::{
+    Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
+};
+use crate::model::report::error_text::error_chain;
+use crate::model::scope::Scope;
+use crate::sources::OperatorWord;
+use crate::sources::ownership::{
+    Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
+};
+use crate::sources::postgres::connection::client::ReplicationClient;
+use crate::sources::postgres::connection::control::{Control, SlotFacts, column, first};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::publication::age::too_young;
+use crate::sources::postgres::publication::readers;
+use crate::stores::marks::{Mark, NoteKind};
+
+/// A pipeline that wants to read its slot on one server.
+#[derive(Clone, Copy)]
+pub(crate) struct SlotClaimant<'a> {
+    pub(crate) identity: &'a PipelineIdentity,
+    pub(crate) config: &'a config::Postgres,
+    pub(crate) control: &'a Control,
+    pub(crate) server: &'a ClusterFacts,
+}
+
+/// The terms for a start, with what is known of earlier runs.
+#[derive(Debug)]
+pub(crate) struct SlotAdmission {
+    pub(crate) terms: Admission,
+    /// The place that shows an earlier run of a pipeline without a checkpoint.
+    pub(crate) has_run: Option<String>,
+    /// The furthest position that this earlier run is known to have reached.
+    pub(crate) reached: Option<Lsn>,
+    /// A description of the gap that the operator accepted, if any.
+    pub(crate) gap: Option<String>,
+    /// The publication's state when the pipeline last looked.
+    pub(crate) revision: Option<PublicationRevision>,
+    /// The patterns of that time.
+    pub(crate) selected: Option<Scope>,
+}
+
+/// The position of a mark.
+#[derive(Debug, Clone, Copy)]
+struct KnownPosition {
+    position: Lsn,
+    /// Whether the run ended there. Otherwise it may have moved the slot further.
+    is_final: bool,
+}
+
+impl SlotClaimant<'_> {
+    /// Compares the pipeline with its checkpoint, or else with the `marks` of earlier runs and those on the server.
+    ///
+    /// # Errors
+    /// The slot or the checkpoint is another pipeline's, or an earlier run's slot is gone.
+    pub(crate) async fn admit(
+        self,
+        from: Option<&Position>,
+        marks: Vec<Mark>,
+        word: OperatorWord,
+    ) -> Result<SlotAdmission, PostgresError> {
+        let own = self.slot_identity().await?;
+        let runs = match from {
+            None if !self.identity.is_visitor() => self.earlier_runs(&own, marks).await?,
+            _ => EarlierRuns::default(),
+        };
+        let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
+        let terms = self.identity.admit(Some(&own), from, &runs, word)?;
+        let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
+        let mut admission = SlotAdmission {
+            has_run: runs.own.first().map(|mark| mark.place.to_string()),
+            reached: self.last_known(&runs).map(|last| last.position),
+            gap: None,
+            revision: earlier_slot
+                .and_then(|slot| slot.revision)
+                .filter(|_| !self.identity.is_visitor()),
+            selected: evidence
+                .and_then(Evidence::read_by)
+                .map(|earlier| earlier.known().clone()),
+            terms,
+        };
+        if admission.terms.word == OperatorWord::FromSlot {
+            if let Some(earlier) = earlier_slot.filter(|earlier| earlier.name != own.name) {
+                self.warn_of_abandoned(earlier).await?;
+            }
+        } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::in_log) {
+            check_same_server(saved, self.server)?;
+        } else if let Some(error) = self.obstacle(&runs).await? {
+            match (admission.terms.word, &error) {
+                (_, PostgresError::Ownership(other))
+                    if matches!(
+                        **other,
+                        OwnershipError::SlotOfOther { .. } | OwnershipError::SlotSeenInUse { .. }
+                    ) =>
+                {
+                    return Err(error);
+                }
+                (OperatorWord::AcceptGap, _) => admission.gap = Some(error.to_string()),
+                _ => return Err(error),
+            }
+        }
+        Ok(admission)
+    }
+
+    /// The position's landmark. Another publication may have other transactions, so a change of the publication ends the
+    /// landmark, unless it is needed now: a slot that is behind the position may be a restored one.
+    pub(crate) fn usable_landmark(self, position: &PostgresPosition, slot: Option<&SlotFacts>) -> Option<Landmark> {
+        let is_same_stream = position.read_by.as_ref()?.slot.as_ref()?.publication == self.config.publication;
+        let is_behind = slot.is_some_and(|slot| slot.confirmed < Some(position.base));
+        position
+            .landmark
+            .filter(|_| (is_same_stream || is_behind) && !self.identity.is_visitor())
+    }
+
+    /// Where a pipeline without a checkpoint begins in an existing slot. The slot may hold its events, so `start` does not
+    /// simply apply. `connect` opens a replication connection.
+    pub(crate) async fn start_in(
+        self,
+        slot: &SlotFacts,
+        admission: &SlotAdmission,
+        connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
+    ) -> Result<Start, PostgresError> {
+        let has_run = admission.has_run.is_some();
+        let follows_slot = match self.config.start {
+            _ if self.identity.is_visitor() => false,
+            Start::Lsn(start) => has_run && Some(start) < slot.confirmed,
+            // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
+            Start::Latest if admission.terms.word == OperatorWord::AcceptGap => {
+                has_run && (admission.gap.is_some() || admission.terms.leaves_out())
+            }
+            // A slot that is older than the publication cannot be read.
+            Start::Latest => {
+                has_run
+                    || too_young(self.control, connect, self.config, Lsn::ZERO)
+                        .await?
+                        .is_none()
+            }
+            Start::Earliest => true,
+        };
+        Ok(if follows_slot {
+            Start::Earliest
+        } else {
+            self.config.start
+        })
+    }
+
+    async fn slot_identity(self) -> Result<SlotIdentity, PostgresError> {
+        const ACTION: &str = "read the name of the current database";
+        let sql = "SELECT datname::text, oid FROM pg_database WHERE datname = current_database()";
+        let rows = self.control.rows(ACTION, sql, &[]).await?;
+        Ok(SlotIdentity {
+            name: self.config.slot.clone(),
+            database: first(&rows, ACTION)?,
+            database_id: rows.first().map_or(Ok(0), |row| column(row, 1, ACTION))?,
+            publication: self.config.publication.clone(),
+            revision: None,
+        })
+    }
+
+    /// The marks that concern this slot. The server's mark knows the slot's last reader, so it outranks all others.
+    async fn earlier_runs(self, own: &SlotIdentity, mut marks: Vec<Mark>) -> Result<EarlierRuns, PostgresError> {
+        let is_in_log = |position: &Position| match position.in_log() {
+            LogPosition::Postgres(position) => position.system_identifier == self.server.system_identifier,
+            LogPosition::Mysql(_) => false,
+        };
+        marks.retain(|mark| self.identity.is_in_own_folder(mark) || mark.position().is_none_or(is_in_log));
+        let mut readers = readers::all(self.control).await?;
+        // An upgrade or a restore keeps the comment and loses the slot, so our own mark counts on any server.
+        readers.retain(|reader| {
+            reader.system_identifier == self.server.system_identifier || reader.pipeline == self.identity.name()
+        });
+        if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
+            let mut runs = self.identity.sort(vec![last.mark()], Some(own));
+            // The server's mark has no position.
+            if !runs.own.is_empty() {
+                runs.own.extend(self.identity.sort(marks, Some(own)).own);
+            }
+            return Ok(runs);
+        }
+        marks.extend(readers.iter().map(readers::SlotReader::mark));
+        let mut runs = self.identity.sort(marks, Some(own));
+        // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
+        runs.alike.retain(|mark| mark.read_by.is_some());
+        Ok(runs)
+    }
+
+    /// The furthest position that the pipeline's own marks have in this log.
+    fn last_known(self, runs: &EarlierRuns) -> Option<KnownPosition> {
+        let mut checkpoints = runs.own.iter().filter_map(|mark| mark.checkpoint.as_ref());
+        checkpoints.find_map(|checkpoint| match checkpoint.position.in_log() {
+            LogPosition::Postgres(saved) if check_same_server(saved, self.server).is_ok() => Some(KnownPosition {
+                position: saved.base,
+                is_final: checkpoint.is_final,
+            }),
+            _ => None,
+        })
+    }
+
+    /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
+    async fn obstacle(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
+        // Read the slot after the marks: another instance creates the slot first, and then its marks.
+        let name = &self.config.slot;
+        let slot = self.control.slot(name).await?;
+        let gone = |mark: &Mark| PostgresError::SlotAndCheckpointLost {
+            slot: name.clone(),
+            pipeline: mark.pipeline.clone(),
+            place: mark.place.to_string(),
+        };
+        if let Some(mark) = runs.own.first() {
+            let Some(slot) = slot else { return Ok(Some(gone(mark))) };
+            let (confirmed, last) = (slot.confirmed.unwrap_or_default(), self.last_known(runs));
+            let passed = last.filter(|last| last.is_final && last.position < confirmed);
+            return Ok(passed.map(|last| PostgresError::SlotAhead {
+                slot: name.clone(),
+                confirmed,
+                saved: last.position,
+            }));
+        }
+        let mut renamed = None;
+        for mark in &runs.alike {
+            let Some((read_by, earlier)) = mark.read_by.as_ref().and_then(|by| Some((by, by.slot.as_ref()?))) else {
+                continue;
+            };
+            if earlier.name != *name {
+                let is_ahead = |other: &SlotFacts| slot.as_ref().is_none_or(|own| own.confirmed > other.confirmed);
+                let other = self.control.slot(&earlier.name).await?;
+                let is_waiting = other.is_some_and(|other| other.active_pid.is_none() && is_ahead(&other));
+                renamed = renamed.or(is_waiting.then(|| self.identity.renamed(mark).into()));
+            } else if slot.is_none() {
+                return Ok(Some(gone(mark)));
+            } else {
+                let error = OwnershipError::SlotOfOther {
+                    slot: name.clone(),
+                    own: self.identity.name().to_owned(),
+                    other: mark.pipeline.clone(),
+                    selected: read_by.selected.clone(),
+                    place: mark.place.to_string(),
+                };
+                return Ok(Some(Box::new(error).into()));
+            }
+        }
+        let seen = slot.and_then(|_| self.identity.slot_seen_in_use(name));
+        Ok(seen.map(PostgresError::from).or(renamed))
+    }
+
+    async fn warn_of_abandoned(self, earlier: &SlotIdentity) -> Result<(), PostgresError> {
+        if self.control.slot(&earlier.name).await?.is_some() {
+            tracing::warn!(
+                "this pipeline no longer reads {earlier}, which makes the server keep its log. Unless another pipeline \
+                 reads it, run SELECT pg_drop_replication_slot('{}')",
+                earlier.name
+            );
+        }
+        Ok(())
+    }
+
+    /// The error for a slot that the process `pid` reads. Only behind the same pipeline is it a reason to stand by.
+    /// `has_checkpoint` says whether this pipeline has run before.
+    pub(crate) async fn busy(self, pid: i32, has_checkpoint: bool) -> PostgresError {
+        self.identify(pid, has_checkpoint).await.unwrap_or_else(|error| error)
+    }
+
+    async fn identify(self, pid: i32, has_checkpoint: bool) -> Result<PostgresError, PostgresError> {
+        let slot = self.config.slot.clone();
+        let (mut holder, application) = self.holder(pid).await?;
+        if holder.is_other_pipeline() {
+            sleep(SECOND_LOOK).await;
+            (holder, _) = self.holder(pid).await?;
+        }
+        let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));
+        let last_reader = match holder {
+            Holder::Similar | Holder::OtherName => readers::all(self.control).await?,
+            _ => Vec::new(),
+        };
+        let last_reader = last_reader.into_iter().find(|reader| reader.slot() == slot);
+        // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
+        let is_apart = |reader: &readers::SlotReader| !reader.read_by.selected.overlaps(self.identity.scope());
+        if holder == Holder::Similar && last_reader.as_ref().is_some_and(is_apart) {
+            holder = Holder::OtherScope;
+        }
+        let is_vouched_for = match holder {
+            Holder::Similar => self.identity.shares_checkpoint(),
+            _ => is_older_self,
+        };
+        let other = match (holder, application) {
+            (Holder::Similar | Holder::Unknown, Some(application)) if !is_vouched_for => {
+                return Ok(PostgresError::SlotBusy { slot, pid, application });
+            }
+            (Holder::SamePipeline | Holder::Similar | Holder::Unknown, _) => {
+                return Ok(PostgresError::SlotActive { slot, pid });
+            }
+            (Holder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
+            (Holder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != self.identity.name()) {
+                Some(reader) => format!("pipeline `{}`", reader.pipeline),
+                None => "a pipeline with another name".to_owned(),
+            },
+        };
+        if !has_checkpoint {
+            self.identity.remember(NoteKind::ForeignSlot, &slot);
+        }
+        let own = self.identity.name().to_owned();
+        Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())
+    }
+
+    /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.
+    async fn holder(self, pid: i32) -> Result<(Holder, Option<String>), PostgresError> {
+        const ACTION: &str = "find out who reads the replication slot";
+        let sql = "SELECT coalesce(application_name, ''), ARRAY(SELECT (classid::int8 << 32) | objid::int8 FROM pg_locks \
+                   WHERE locktype = 'advisory' AND objsubid = 1 AND pid = $1) FROM pg_stat_activity WHERE pid = $1";
+        let rows = self.control.rows(ACTION, sql, &[&pid]).await?;
+        let Some(row) = rows.first() else {
+            return Ok((Holder::Unknown, None));
+        };
+        let held = BTreeSet::from_iter(column::<Vec<i64>>(row, 1, ACTION)?);
+        Ok((self.identity.badge().holder(&held), Some(column(row, 0, ACTION)?)))
+    }
+}
+
+/// Takes the badge's locks, which last as long as the connection. They are shared, so nobody waits for them.
+pub(crate) async fn show_badge(client: &mut ReplicationClient, badge: &Badge) -> Result<(), PostgresError> {
+    let locks = badge
+        .shown()
+        .map(|number| format!("pg_try_advisory_lock_shared({number}::int8)"));
+    match client
+        .query(&format!("SELECT {}", locks.collect::<Vec<_>>().join(", ")))
+        .await
+    {
+        Err(error @ PostgresError::Client(PostgresClientError::Server { .. })) => {
+            tracing::debug!(error = %error_chain(&error), "cannot take the locks by which a stand-by knows this pipeline");
+            Ok(())
+        }
+        result => result.map(drop),
+    }
+}

@@ -1,0 +1,441 @@
+//! Opens a replication stream: chooses the server, checks the slot and the publication, and finds the start position.
+
+use std::sync::Arc;
+
+use super::ownership::{SlotAdmission, SlotClaimant};
+use super::recognition::Recognition;
+use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan, start_landmark};
+use super::slot_creation::{copy_slot, create_new_slot};
+use super::{notice, slot_lock};
+use crate::clients::postgres::PostgresClientError;
+use crate::config::{self, Start};
+use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
+use crate::model::report::error_text::error_chain;
+use crate::model::scope::Scope;
+use crate::sources::backfill::{BackfillPlan, OldRows};
+use crate::sources::postgres::assemble::DatabaseFacts;
+use crate::sources::postgres::connection::client::ReplicationClient;
+use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::server_choice::{ReachedServer, ServerChoice};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::monitor::replay_slot;
+use crate::sources::postgres::publication::adoption::Adopter;
+use crate::sources::postgres::publication::age::too_young;
+use crate::sources::postgres::publication::{Survey, readers};
+use crate::sources::postgres::stream::socket::StreamLink;
+use crate::sources::postgres::stream::starter::Starter;
+use crate::sources::postgres::{PostgresSource, publication};
+use crate::sources::select::Selector;
+use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, own_position};
+use crate::status::SourceView;
+
+/// A started replication stream, with its control connection.
+#[derive(Debug)]
+pub(crate) struct PostgresConnection {
+    pub(crate) control: Control,
+    pub(crate) link: StreamLink,
+    pub(crate) starter: Starter,
+    pub(crate) database: String,
+    /// End of the log when the stream was started.
+    pub(crate) log_end: Lsn,
+    pub(crate) start: StreamStart,
+}
+
+/// Where a stream starts, and on which terms.
+#[derive(Debug)]
+pub(crate) struct StreamStart {
+    pub(crate) position: PostgresPosition,
+    /// The operator's flag, if it has taken effect.
+    pub(crate) word: OperatorWord,
+    /// A description of the gap in the log that the operator accepted, if any.
+    pub(crate) gap: Option<String>,
+    /// The earlier patterns that the pipeline file lacks.
+    pub(crate) left_out: Scope,
+    /// Whether the stream starts at the slot's position although `start` is `latest`.
+    pub(crate) is_against_start: bool,
+    pub(crate) facts: DatabaseFacts,
+}
+
+/// Starts a stream on the first usable server of the DSN.
+pub(crate) async fn open(
+    source: &PostgresSource,
+    selector: &Selector,
+    log: &mut LogChannel,
+) -> Result<PostgresConnection, SourceError> {
+    let opening = Opening {
+        source,
+        config: &source.config,
+        selector,
+        view: log.view.clone(),
+        backfill: log.diversion.as_ref().map(|diversion| Arc::clone(&diversion.plan)),
+    };
+    let mut choice = ServerChoice::new(&source.config)?;
+    loop {
+        let (reached, client) = choice.next().await?;
+        match Box::pin(opening.open_at(reached, client, log)).await {
+            Err(SourceError::Postgres(error)) => choice.skip_server(error)?,
+            result => return result,
+        }
+    }
+}
+
+/// The settings shared by the attempts to open a stream on each of the DSN's servers.
+struct Opening<'a> {
+    source: &'a PostgresSource,
+    config: &'a Arc<config::Postgres>,
+    view: SourceView,
+    backfill: Option<Arc<BackfillPlan>>,
+    selector: &'a Selector,
+}
+
+/// The replication connection, before and after START_REPLICATION.
+enum Replication {
+    Asking {
+        client: ReplicationClient,
+        /// Whether the pipeline is known to have a checkpoint.
+        has_checkpoint: bool,
+    },
+    /// A stream started at the slot's position, to lock the slot against other readers.
+    Holding(StreamLink),
+}
+
+impl Opening<'_> {
+    /// Starts a stream on one server. If the start position is not known yet, the slot is locked before the checkpoint
+    /// is read. A missing or unusable slot cannot be locked: the instance that creates the new slot wins, and the
+    /// others start over.
+    async fn open_at(
+        &self,
+        mut reached: ReachedServer,
+        mut client: ReplicationClient,
+        log: &mut LogChannel,
+    ) -> Result<PostgresConnection, SourceError> {
+        let identity = &self.source.identity;
+        if let Some(original) = &self.config.copy_of {
+            reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
+        }
+        reached.starter.badge = Some(Arc::new(identity.badge()));
+        let (claimant, word) = (self.claimant(&reached), self.source.options.word);
+        let compare = |saved| async move { claimant.admit(Some(&saved), Vec::new(), word).await.map(drop) };
+        identity.glance(log, compare).await?;
+        let (lock_first, has_checkpoint) = (!log.is_claimed(), identity.has_checkpoint(log));
+        let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
+            let kind = check_kind(slot, self.wanted(&reached, word));
+            kind.is_ok() && slot.invalidation().is_none()
+        });
+        if let Some(pid) = reached
+            .slot
+            .as_ref()
+            .and_then(|slot| slot.active_pid)
+            .filter(|_| can_be_held)
+        {
+            return Err(claimant.busy(pid, has_checkpoint).await.into());
+        }
+        let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
+        let (beginning, replication) = if holds {
+            let mut link = self.start(&reached, client, Lsn::ZERO, has_checkpoint).await?;
+            let beginning = self.begin_holding(&mut reached, &mut link, log).await?;
+            (beginning, Replication::Holding(link))
+        } else {
+            (
+                identity.begin(log).await?,
+                Replication::Asking { client, has_checkpoint },
+            )
+        };
+        // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
+        // old end.
+        reached.starter.server.log_end = reached.control.log_end().await?;
+        let (link, start) = match self.admit_and_settle(&reached, replication, beginning).await {
+            Err(error @ SourceError::Postgres(PostgresError::SlotAhead { .. }))
+                if can_be_held && !reached.in_recovery =>
+            {
+                return Err(error);
+            }
+            // The checkpoint was read without a lock on the slot, so another instance may have taken over.
+            Err(error) if lock_first && !holds && log.may_be_overtaken() && error.may_be_overtaken() => {
+                return Err(SourceError::TakenOver(Box::new(error)));
+            }
+            Err(SourceError::Postgres(error)) if reached.in_recovery => {
+                return Err(error.on_standby(reached.starter.endpoint.address()).into());
+            }
+            settled => settled?,
+        };
+        Ok(PostgresConnection {
+            log_end: reached.control.log_end().await?,
+            control: reached.control,
+            link,
+            starter: reached.starter,
+            database: reached.database,
+            start,
+        })
+    }
+
+    /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the
+    /// publication.
+    async fn is_slot_readable(&self, reached: &ReachedServer) -> Result<bool, PostgresError> {
+        let (config, control, starter) = (self.config, &reached.control, &reached.starter);
+        let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
+        Ok(too_young(control, connect, config, Lsn::ZERO).await?.is_none())
+    }
+
+    /// Gets the start position while `link` locks the slot, and then reads the slot again.
+    async fn begin_holding(
+        &self,
+        reached: &mut ReachedServer,
+        link: &mut StreamLink,
+        log: &mut LogChannel,
+    ) -> Result<Beginning, SourceError> {
+        log.view.starting();
+        let (identity, slot, patience) = (
+            &self.source.identity,
+            &self.config.slot,
+            self.source.options.stall_timeout,
+        );
+        let beginning = match slot_lock::begin(identity, link, &mut reached.control, slot, patience, log).await {
+            // The slot's lock is lost, so the checkpoint can no longer be trusted.
+            Err(error @ SourceError::Postgres(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+            beginning => beginning?,
+        };
+        // Another instance could have advanced the slot before we locked it.
+        reached.slot = reached.control.slot(slot).await?;
+        if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
+            // We lost the slot, for example while this process was paused. Another instance may have changed it since.
+            return Err(SourceError::TakenOver(Box::new(
+                PostgresError::Client(PostgresClientError::Closed).into(),
+            )));
+        }
+        Ok(beginning)
+    }
+
+    async fn admit_and_settle(
+        &self,
+        reached: &ReachedServer,
+        replication: Replication,
+        Beginning { from, marks }: Beginning,
+    ) -> Result<(StreamLink, StreamStart), SourceError> {
+        let claimant = self.claimant(reached);
+        let admission = claimant
+            .admit(from.as_ref(), marks.found, self.source.options.word)
+            .await?;
+        let (word, is_past_backfill) = (admission.terms.word, admission.terms.is_past_backfill());
+        let old_rows = self
+            .backfill
+            .as_ref()
+            .map(|plan| OldRows::new(plan, from.as_ref(), word, is_past_backfill));
+        let reads_rows = self.config.copy_of.is_some() && from.as_ref().and_then(Position::backfill).is_some();
+        let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
+        if let Some(from) = &mut from {
+            from.landmark = claimant.usable_landmark(from, reached.slot.as_ref());
+            if let (Some(Landmark::SlotStart { at, .. }), Some(slot)) = (from.landmark, &reached.slot)
+                && slot.confirmed < Some(at)
+                && !self.is_slot_readable(reached).await?
+            {
+                tracing::warn!(
+                    "the slot has gone back to before its publication, so its log up to {at} cannot be compared. That \
+                     is harmless after a restart of the server; after a restore, the events up to there are missing"
+                );
+                from.landmark = Some(Landmark::ChosenStart(at));
+            }
+            // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
+            if let (true, Some(slot)) = (reads_rows, &reached.slot) {
+                from.base = from.base.max(slot.confirmed.unwrap_or_default());
+            }
+        }
+        Ok(self
+            .settle(reached, replication, from.as_ref(), admission, old_rows)
+            .await?)
+    }
+
+    /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
+    /// runs.
+    async fn settle(
+        &self,
+        reached: &ReachedServer,
+        replication: Replication,
+        from: Option<&PostgresPosition>,
+        admission: SlotAdmission,
+        old_rows: Option<OldRows>,
+    ) -> Result<(StreamLink, StreamStart), PostgresError> {
+        let (config, options, word) = (self.config, self.source.options, admission.terms.word);
+        let ReachedServer {
+            control, starter, slot, ..
+        } = reached;
+        let is_first = from.is_none() && admission.has_run.is_none();
+        let may_create = is_first || word != OperatorWord::Nothing;
+        let mut survey = publication::ensure(control, config, self.selector, may_create, options.again).await?;
+        let doubt = survey.doubt_since(admission.revision, admission.selected.as_ref());
+        if let Some(old_rows) = old_rows
+            && publication::add_without_copy(control, &survey, &old_rows).await?
+        {
+            survey = Survey::read(control, config, self.selector).await?;
+        }
+        let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
+        let rereads = confirmed.is_some_and(|confirmed| survey.has_adoption_after(confirmed));
+        let mut wanted = self.wanted(reached, word);
+        if let (None, Some(slot)) = (from, slot) {
+            let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
+            wanted.start = self.claimant(reached).start_in(slot, &admission, connect).await?;
+        }
+        let (link, mut position, gap, recognition) = match plan(from, &starter.server, slot.as_ref(), wanted)? {
+            PostgresStartPlan::Resume { position, gap } => {
+                if options.once && survey.needs_adoption() {
+                    self.adopt_now(starter).await?;
+                }
+                let recognition = Recognition::new(&position, confirmed.unwrap_or_default());
+                let link = match replication {
+                    Replication::Holding(link) => link,
+                    Replication::Asking { client, has_checkpoint } => {
+                        let start = recognition.as_ref().map_or(position.base, Recognition::stream_start);
+                        let start = if rereads { Lsn::ZERO } else { start };
+                        self.start(reached, client, start, has_checkpoint).await?
+                    }
+                };
+                (link, position, gap, recognition)
+            }
+            PostgresStartPlan::CreateSlot { drop_first, from, gap } => {
+                let (link, position) = self.start_in_new_slot(reached, replication, drop_first, from).await?;
+                (link, position, gap, None)
+            }
+        };
+        let is_skipping = from.is_none() && slot.is_some() && wanted.start == Start::Latest;
+        let gap = gap.or(admission.gap.clone()).or_else(|| match word {
+            OperatorWord::FromSlot => {
+                Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
+            }
+            OperatorWord::AcceptGap => {
+                is_skipping.then(|| "`start: latest` skips the events that the slot holds".to_owned())
+            }
+            OperatorWord::Nothing => None,
+        });
+        let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_visitor();
+        let notice = is_unexplained
+            .then(|| notice::without_checkpoint(config, &survey, &admission, slot.as_ref(), wanted.start));
+        for warning in notice.flatten().into_iter().chain(doubt) {
+            tracing::warn!("{warning}");
+        }
+        let terms = admission.terms.with_revision(survey.revision());
+        self.source.identity.give_up_rows(&terms).await;
+        let left_out;
+        (position.read_by, left_out) = terms.conclude(gap.is_some(), &self.view);
+        self.leave_marks(reached, &survey, &position).await;
+        if replay_slot::prepare(control, config).await && !is_first {
+            self.view.replay_slot_made();
+        }
+        if from.is_none() {
+            self.source.report.note_first_start();
+        }
+        self.source.report.update(&self.view, survey.comparison());
+        let start = StreamStart {
+            position,
+            word,
+            gap,
+            left_out,
+            is_against_start: config.start == Start::Latest && wanted.start != Start::Latest,
+            facts: DatabaseFacts {
+                encoding: starter.encoding,
+                publication: config.publication.clone(),
+                tables: survey.known_tables(),
+                rereads: rereads || recognition.is_some(),
+                recognition,
+            },
+        };
+        Ok((link, start))
+    }
+
+    /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
+    async fn start_in_new_slot(
+        &self,
+        reached: &ReachedServer,
+        replication: Replication,
+        drop_first: bool,
+        from: Lsn,
+    ) -> Result<(StreamLink, PostgresPosition), PostgresError> {
+        let (config, control, starter) = (self.config, &reached.control, &reached.starter);
+        let mut client = match replication {
+            Replication::Asking { client, .. } => client,
+            // The slot became unusable while we held it.
+            Replication::Holding(link) => {
+                link.close().await;
+                ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls).await?
+            }
+        };
+        if drop_first {
+            control.drop_useless_slot(&config.slot).await?;
+        }
+        let made = create_new_slot(control, &mut client, config).await?;
+        let base = made.max(from);
+        let position = PostgresPosition {
+            // A new slot has no earlier transaction.
+            landmark: Some(start_landmark(base, made, 0)),
+            ..PostgresPosition::at(starter.server.system_identifier, starter.server.timeline, base)
+        };
+        tracing::info!(slot = config.slot, position = %position, "replication slot created");
+        Ok((self.start(reached, client, base, false).await?, position))
+    }
+
+    /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
+    async fn start(
+        &self,
+        reached: &ReachedServer,
+        client: ReplicationClient,
+        from: Lsn,
+        has_checkpoint: bool,
+    ) -> Result<StreamLink, PostgresError> {
+        match reached.starter.start(client, from, None).await {
+            Err(error) if error.is_slot_in_use() => {
+                let slot = reached.control.slot(&self.config.slot).await?;
+                Err(match slot.and_then(|slot| slot.active_pid) {
+                    Some(pid) => self.claimant(reached).busy(pid, has_checkpoint).await,
+                    None => error,
+                })
+            }
+            started => started,
+        }
+    }
+
+    /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
+    async fn leave_marks(&self, reached: &ReachedServer, survey: &Survey<'_>, position: &PostgresPosition) {
+        let (control, name) = (&reached.control, self.source.identity.name());
+        if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.is_ours())
+            && let Err(error) = readers::note(control, name, position.system_identifier, read_by).await
+        {
+            tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
+        }
+    }
+
+    fn claimant<'w>(&'w self, reached: &'w ReachedServer) -> SlotClaimant<'w> {
+        SlotClaimant {
+            identity: &self.source.identity,
+            config: self.config,
+            control: &reached.control,
+            server: &reached.starter.server,
+        }
+    }
+
+    fn wanted<'w>(&'w self, reached: &'w ReachedServer, word: OperatorWord) -> StartSettings<'w> {
+        StartSettings {
+            slot: &self.config.slot,
+            database: &reached.database,
+            create: self.config.create || self.config.temporary,
+            start: self.config.start,
+            word,
+            refused: self.source.refused.as_deref(),
+            how_to_keep_slots: how_to_keep_slots(reached.control.version()),
+        }
+    }
+
+    /// Adds new tables to the publication before the log's end is read, so that `--once` publishes their rows.
+    async fn adopt_now(&self, starter: &Starter) -> Result<(), PostgresError> {
+        let adopter = Adopter {
+            starter,
+            selector: self.selector,
+            report: &self.source.report,
+            view: &self.view,
+        };
+        let report_obstacles = |obstacles: Vec<String>| {
+            obstacles
+                .into_iter()
+                .for_each(|text| self.source.report.lost(&self.view, text))
+        };
+        Box::pin(adopter.run(report_obstacles)).await
+    }
+}

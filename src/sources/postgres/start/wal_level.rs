@@ -1,0 +1,57 @@
+//! Checks that the server's `wal_level` allows logical decoding.
+
+use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::managed;
+use crate::sources::postgres::error::PostgresError;
+
+/// From this version on, the first logical slot switches logical decoding on at `wal_level = replica`.
+const DECODES_ON_DEMAND: u32 = 190_000;
+
+/// Checks `wal_level`, and returns the text that `tailpost check` prints for it.
+///
+/// # Errors
+/// [`PostgresError::WalLevel`]
+pub(crate) async fn check(control: &Control, in_recovery: bool) -> Result<&'static str, PostgresError> {
+    let found = control.setting("wal_level").await?;
+    let effective = match control.version() >= DECODES_ON_DEMAND {
+        true => Some(control.setting("effective_wal_level").await?),
+        false => None,
+    };
+    if let Some(text) = judge(&found, effective.as_deref(), in_recovery) {
+        return Ok(text);
+    }
+    let hosting = managed::recognise(control).await;
+    Err(PostgresError::WalLevel { found, hosting })
+}
+
+/// Describes a `wal_level` that allows logical decoding; `None` for any other. `effective` is `effective_wal_level`, if
+/// the server has it.
+fn judge(configured: &str, effective: Option<&str>, in_recovery: bool) -> Option<&'static str> {
+    match (configured, effective) {
+        ("logical", _) => Some("logical"),
+        (_, Some("logical")) => Some("replica, and logical decoding is on (effective_wal_level)"),
+        // A standby has the level of its primary, and cannot raise it.
+        ("replica", Some(_)) if !in_recovery => Some("replica; logical decoding is enabled when the slot is created"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_is_enough_where_a_slot_switches_logical_decoding_on() {
+        for (configured, effective, in_recovery, expected) in [
+            ("logical", None, false, true),
+            ("replica", None, false, false),
+            ("replica", Some("replica"), false, true),
+            ("minimal", Some("minimal"), false, false),
+            ("replica", Some("replica"), true, false),
+            ("replica", Some("logical"), true, true),
+        ] {
+            let found = judge(configured, effective, in_recovery);
+            assert_eq!(found.is_some(), expected, "{configured} {effective:?} {in_recovery}");
+        }
+    }
+}

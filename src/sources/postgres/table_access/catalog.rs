@@ -1,0 +1,163 @@
+//! Describes the selected tables as the log would show them.
+
+use std::sync::Arc;
+
+use crate::config;
+use crate::model::event::Selection;
+use crate::model::row::{Column, ColumnKind, NameCase, Table};
+use crate::sources::postgres::connection::control::{Control, column, first, quote_identifier};
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::pgoutput::relation::built_in_kind;
+use crate::sources::postgres::publication::adoption::copy;
+use crate::sources::postgres::publication::catalog::{MatchedRelations, Published, PublishedTables, TableFacts};
+use crate::sources::select::Selector;
+use crate::sources::table_access::{ColumnUse, Dialect, StoredColumn, StoredTable};
+
+/// The ids of the types for a time.
+const DATE: u32 = 1082;
+const TIMESTAMP: u32 = 1114;
+const TIMESTAMPTZ: u32 = 1184;
+
+/// Whether row-level security applies, and whether the sequence of the column `$2` gives its numbers out in blocks.
+const TRAITS: &str = "
+SELECT row_security_active($1::oid), EXISTS (
+    SELECT FROM pg_attribute a LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum) = (a.attrelid, a.attnum), pg_sequence s
+    WHERE a.attrelid = $1 AND a.attname = $2 AND (s.seqincrement <> 1 OR s.seqcache > 1) AND s.seqrelid IN (
+        SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = f.oid UNION ALL
+        SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND (refobjid, refobjsubid) = ($1, a.attnum)))";
+
+const PRIMARY_KEY: &str = "
+SELECT a.attname::text FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) WITH ORDINALITY k(number, place), pg_attribute a
+WHERE i.indrelid = $1 AND i.indisprimary AND a.attrelid = i.indrelid AND a.attnum = k.number ORDER BY k.place";
+
+/// Lists the selected tables. A partitioned table stands for its partitions.
+pub(super) async fn tables(
+    control: &Control,
+    config: &config::Postgres,
+    database: &str,
+) -> Result<Vec<StoredTable>, PostgresError> {
+    let selector = Selector::of_postgres(config);
+    let matched = MatchedRelations::read(control, &selector).await?.tables;
+    let published = Published::read(control, &config.publication).await?;
+    let mut tables = Vec::new();
+    for facts in matched.iter().filter(|facts| facts.unlogged.is_none()) {
+        let mut ancestors = facts.ancestors.iter();
+        let is_child = ancestors.any(|parent| selector.table(&parent.schema, &parent.name).is_some());
+        let Some(selection) = selector
+            .table(&facts.name.schema, &facts.name.name)
+            .filter(|_| !is_child)
+        else {
+            continue;
+        };
+        let children = matched.iter().filter(|child| child.ancestors.contains(&facts.name));
+        let family = Family {
+            parent: facts,
+            children: children.collect(),
+        };
+        tables.push(describe(control, database, &family, selection, &published).await?);
+    }
+    Ok(tables)
+}
+
+/// A table with its partitions or child tables.
+struct Family<'a> {
+    parent: &'a TableFacts,
+    children: Vec<&'a TableFacts>,
+}
+
+impl Family<'_> {
+    fn obstacle(&self, published: &PublishedTables) -> Option<&'static str> {
+        let is_limited = |child: &&TableFacts| {
+            published.get(&child.name).is_some_and(|published| {
+                let mut columns = child.columns.iter().filter(|name| !child.generated.contains(name));
+                published.row_filter.is_some() || columns.any(|name| published.leaves_out(name))
+            })
+        };
+        if !self.parent.partitioned && !self.children.is_empty() {
+            Some(
+                "other tables inherit from it, and its primary key does not cover them. Remedy: select the child \
+                 tables instead",
+            )
+        } else if self.children.iter().any(is_limited) {
+            Some("the publication filters its partitions. Remedy: set publish_via_partition_root = true")
+        } else {
+            None
+        }
+    }
+}
+
+async fn describe(
+    control: &Control,
+    database: &str,
+    family: &Family<'_>,
+    selection: Selection,
+    published: &PublishedTables,
+) -> Result<StoredTable, PostgresError> {
+    const ACTION: &str = "read a table's primary key";
+    let TableFacts { oid, name, .. } = family.parent;
+    let own = published.get(name);
+    let (mut columns, serial) = copy::columns(control, *oid).await?;
+    let traits = control.rows(ACTION, TRAITS, &[oid, &serial]).await?;
+    let is_in_blocks = traits.first().map_or(Ok(false), |row| column(row, 1, ACTION))?;
+    columns.retain(|column| !own.is_some_and(|own| own.leaves_out(&column.name)));
+    let mut table = Table {
+        database: database.to_owned(),
+        schema: name.schema.clone(),
+        name: name.name.clone(),
+        keyed: columns.iter().any(|column| column.is_key),
+        id_restarts: false,
+        name_case: NameCase::Sensitive,
+        columns: (columns.iter())
+            .map(|column| Column {
+                name: column.name.clone(),
+                kind: built_in_kind(column.type_id).unwrap_or(ColumnKind::Text),
+                key: column.is_key,
+            })
+            .collect(),
+    };
+    let mut obstacle = family.obstacle(published);
+    let mut key = Vec::new();
+    for row in control.rows(ACTION, PRIMARY_KEY, &[oid]).await? {
+        match table.column_index(column(&row, 0, ACTION)?) {
+            Some(at) => key.push(at),
+            None => {
+                obstacle = Some("the log lacks a column of its primary key. Remedy: add that column to the publication")
+            }
+        }
+    }
+    // The clean-up needs a key also without a replica identity.
+    if !table.keyed && selection == Selection::Outbox {
+        key.iter().for_each(|at| table.columns[*at].key = true);
+        table.keyed = !key.is_empty();
+    }
+    let stored = columns.iter().zip(&table.columns).map(|(found, column)| StoredColumn {
+        quoted: quote_identifier(&column.name),
+        selected: quote_identifier(&column.name),
+        is_widened: false,
+        follows_updates: false,
+        usable_as: match column.kind {
+            ColumnKind::Json => ColumnUse::Nothing,
+            ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
+            _ if found.type_id == DATE => ColumnUse::Date,
+            _ if found.type_id == TIMESTAMP => ColumnUse::LocalTime,
+            _ if found.type_id == TIMESTAMPTZ => ColumnUse::Time,
+            _ => ColumnUse::Order,
+        },
+    });
+    Ok(StoredTable {
+        dialect: Dialect::Postgres,
+        name: name.to_string().into(),
+        quoted: name.quoted(),
+        partitions: family.children.iter().map(|child| child.name.to_string()).collect(),
+        selection,
+        columns: stored.collect(),
+        table: Arc::new(table),
+        key,
+        key_index: None,
+        // The catalog lists all columns, so a query for a forbidden one fails.
+        hides_columns: false,
+        hides_rows: first(&traits, ACTION)?,
+        published: own.and_then(|own| own.row_filter.clone()),
+        obstacle: obstacle.map(str::to_owned),
+    })
+}

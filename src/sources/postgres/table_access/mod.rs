@@ -1,0 +1,222 @@
+//! Reads and deletes the rows of the selected tables. Every setting is local to a transaction, because a pooler may lend
+//! the session to other clients.
+
+mod catalog;
+mod partitions;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_postgres::error::SqlState;
+
+use super::connection::client::TEXT_SETTINGS;
+use super::connection::control::{Control, first, lsn};
+use super::connection::server_choice::{ReachedServer, ServerChoice};
+use super::error::PostgresError;
+use super::publication::Survey;
+use super::stream::starter::Starter;
+use crate::clients::postgres::PostgresClientError;
+use crate::clients::postgres::login::{SettingScope, no_timeouts};
+use crate::config;
+use crate::sources::SourceError;
+use crate::sources::select::Selector;
+use crate::sources::table_access::{Cells, Deletion, LogEnd, StoredTable, TableError};
+
+pub(in crate::sources) use partitions::{Attachment, OldPartition};
+
+const READ: &str = "read a table's rows";
+const COMMIT_POLL: Duration = Duration::from_millis(50);
+
+/// A text that changes when a table is replaced or rewritten, or gains or loses a partition. An older snapshot would show
+/// too few of its rows. These functions show the present state, also inside a snapshot.
+const SHAPE: &str = "
+SELECT string_agg(concat(id, ':', pg_relation_filenode(id)), ' ' ORDER BY id)
+FROM (SELECT $1::text::regclass::oid AS id UNION SELECT relid FROM pg_partition_tree($1::text::regclass)) family";
+
+/// Makes the operators of types such as `citext` visible. A key that is compared as text could use no index.
+const FIND_OPERATORS: &str = "
+SELECT set_config('search_path', concat_ws(', ', nullif(current_setting('search_path'), ''), string_agg(DISTINCT opcnamespace::regnamespace::text, ', ')), true)
+FROM pg_opclass WHERE opcdefault AND opcnamespace <> 'pg_catalog'::regnamespace";
+
+pub(in crate::sources) struct PostgresTables {
+    control: Control,
+    starter: Starter,
+    database: String,
+    is_standby: bool,
+    is_in_snapshot: bool,
+    /// The [`SHAPE`] of each table just before the snapshot.
+    shapes: HashMap<Arc<str>, String>,
+}
+
+impl PostgresTables {
+    pub(in crate::sources) async fn connect(config: &config::Postgres) -> Result<Self, PostgresError> {
+        let config = Arc::new(config.clone());
+        let (reached, _) = ServerChoice::new(&config)?.next().await?;
+        let ReachedServer {
+            starter,
+            control,
+            in_recovery,
+            database,
+            ..
+        } = reached;
+        Ok(Self {
+            control,
+            starter,
+            database,
+            is_standby: in_recovery,
+            is_in_snapshot: false,
+            shapes: HashMap::new(),
+        })
+    }
+
+    pub(in crate::sources) fn is_primary(&self) -> bool {
+        !self.is_standby
+    }
+
+    /// Whether a subscription writes to one of the tables.
+    pub(in crate::sources) async fn is_subscriber(&self, tables: &[StoredTable]) -> Result<bool, PostgresError> {
+        const ACTION: &str = "list the subscribed tables";
+        let sql = "SELECT ARRAY(SELECT n.nspname || '.' || c.relname FROM pg_subscription_rel s \
+                   JOIN pg_class c ON c.oid = s.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace)";
+        let names: Vec<String> = first(&self.control.rows(ACTION, sql, &[]).await?, ACTION)?;
+        Ok(names
+            .iter()
+            .any(|name| tables.iter().any(|table| table.is_logged_as(name))))
+    }
+
+    pub(in crate::sources) async fn cascading_key(&self, table: &StoredTable) -> Result<Option<String>, PostgresError> {
+        const ACTION: &str = "list the foreign keys that refer to an outbox";
+        let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
+                   AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
+        first(&self.control.rows(ACTION, sql, &[&table.quoted]).await?, ACTION)
+    }
+
+    pub(in crate::sources) async fn tables(&self) -> Result<Vec<StoredTable>, PostgresError> {
+        catalog::tables(&self.control, &self.starter.config, &self.database).await
+    }
+
+    /// Begins a transaction in which values have the same text as in the log.
+    async fn begin(&self, mode: &str) -> Result<(), PostgresError> {
+        // A policy would hide rows silently. With `row_security` off, the query fails instead. To compile a
+        // long list of keys takes longer than to run it.
+        let settings = TEXT_SETTINGS.iter().chain(&[("row_security", "off"), ("jit", "off")]);
+        let settings: String = settings
+            .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
+            .collect();
+        let timeouts = no_timeouts(SettingScope::Transaction);
+        self.control
+            .execute(READ, &format!("BEGIN {mode}; {settings}{timeouts}; {FIND_OPERATORS}"))
+            .await
+    }
+
+    pub(in crate::sources) async fn copied_tables(&self) -> Result<Vec<String>, PostgresError> {
+        let selector = Selector::of_postgres(&self.starter.config);
+        Ok(Survey::read(&self.control, &self.starter.config, &selector)
+            .await?
+            .awaiting_copy())
+    }
+
+    async fn shape(&self, table: &StoredTable) -> Result<String, PostgresError> {
+        first(&self.control.rows(READ, SHAPE, &[&table.quoted]).await?, READ)
+    }
+
+    pub(in crate::sources) async fn begin_snapshot(&mut self, tables: &[&StoredTable]) -> Result<(), PostgresError> {
+        for table in tables {
+            self.shapes.insert(Arc::clone(&table.name), self.shape(table).await?);
+        }
+        self.begin("ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        self.is_in_snapshot = true;
+        self.control.execute(READ, "SAVEPOINT unlocked").await
+    }
+
+    pub(in crate::sources) async fn wait_for_open_transactions(&self) -> Result<(), PostgresError> {
+        const ACTION: &str = "wait for the open transactions";
+        // A standby shows each transaction as soon as it has replayed it.
+        if self.is_standby {
+            return Ok(());
+        }
+        let own = self
+            .control
+            .rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
+            .await?;
+        let own: String = first(&own, ACTION)?;
+        let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
+        while !first::<bool>(&self.control.rows(ACTION, are_over, &[&own]).await?, ACTION)? {
+            sleep(COMMIT_POLL).await;
+        }
+        Ok(())
+    }
+
+    pub(in crate::sources) async fn release(&self, table: &StoredTable) -> Result<(), SourceError> {
+        let is_same = self.shapes.get(&table.name) == Some(&self.shape(table).await?);
+        self.control.execute(READ, "ROLLBACK TO unlocked").await?;
+        let table = table.name.to_string();
+        match is_same {
+            true => Ok(()),
+            false => Err(TableError::Rewritten { table }.into()),
+        }
+    }
+
+    pub(in crate::sources) async fn log_end(&self) -> Result<LogEnd, PostgresError> {
+        const ACTION: &str = "read the end position of the server's log";
+        // An asynchronous commit is visible before it is flushed, so the flushed end would be too early. The commit of
+        // this statement's own transaction makes the server flush and send the log past the answer.
+        let end = "SELECT pg_current_wal_insert_lsn()::text, pg_current_xact_id()::text";
+        let end = match (self.is_standby, self.is_in_snapshot) {
+            (true, _) => self.control.log_end().await?,
+            (false, false) => lsn(first(&self.control.rows(ACTION, end, &[]).await?, ACTION)?, ACTION)?,
+            (false, true) => {
+                let Starter {
+                    config, endpoint, tls, ..
+                } = &self.starter;
+                let outside = Control::connect(&config.dsn, endpoint, tls).await?;
+                lsn(first(&outside.rows(ACTION, end, &[]).await?, ACTION)?, ACTION)?
+            }
+        };
+        Ok(LogEnd::Wal {
+            system: self.starter.server.system_identifier,
+            timeline: self.starter.server.timeline,
+            lsn: end,
+        })
+    }
+
+    pub(in crate::sources) async fn each_row(
+        &self,
+        statement: &str,
+        take: &mut (dyn FnMut(Cells) + Send),
+    ) -> Result<(), PostgresError> {
+        if self.is_in_snapshot {
+            return self.control.each_row(READ, statement, take).await.map(drop);
+        }
+        self.begin("READ ONLY").await?;
+        let read = self.control.each_row(READ, statement, take).await;
+        self.control.execute(READ, "ROLLBACK").await?;
+        read.map(drop)
+    }
+
+    pub(in crate::sources) async fn delete(&self, statement: &str) -> Result<Deletion, PostgresError> {
+        const ACTION: &str = "delete delivered rows";
+        self.begin("ISOLATION LEVEL READ COMMITTED").await?;
+        // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
+        let statements = format!(
+            "SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; SET CONSTRAINTS ALL IMMEDIATE; {statement}"
+        );
+        let deleted = self.control.each_row(ACTION, &statements, &mut drop).await;
+        // After an error, COMMIT rolls back.
+        self.control.execute(ACTION, "COMMIT").await?;
+        let code = match &deleted {
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => SqlState::from_code(&source.code),
+            _ => SqlState::SUCCESSFUL_COMPLETION,
+        };
+        match (deleted, code) {
+            (_, SqlState::LOCK_NOT_AVAILABLE) => Ok(Deletion::GaveWay),
+            (
+                Err(error),
+                SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION | SqlState::RAISE_EXCEPTION,
+            ) => Ok(Deletion::Refused(Box::new(error.into()))),
+            (deleted, _) => deleted.map(Deletion::Rows),
+        }
+    }
+}

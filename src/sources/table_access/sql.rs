@@ -1,0 +1,304 @@
+//! Writes the SQL for stored rows, and reads the cells of its results. This module does no I/O.
+
+use bytes::Bytes;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+
+use super::{Cells, ColumnUse, StoredTable, TableError, TimeColumn};
+use crate::json;
+use crate::model::row::{ColumnKind, Value};
+use crate::model::time::moment::{TimeForm, TimeUnit};
+use crate::sources::{mysql, postgres};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sources) enum Dialect {
+    Postgres,
+    Mysql,
+}
+
+/// The times from `since` up to but not including `until`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TimeRange {
+    pub(crate) since: Option<Timestamp>,
+    pub(crate) until: Timestamp,
+}
+
+impl TimeRange {
+    pub(crate) fn contains(&self, micros: i64) -> bool {
+        self.since.is_none_or(|since| since.as_microsecond() <= micros) && micros < self.until.as_microsecond()
+    }
+
+    /// The local times that cover this range. They cover more if the clocks were put back near one of its ends.
+    fn local(&self, zone: &TimeZone) -> (Option<DateTime>, DateTime) {
+        let last = zone.to_datetime(self.until);
+        let Some(since) = self.since else { return (None, last) };
+        let first_change = zone
+            .following(since)
+            .next()
+            .map(|change| change.timestamp())
+            .filter(|at| *at < self.until);
+        let last_change = zone
+            .preceding(
+                self.until
+                    .saturating_add(SignedDuration::from_nanos(1))
+                    .unwrap_or(self.until),
+            )
+            .next();
+        let last_change = last_change.map(|change| change.timestamp()).filter(|at| *at > since);
+        let by_old_clocks = |at: Timestamp| zone.to_offset(at - SignedDuration::from_secs(1)).to_datetime(at);
+        (
+            first_change
+                .into_iter()
+                .chain([since])
+                .map(|at| zone.to_datetime(at))
+                .min(),
+            last_change.map_or(last, |at| last.max(by_old_clocks(at))),
+        )
+    }
+
+    /// The SQL condition for a value in this range. The session's time zone must be UTC.
+    pub(in crate::sources) fn condition(&self, value: &str, kind: ColumnKind, form: &TimeForm) -> String {
+        if kind != ColumnKind::Integer {
+            // Without the type, PostgreSQL would cut the bound to a day for a column of dates.
+            let bound = |sign, local: DateTime| {
+                format!("{value} {sign} TIMESTAMP '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"))
+            };
+            let (since, until) = self.local(&form.zone_or_utc());
+            return all_of([since.map(|since| bound(">=", since)), Some(bound("<", until))]);
+        }
+        let units = form
+            .unit
+            .map_or(TimeUnit::GUESSED.to_vec(), |unit| vec![(unit, 0..i64::MAX)]);
+        let ranges = units.into_iter().map(|(unit, counts)| {
+            let (nanos, least, past) = (unit.nanos(), i128::from(counts.start), i128::from(counts.end));
+            let since = self
+                .since
+                .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
+            let until = past.min((self.until.as_nanosecond() + nanos - 1) / nanos);
+            format!("{value} >= {since} AND {value} < {until}")
+        });
+        ranges.collect::<Vec<_>>().join(" OR ")
+    }
+}
+
+/// Joins conditions with AND. The line break ends a comment in a user's condition.
+pub(in crate::sources) fn all_of(conditions: impl IntoIterator<Item = Option<String>>) -> String {
+    let conditions = conditions.into_iter().flatten();
+    let conditions: Vec<String> = conditions.map(|condition| format!("({condition}\n)")).collect();
+    match conditions.is_empty() {
+        true => "TRUE".to_owned(),
+        false => conditions.join(" AND "),
+    }
+}
+
+impl StoredTable {
+    /// The quoted names of these columns, joined by commas.
+    pub(in crate::sources) fn list(&self, columns: &[usize]) -> String {
+        let names: Vec<&str> = columns.iter().map(|at| self.columns[*at].quoted.as_str()).collect();
+        names.join(", ")
+    }
+
+    /// The list for ORDER BY. On PostgreSQL, `<` is the operator that [`Self::after`] compares with. The type's own order
+    /// differs from that if the role cannot see the type's operators.
+    pub(in crate::sources) fn order_by(&self, columns: &[usize]) -> String {
+        let how = if self.dialect == Dialect::Postgres {
+            " USING <"
+        } else {
+            ""
+        };
+        let names = columns.iter().map(|at| format!("{}{how}", self.columns[*at].quoted));
+        names.collect::<Vec<_>>().join(", ")
+    }
+
+    /// The start of a query for these columns, and then for the expressions in `more`.
+    pub(in crate::sources) fn select(&self, columns: &[usize], more: &[&str]) -> String {
+        let values = columns.iter().map(|at| self.columns[*at].selected.as_str());
+        let values: Vec<&str> = values.chain(more.iter().copied()).collect();
+        format!("SELECT {} FROM {}", values.join(", "), self.quoted)
+    }
+
+    /// A DELETE of the rows that a condition on their keys selects.
+    pub(in crate::sources) fn delete(&self, condition: &str) -> String {
+        let table = &self.quoted;
+        match &self.key_index {
+            // InnoDB would read all of a small table, and wait for each row that the application is inserting.
+            Some(index) => format!("DELETE {table} FROM {table} FORCE INDEX ({index}) WHERE {condition}"),
+            None => format!("DELETE FROM {table} WHERE {condition}"),
+        }
+    }
+
+    /// An expression for a 32-bit number that changes if a row is replaced by one with other values in these columns.
+    pub(in crate::sources) fn version(&self, columns: &[usize]) -> String {
+        let checksums = columns.iter().map(|at| format!("CRC32({})", self.columns[*at].quoted));
+        match self.dialect {
+            Dialect::Postgres => "xmin::text::int8".to_owned(),
+            Dialect::Mysql => format!("CRC32(CONCAT_WS(',', {}))", checksums.collect::<Vec<_>>().join(", ")),
+        }
+    }
+
+    pub(in crate::sources) fn time_condition(&self, time: &TimeColumn, mut range: TimeRange) -> String {
+        if self.columns[time.at].usable_as == ColumnUse::Date {
+            let start_of_day = |since: Timestamp| {
+                since
+                    .to_zoned(time.form.zone_or_utc().clone())
+                    .start_of_day()
+                    .map_or(since, |start| start.timestamp())
+            };
+            range.since = range.since.map(start_of_day);
+        }
+        range.condition(&self.columns[time.at].quoted, self.kind(time.at), &time.form)
+    }
+
+    /// The condition for the rows that sort after a row with these values.
+    pub(in crate::sources) fn after(&self, order: &[usize], values: &[String]) -> String {
+        if self.dialect == Dialect::Postgres {
+            return format!("({}) > ({})", self.list(order), self.literals(order, values));
+        }
+        // MySQL and MariaDB use no index range for a comparison of whole rows.
+        let pairs = order.iter().zip(values).rev();
+        pairs.fold(String::new(), |later, (at, value)| {
+            let (name, value) = (&self.columns[*at].quoted, self.literal(*at, value));
+            match later.is_empty() {
+                true => format!("{name} > {value}"),
+                false => format!("{name} > {value} OR {name} = {value} AND ({later})"),
+            }
+        })
+    }
+
+    /// The condition for the rows with these values in the columns of a key.
+    pub(in crate::sources) fn among<'k>(
+        &self,
+        columns: &[usize],
+        keys: impl Iterator<Item = &'k Vec<String>>,
+    ) -> String {
+        if columns.len() == 1 {
+            let values: Vec<String> = keys.map(|key| self.literals(columns, key)).collect();
+            return format!("{} IN ({})", self.list(columns), values.join(", "));
+        }
+        // In a comparison of whole rows, MariaDB does not convert a text to the column's character set.
+        let equals =
+            |(at, text): (&usize, &String)| format!("{} = {}", self.columns[*at].quoted, self.literal(*at, text));
+        let rows = keys.map(|key| columns.iter().zip(key).map(equals).collect::<Vec<_>>().join(" AND "));
+        rows.collect::<Vec<_>>().join(" OR ")
+    }
+
+    fn literals(&self, columns: &[usize], values: &[String]) -> String {
+        let literals = columns.iter().zip(values).map(|(at, value)| self.literal(*at, value));
+        literals.collect::<Vec<_>>().join(", ")
+    }
+
+    fn literal(&self, column: usize, text: &str) -> String {
+        match (self.dialect, self.kind(column)) {
+            (Dialect::Postgres, ColumnKind::Binary) => postgres::quote_literal(&format!("\\x{text}")),
+            (Dialect::Postgres, _) => postgres::quote_literal(text),
+            // MySQL would compare a quoted number as a float.
+            (Dialect::Mysql, ColumnKind::Integer | ColumnKind::Numeric) if json::is_number(text.as_bytes()) => {
+                text.to_owned()
+            }
+            (Dialect::Mysql, ColumnKind::Binary) => format!("X'{}'", text.replace('\'', "")),
+            // The connection's SQL mode lets a backslash escape.
+            (Dialect::Mysql, _) => mysql::quote_escaped(text),
+        }
+    }
+
+    /// Converts a cell of a query's result to the value that the log would have.
+    pub(in crate::sources) fn value(&self, column: usize, cell: Option<Bytes>) -> Result<Value, TableError> {
+        match (cell, self.kind(column), self.dialect) {
+            (None, ..) => Ok(Value::Null),
+            (Some(bytes), ColumnKind::Binary, Dialect::Mysql) => Ok(Value::Bytes(bytes)),
+            (Some(text), ColumnKind::Binary, Dialect::Postgres) => {
+                let bytes = postgres::parse_bytea(text).map(Value::Bytes);
+                bytes.map_err(|_| self.unexpected("a bytea in hexadecimal digits"))
+            }
+            (cell, ..) if self.columns[column].is_widened => {
+                let mut text = Vec::new();
+                mysql::write_float(self.number(cell)?, &mut text);
+                Ok(Value::Text(text.into()))
+            }
+            // No UTF-8 text has this byte. It marks a text that is not valid in its column's character set.
+            (Some(text), _, Dialect::Mysql) if text.starts_with(b"\xFF") => Ok(Value::Bytes(text.slice(1..))),
+            (Some(text), ..) => Ok(Value::Text(text)),
+        }
+    }
+
+    /// Puts the cells of a query for these columns into their places in a row.
+    pub(in crate::sources) fn fill(
+        &self,
+        row: &mut [Value],
+        columns: &[usize],
+        cells: Cells,
+    ) -> Result<(), TableError> {
+        if cells.len() != columns.len() {
+            return Err(self.unexpected("one cell for each column"));
+        }
+        for (at, cell) in columns.iter().zip(cells) {
+            row[*at] = self.value(*at, cell)?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::sources) fn number<N: std::str::FromStr>(&self, cell: Option<Bytes>) -> Result<N, TableError> {
+        let number = cell.and_then(|cell| str::from_utf8(&cell).ok()?.parse().ok());
+        number.ok_or_else(|| self.unexpected("a number"))
+    }
+
+    /// The text of a value for [`Self::after`] and [`Self::among`].
+    pub(in crate::sources) fn key_text(&self, column: usize, value: &[u8]) -> Result<String, TableError> {
+        let mut text = Vec::new();
+        match self.kind(column) {
+            ColumnKind::Binary => json::write_hex(&mut text, value),
+            _ => text.extend_from_slice(value),
+        }
+        String::from_utf8(text).map_err(|_| self.unexpected("a key in UTF-8"))
+    }
+
+    /// Like [`Self::key_text`], for these columns of a row.
+    pub(in crate::sources) fn key_texts(&self, columns: &[usize], row: &[Value]) -> Result<Vec<String>, TableError> {
+        let text = |at: &usize| {
+            self.key_text(
+                *at,
+                row[*at].bytes().ok_or_else(|| self.unexpected("a key without NULL"))?,
+            )
+        };
+        columns.iter().map(text).collect()
+    }
+
+    pub(in crate::sources) fn unexpected(&self, expected: &'static str) -> TableError {
+        let table = self.name.to_string();
+        TableError::Answer { table, expected }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(since: Option<&str>) -> TimeRange {
+        TimeRange {
+            since: since.map(|since| since.parse().unwrap()),
+            until: "2026-01-15T10:00:00.5Z".parse().unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_range_of_times_includes_its_start_but_not_its_end() {
+        let range = range(Some("2026-01-15T09:00:00Z"));
+        assert_eq!(
+            range.condition("t", ColumnKind::Text, &TimeForm::default()),
+            "(t >= TIMESTAMP '2026-01-15 09:00:00.000000'\n) AND (t < TIMESTAMP '2026-01-15 10:00:00.500000'\n)"
+        );
+        let (since, until) = (1_768_467_600_000_000, 1_768_471_200_500_000);
+        let found = [since - 1, since, until - 1, until].map(|micros| range.contains(micros));
+        assert_eq!(found, [false, true, true, false]);
+    }
+
+    #[test]
+    fn an_integer_is_compared_in_the_unit_that_its_size_suggests() {
+        assert_eq!(
+            range(None).condition("t", ColumnKind::Integer, &TimeForm::default()),
+            "t >= 100000000 AND t < 1768471201 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
+             t < 1768471200500000 OR t >= 100000000000000000 AND t < 1768471200500000000"
+        );
+    }
+}

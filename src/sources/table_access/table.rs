@@ -1,0 +1,169 @@
+//! The description of a table whose rows are read by queries.
+
+use std::sync::Arc;
+
+use super::{Dialect, TableError};
+use crate::config::pipeline::find_column;
+use crate::model::event::Selection;
+use crate::model::row::{ColumnKind, NameCase, Table, Value};
+use crate::model::time::moment::TimeForm;
+
+/// A selected table, with the columns that the log has too.
+#[derive(Debug, Clone)]
+pub(in crate::sources) struct StoredTable {
+    pub(in crate::sources) dialect: Dialect,
+    /// The name as `schema.table`.
+    pub(in crate::sources) name: Arc<str>,
+    /// The name, quoted for SQL.
+    pub(in crate::sources) quoted: String,
+    /// The names of the table's partitions, under which the log may have its rows.
+    pub(in crate::sources) partitions: Vec<String>,
+    pub(in crate::sources) selection: Selection,
+    pub(in crate::sources) table: Arc<Table>,
+    /// One entry for each of the columns in `table`.
+    pub(in crate::sources) columns: Vec<StoredColumn>,
+    /// The indexes of the primary key's columns, in the key's order.
+    pub(in crate::sources) key: Vec<usize>,
+    /// The index that a DELETE must be told to use; `None` if the server chooses well.
+    pub(in crate::sources) key_index: Option<&'static str>,
+    /// The SQL condition without which the log leaves a row out.
+    pub(in crate::sources) published: Option<String>,
+    /// Whether row-level security applies to the DSN's role.
+    pub(in crate::sources) hides_rows: bool,
+    /// Whether the table may have more columns than the DSN's user can read.
+    pub(in crate::sources) hides_columns: bool,
+    /// Why the rows cannot be read in a consistent order; `None` if they can.
+    pub(in crate::sources) obstacle: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(in crate::sources) struct StoredColumn {
+    /// The name, quoted for SQL.
+    pub(in crate::sources) quoted: String,
+    /// The SQL expression that gives the same text as the log.
+    pub(in crate::sources) selected: String,
+    pub(in crate::sources) usable_as: ColumnUse,
+    /// Whether the query returns MySQL's FLOAT as a DOUBLE.
+    pub(in crate::sources) is_widened: bool,
+    /// Whether MySQL's `ON UPDATE` sets the column.
+    pub(in crate::sources) follows_updates: bool,
+}
+
+/// The comparisons that a column's type allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sources) enum ColumnUse {
+    Time,
+    /// A time without a zone.
+    LocalTime,
+    Date,
+    /// An integer that the server counts up for each new row. Numbers that are given out in blocks tell no order.
+    Counter {
+        is_in_blocks: bool,
+    },
+    /// The column's text, used as a literal, compares as the column sorts.
+    Order,
+    Nothing,
+}
+
+/// The column with a row's time.
+#[derive(Debug, Clone)]
+pub(in crate::sources) struct TimeColumn {
+    pub(in crate::sources) at: usize,
+    pub(in crate::sources) form: TimeForm,
+}
+
+impl TimeColumn {
+    /// A row's time in microseconds since 1970; `None` if it has none.
+    pub(in crate::sources) fn micros(&self, row: &[Value]) -> Option<i64> {
+        self.form.micros(row.get(self.at)?.bytes()?)
+    }
+}
+
+impl StoredTable {
+    /// Whether the log has rows of this table under `name`, which is `schema.table`.
+    pub(in crate::sources) fn is_logged_as(&self, name: &str) -> bool {
+        match self.table.name_case {
+            NameCase::Sensitive => *self.name == *name || self.partitions.iter().any(|partition| partition == name),
+            NameCase::Insensitive => self.name.to_lowercase() == name.to_lowercase(),
+        }
+    }
+
+    /// Whether the column's times have no zone, and the pipeline file names none.
+    pub(in crate::sources) fn lacks_zone(&self, time: &TimeColumn) -> bool {
+        matches!(self.columns[time.at].usable_as, ColumnUse::LocalTime | ColumnUse::Date) && time.form.zone.is_none()
+    }
+
+    /// Fails if the rows cannot be told apart and read in order.
+    pub(in crate::sources) fn demand_fit(&self) -> Result<(), TableError> {
+        let table = self.name.to_string();
+        match &self.obstacle {
+            Some(reason) => Err(TableError::Unfit {
+                table,
+                reason: reason.clone(),
+            }),
+            None if self.hides_rows => Err(TableError::RowSecurity { table }),
+            None if self.hides_columns => Err(TableError::HiddenColumns { table }),
+            None if self.key.is_empty() => Err(TableError::NoKey { table }),
+            None => self.demand_order(&self.key),
+        }
+    }
+
+    pub(in crate::sources) fn demand_order(&self, order: &[usize]) -> Result<(), TableError> {
+        let unordered = order
+            .iter()
+            .find(|at| self.columns[**at].usable_as == ColumnUse::Nothing);
+        unordered.map_or(Ok(()), |at| {
+            Err(TableError::Unordered {
+                table: self.name.to_string(),
+                column: self.table.columns[*at].name.clone(),
+            })
+        })
+    }
+
+    /// The index of the column with this name. `remedy` goes into the error.
+    pub(in crate::sources) fn column(&self, name: &str, remedy: &'static str) -> Result<usize, TableError> {
+        find_column(&self.table, name).ok_or_else(|| TableError::NoColumn {
+            table: self.name.to_string(),
+            column: name.to_owned(),
+            remedy,
+        })
+    }
+
+    /// Like [`Self::column`], for a column that must hold a time.
+    pub(in crate::sources) fn time_column(
+        &self,
+        name: &str,
+        form: TimeForm,
+        remedy: &'static str,
+    ) -> Result<TimeColumn, TableError> {
+        let at = self.column(name, remedy)?;
+        match (self.columns[at].usable_as, self.kind(at)) {
+            (ColumnUse::Time, _) => Ok(TimeColumn {
+                at,
+                form: TimeForm::default(),
+            }),
+            (ColumnUse::LocalTime | ColumnUse::Date, _) | (ColumnUse::Order, ColumnKind::Integer) => {
+                Ok(TimeColumn { at, form })
+            }
+            _ => Err(TableError::NoTime {
+                table: self.name.to_string(),
+                column: name.to_owned(),
+                remedy,
+            }),
+        }
+    }
+
+    pub(in crate::sources) fn kind(&self, column: usize) -> ColumnKind {
+        self.table.columns[column].kind
+    }
+
+    /// Whether the primary key consists of integers, which usually count the rows as they are written.
+    pub(in crate::sources) fn has_integer_key(&self) -> bool {
+        self.key.iter().all(|at| self.kind(*at) == ColumnKind::Integer)
+    }
+
+    pub(in crate::sources) fn names(&self, columns: &[usize]) -> Vec<String> {
+        let names = columns.iter().map(|at| self.table.columns[*at].name.clone());
+        names.collect()
+    }
+}

@@ -1,0 +1,647 @@
+//! The live status of a pipeline. The pipeline's parts write to it, and the metrics, `/readyz` and `/status` read it.
+//!
+//! The counts change once per batch under one lock, so a reader always sees
+//! received = published + skipped + dead-lettered + in flight.
+
+mod access;
+pub mod group_view;
+mod log_reach;
+pub mod notices;
+mod overlap;
+mod rate;
+mod refusals;
+mod snapshot;
+mod source_view;
+mod state;
+mod stock;
+mod totals;
+pub mod trace;
+mod waiting;
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::sync::watch;
+
+use crate::model::batch::LogBatch;
+use crate::model::histogram::Histogram;
+use crate::model::position::{Position, ShownPlace};
+use crate::model::progress::Progress;
+use crate::status::log_reach::LogReach;
+use crate::status::notices::Notices;
+pub use crate::status::overlap::LastRun;
+use crate::status::overlap::Overlap;
+use crate::status::rate::Rate;
+use trace::dispatch::DispatchQueue;
+use trace::tracer::Tracer;
+
+pub(crate) use self::access::Access;
+pub use self::snapshot::{SinkSnapshot, Snapshot};
+pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
+pub use self::totals::Totals;
+pub use self::waiting::{FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
+pub use crate::status::source_view::{RetainedLog, SourceView};
+pub use crate::status::state::{NotReady, PipelinePart, RestartWait, SinkRetry, State};
+
+/// The status of a pipeline and its leading sink, or of one additional sink.
+#[derive(Debug)]
+pub struct PipelineStatus {
+    pub name: String,
+    /// The id of the sink that the counts and ages in this status refer to.
+    pub sink: String,
+    /// Whether the checkpoint always waits for this sink. False for optional sinks and quorum members.
+    pub required: bool,
+    /// Number of sinks that must acknowledge an event; `None` unless the commit policy is a quorum.
+    quorum: Option<usize>,
+    further: Vec<Arc<PipelineStatus>>,
+    pub tenant: Option<String>,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    inner: Mutex<StatusFields>,
+    /// Number of times that the source has started streaming.
+    streams: AtomicU64,
+    in_flight_bytes: AtomicU64,
+    in_flight_records: AtomicU64,
+    /// Whether the relay has stopped sending because of a pause. Also true while no relay is running.
+    rests: AtomicBool,
+    log: Mutex<LogReach>,
+    /// Commit time of the oldest event in flight, in microseconds since 1970; `i64::MAX` if there is none.
+    oldest_us: AtomicI64,
+    /// When this process made a slot for replays that lacks earlier events, in microseconds since 1970; otherwise 0.
+    replay_slot_made_us: AtomicI64,
+    paused: watch::Sender<bool>,
+    give_ups: waiting::GiveUpRequests,
+    scrapes: watch::Sender<()>,
+    notices: Option<Arc<Notices>>,
+    tracer: OnceLock<Tracer>,
+    dispatch_queue: OnceLock<DispatchQueue>,
+}
+
+#[derive(Debug)]
+pub(crate) struct StatusFields {
+    state: State,
+    since: SystemTime,
+    paused_since: Option<SystemTime>,
+    /// The sink's current problem, if any.
+    sink_trouble: Option<String>,
+    /// Summary of the deliveries that the sink is retrying, with an error text.
+    sink_retry: Option<(SinkRetry, String)>,
+    oldest: Option<WaitingEvent>,
+    earliest_retried: Option<FailedAttempts>,
+    /// Why an optional sink or a quorum member is not running at the moment.
+    sink_gone: Option<String>,
+    /// Whether that sink has ended for good.
+    has_sink_failed: bool,
+    checkpoint_trouble: Option<String>,
+    audit_trouble: Option<String>,
+    /// Why a schema registry does not answer.
+    registry_trouble: Option<String>,
+    /// Why no events arrive although the source is streaming.
+    pub(crate) source_trouble: Option<String>,
+    /// One message for each selected table whose changes do not arrive as the pipeline file specifies.
+    pub(crate) not_captured: Vec<String>,
+    /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
+    pub(crate) left_out: Option<String>,
+    /// Whether the checkpoint says that such events were skipped.
+    has_left_out: bool,
+    access: access::AccessHistory,
+    refusals: refusals::RefusalStreak,
+    last_error: Option<(String, SystemTime)>,
+    /// The latest wait before a restart. `attempts` counts the restarts in a row.
+    retry: Option<RestartWait>,
+    attempts: u32,
+    overlap: Overlap,
+    /// How the last run or session ended.
+    last_run: LastRun,
+    /// Whether this session knows of an earlier one.
+    knows_last_run: bool,
+    totals: Totals,
+    published: Rate,
+    /// Counts recent dead letters; `None` unless a readiness limit needs the count.
+    recent_dead_letters: Option<Rate>,
+    saved: Option<(Position, Instant)>,
+    pub(crate) confirmed: Option<(ShownPlace, Instant)>,
+    pub(crate) kept: Option<RetainedLog>,
+    delivery: Histogram,
+    end_to_end: Histogram,
+    retry_delays: Histogram,
+    stored_dead_letters: Option<DeadLetterCounts>,
+    outbox_sizes: Vec<OutboxSize>,
+    replay_kept_bytes: Option<u64>,
+    kept_rows: Option<KeptRows>,
+    notes_bytes: Option<u64>,
+    /// The start and the end of a part of the log that has no events, and was not worth a checkpoint.
+    without_events: Option<(Position, Position)>,
+}
+
+impl StatusFields {
+    pub(crate) fn note_error(&mut self, text: &str) {
+        self.last_error = Some((text.to_owned(), SystemTime::now()));
+    }
+
+    /// The state to show to an operator, and the time at which it began.
+    fn shown(&self) -> (State, SystemTime) {
+        match (self.paused_since, &self.state) {
+            (Some(since), State::Starting | State::Streaming | State::Waiting { .. }) => (State::Paused, since),
+            (_, state) => (state.clone(), self.since),
+        }
+    }
+}
+
+/// The parts of a pipeline file that its status needs.
+#[derive(Debug)]
+pub struct StatusOutline {
+    pub name: String,
+    pub tenant: Option<String>,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    pub leading_sink: String,
+    /// The id of each other sink, and whether the file marks it as required.
+    pub further_sinks: Vec<(String, bool)>,
+    /// The number of sinks that must acknowledge a record. `None` if the required sinks must.
+    pub quorum: Option<usize>,
+    /// Shared by all sinks. `None` if there is no webhook for dead letters.
+    pub notices: Option<Notices>,
+}
+
+impl PipelineStatus {
+    pub fn new(outline: StatusOutline) -> Arc<Self> {
+        let notices = outline.notices.map(Arc::new);
+        let further = outline.further_sinks.iter().map(|(id, required)| {
+            Arc::new(Self {
+                required: *required && outline.quorum.is_none(),
+                notices: notices.clone(),
+                ..Self::blank(&outline.name, id)
+            })
+        });
+        Arc::new(Self {
+            required: outline.quorum.is_none(),
+            quorum: outline.quorum,
+            further: further.collect(),
+            tenant: outline.tenant,
+            labels: outline.labels,
+            annotations: outline.annotations,
+            notices,
+            ..Self::blank(&outline.name, &outline.leading_sink)
+        })
+    }
+
+    /// Creates the status of a pipeline with one sink, for tests.
+    #[cfg(test)]
+    pub(crate) fn named(
+        name: &str,
+        sink: &str,
+        tenant: Option<String>,
+        labels: BTreeMap<String, String>,
+        annotations: BTreeMap<String, String>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            tenant,
+            labels,
+            annotations,
+            ..Self::blank(name, sink)
+        })
+    }
+
+    fn blank(name: &str, sink: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            sink: sink.to_owned(),
+            required: true,
+            quorum: None,
+            further: Vec::new(),
+            tenant: None,
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            inner: Mutex::new(StatusFields {
+                state: State::Starting,
+                since: SystemTime::now(),
+                paused_since: None,
+                sink_trouble: None,
+                sink_retry: None,
+                oldest: None,
+                earliest_retried: None,
+                sink_gone: None,
+                has_sink_failed: false,
+                checkpoint_trouble: None,
+                audit_trouble: None,
+                registry_trouble: None,
+                source_trouble: None,
+                not_captured: Vec::new(),
+                left_out: None,
+                has_left_out: false,
+                access: access::AccessHistory::default(),
+                refusals: refusals::RefusalStreak::default(),
+                last_error: None,
+                retry: None,
+                attempts: 0,
+                overlap: Overlap::Open,
+                last_run: LastRun::Unknown,
+                knows_last_run: false,
+                totals: Totals::default(),
+                published: Rate::new(Instant::now()),
+                recent_dead_letters: None,
+                saved: None,
+                confirmed: None,
+                kept: None,
+                delivery: Histogram::default(),
+                end_to_end: Histogram::default(),
+                retry_delays: Histogram::default(),
+                stored_dead_letters: None,
+                outbox_sizes: Vec::new(),
+                replay_kept_bytes: None,
+                kept_rows: None,
+                notes_bytes: None,
+                without_events: None,
+            }),
+            streams: AtomicU64::new(0),
+            in_flight_bytes: AtomicU64::new(0),
+            in_flight_records: AtomicU64::new(0),
+            rests: AtomicBool::new(true),
+            log: Mutex::default(),
+            oldest_us: AtomicI64::new(i64::MAX),
+            replay_slot_made_us: AtomicI64::new(0),
+            paused: watch::Sender::new(false),
+            give_ups: waiting::GiveUpRequests::default(),
+            scrapes: watch::Sender::new(()),
+            notices: None,
+            tracer: OnceLock::new(),
+            dispatch_queue: OnceLock::new(),
+        }
+    }
+
+    /// Iterates over the status of every sink, the leading sink first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.further.iter().map(|further| &**further))
+    }
+
+    /// The statuses of the sinks after the leading sink, in the order of the pipeline file.
+    pub fn further_sinks(&self) -> &[Arc<Self>] {
+        &self.further
+    }
+
+    /// Counts events that an optional sink or a quorum member missed as received and lost.
+    pub fn lose(&self, events: u64) {
+        self.count(|totals| {
+            totals.received += events;
+            totals.lost += events;
+        });
+    }
+
+    /// Counts all events in flight as lost after an optional sink or a quorum member has ended. Returns their number.
+    pub fn lose_in_flight(&self) -> u64 {
+        self.in_flight(0, 0, None);
+        let mut lost = 0;
+        self.count(|totals| {
+            lost = totals.in_flight();
+            totals.lost += lost;
+            (totals.published_early, totals.early_in_session) = (0, 0);
+        });
+        lost
+    }
+
+    /// The pending webhook notifications about dead letters; `None` if no webhook is configured.
+    pub(crate) fn notices(&self) -> Option<&Arc<Notices>> {
+        self.notices.as_ref()
+    }
+
+    pub(crate) fn inner(&self) -> MutexGuard<'_, StatusFields> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Enables tracing of batches and events for all relays that are created after this call.
+    pub fn trace(&self, tracer: Tracer) {
+        // If a tracer is already set, it is kept.
+        for further in &self.further {
+            further.trace(tracer.clone());
+        }
+        let _ = self.tracer.set(tracer);
+    }
+
+    /// Starts counting the dead letters of the last `within`. The counted period can be up to a twelfth longer.
+    pub fn watch_dead_letters(&self, within: Duration) {
+        for status in self.all() {
+            status.inner().recent_dead_letters = Some(Rate::over(within, Instant::now()));
+        }
+    }
+
+    pub fn tracer(&self) -> Option<Tracer> {
+        self.tracer.get().cloned()
+    }
+
+    /// Sets the queue through which dispatch records go to an OpenTelemetry collector.
+    pub fn export_dispatches(&self, queue: DispatchQueue) {
+        // If a queue is already set, it is kept.
+        let _ = self.dispatch_queue.set(queue);
+    }
+
+    pub fn dispatch_queue(&self) -> Option<DispatchQueue> {
+        self.dispatch_queue.get().cloned()
+    }
+
+    /// Number of times that the source has started streaming.
+    pub fn streams(&self) -> u64 {
+        self.streams.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the source has started streaming.
+    pub(crate) fn streaming(&self) {
+        self.streams.fetch_add(1, Ordering::Relaxed);
+        self.access_works(Access::Source);
+        self.all().for_each(|status| status.inner().overlap.close());
+        let mut inner = self.inner();
+        if inner
+            .retry
+            .take()
+            .is_some_and(|retry| retry.part == PipelinePart::Source)
+        {
+            inner.attempts = 0;
+        }
+        drop(inner);
+        self.enter(State::Streaming);
+    }
+
+    /// The state that the pipeline last entered, ignoring any pause by an operator.
+    pub fn state(&self) -> State {
+        self.inner().state.clone()
+    }
+
+    /// Pauses or resumes the pipeline. A pause lasts across sessions, but not across process restarts. Returns false if
+    /// nothing changed.
+    pub fn pause(&self, paused: bool) -> bool {
+        let changes = self.paused.send_if_modified(|now| mem::replace(now, paused) != paused);
+        if changes {
+            self.inner().paused_since = paused.then(SystemTime::now);
+        }
+        for further in &self.further {
+            further.pause(paused);
+        }
+        changes
+    }
+
+    /// Subscribes to changes of the pause flag.
+    pub fn pauses(&self) -> watch::Receiver<bool> {
+        self.paused.subscribe()
+    }
+
+    /// Notes that `part` will be restarted after `wait`.
+    pub fn retry(&self, part: PipelinePart, wait: Duration) {
+        let mut inner = self.inner();
+        inner.attempts += 1;
+        inner.retry_delays.observe(wait);
+        inner.retry = Some(RestartWait {
+            part,
+            attempt: inner.attempts,
+            at: SystemTime::now() + wait,
+        });
+    }
+
+    /// Whether the pipeline has ended, and will not start again by itself.
+    pub(crate) fn is_over(&self) -> bool {
+        let inner = self.inner();
+        inner.state.is_end() && inner.retry.is_none()
+    }
+
+    /// Notes that the failed pipeline will start again after `wait`.
+    pub(crate) fn starts_again(&self, attempt: u32, wait: Duration) {
+        let (part, at) = (PipelinePart::Pipeline, SystemTime::now() + wait);
+        self.inner().retry = Some(RestartWait { part, attempt, at });
+    }
+
+    /// Records how long the sink waits before it retries a delivery.
+    pub fn delivery_delayed(&self, wait: Duration) {
+        self.inner().retry_delays.observe(wait);
+    }
+
+    pub(crate) fn log(&self) -> MutexGuard<'_, LogReach> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn enter(&self, state: State) {
+        let mut inner = self.inner();
+        if let State::Waiting { reason } | State::StandBy { reason } | State::Failed { reason } = &state {
+            inner.note_error(reason);
+        }
+        // Keep the state's start time if only the reason changes.
+        if mem::discriminant(&inner.state) != mem::discriminant(&state) {
+            inner.since = SystemTime::now();
+        }
+        if state.is_end() {
+            inner.retry = None;
+        }
+        inner.state = state;
+    }
+
+    /// Records the cause of a new dead letter as the last error. The pipeline continues, but an operator should
+    /// investigate.
+    pub fn dead_lettered(&self, cause: &str) {
+        self.inner().note_error(cause);
+    }
+
+    /// Sets or clears the sink's current problem. Returns true if it has changed.
+    pub fn sink_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.inner();
+        if let Some(trouble) = &trouble {
+            inner.note_error(trouble);
+        }
+        let news = inner.sink_trouble != trouble;
+        inner.sink_trouble = trouble;
+        news
+    }
+
+    /// Records a failed delivery that the sink will retry. `failed_of` is its error, and `shown` summarises all current
+    /// retries.
+    pub fn sink_retry(&self, shown: Option<(SinkRetry, &str)>, failed_of: &str) {
+        self.inner().note_error(failed_of);
+        self.sink_retried(shown);
+    }
+
+    /// Replaces the summary of the sink's current retries; `None` means that there are none left.
+    pub fn sink_retried(&self, shown: Option<(SinkRetry, &str)>) {
+        self.inner().sink_retry = shown.map(|(retry, why)| (retry, why.to_owned()));
+    }
+
+    /// Records why the sink is not running; `None` means that it is running again.
+    pub fn sink_gone(&self, reason: Option<String>) {
+        let mut inner = self.inner();
+        if let Some(reason) = &reason {
+            inner.note_error(reason);
+        }
+        (inner.sink_gone, inner.has_sink_failed) = (reason, false);
+    }
+
+    /// Records why the sink has ended for good, while the pipeline continues.
+    pub(crate) fn sink_failed(&self, reason: String) {
+        self.sink_gone(Some(reason));
+        self.inner().has_sink_failed = true;
+    }
+
+    pub(crate) fn has_failed_sink(&self) -> bool {
+        self.all().any(|sink| sink.inner().has_sink_failed)
+    }
+
+    /// Records how many bytes of log the server keeps for replays.
+    pub fn replay_keeps(&self, bytes: Option<u64>) {
+        self.inner().replay_kept_bytes = bytes;
+    }
+
+    /// Notes that the slot for replays is new, and so lacks the events that were published before.
+    pub(crate) fn replay_slot_made(&self) {
+        self.replay_slot_made_us
+            .store(jiff::Timestamp::now().as_microsecond(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn replay_slot_made_us(&self) -> i64 {
+        self.replay_slot_made_us.load(Ordering::Relaxed)
+    }
+
+    pub fn checkpoint_trouble(&self, trouble: Option<String>) {
+        let mut inner = self.inner();
+        if let Some(trouble) = &trouble {
+            inner.note_error(trouble);
+        }
+        inner.checkpoint_trouble = trouble;
+    }
+
+    /// Sets or clears the audit log's current problem. Returns true if it has changed.
+    pub fn audit_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.inner();
+        if let Some(trouble) = &trouble {
+            inner.note_error(trouble);
+        }
+        let news = inner.audit_trouble != trouble;
+        inner.audit_trouble = trouble;
+        news
+    }
+
+    /// Sets or clears the schema registry's current problem. Returns true if a problem has just begun or ended.
+    pub fn registry_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.inner();
+        if let Some(trouble) = &trouble {
+            inner.note_error(trouble);
+        }
+        let news = inner.registry_trouble.is_some() != trouble.is_some();
+        inner.registry_trouble = trouble;
+        news
+    }
+
+    pub fn saved(&self, position: &Position) {
+        self.access_works(Access::Checkpoint);
+        self.inner().saved = Some((position.clone(), Instant::now()));
+    }
+
+    /// Notes that the log has no events from one position to the other.
+    pub(crate) fn has_no_events(&self, from: Position, to: Position) {
+        self.inner().without_events = Some((from, to));
+    }
+
+    /// The furthest position before which the checkpoint has passed every event.
+    pub(crate) fn delivered(&self) -> Option<Position> {
+        let inner = self.inner();
+        let (saved, _) = inner.saved.as_ref()?;
+        let further = inner.without_events.as_ref().filter(|(from, _)| from == saved);
+        Some(further.map_or(saved, |(_, to)| to).clone())
+    }
+
+    pub fn count(&self, change: impl FnOnce(&mut Totals)) {
+        change(&mut self.inner().totals);
+    }
+
+    /// Adds the counts and latencies of newly settled events, in one step.
+    pub fn settled(&self, progress: &Progress) {
+        let settled = &progress.settled;
+        if settled.is_empty() && progress.delivery.count() == 0 {
+            return;
+        }
+        let mut inner = self.inner();
+        if !settled.is_empty() {
+            inner.attempts = 0;
+        }
+        // A binlog position does not count the changes that the source skips, so the source may read such a change more
+        // or less often than the events around it. Counted as received any earlier, it could stay in flight for ever.
+        inner.totals.received += settled.skipped.by_source();
+        let published = inner.totals.add_published(progress.arrived, settled.published);
+        inner.published.add(Instant::now(), published);
+        for (reason, count) in &settled.dead_lettered {
+            *inner.totals.dead_lettered.entry(reason.label()).or_default() += count;
+        }
+        if let Some(recent_dead_letters) = &mut inner.recent_dead_letters {
+            recent_dead_letters.add(Instant::now(), settled.dead_lettered.values().sum());
+        }
+        inner.totals.skipped.merge(settled.skipped.clone());
+        inner.delivery.merge(&progress.delivery);
+        inner.end_to_end.merge(&progress.end_to_end);
+        if settled.published > 0 {
+            inner.access.works(Access::SinkWrite);
+        } else if inner.totals.in_flight() == 0 {
+            inner.access.denied.remove(&Access::SinkWrite);
+        }
+        if published > 0 {
+            inner.refusals = refusals::RefusalStreak::default();
+        } else if let Some(warning) = inner.refusals.news() {
+            drop(inner);
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// Updates the in-flight gauges. `records` counts the unsettled records, and `bytes` is the size of the
+    /// unacknowledged records.
+    pub fn in_flight(&self, records: u64, bytes: u64, oldest_us: Option<i64>) {
+        self.in_flight_records.store(records, Ordering::Relaxed);
+        self.in_flight_bytes.store(bytes, Ordering::Relaxed);
+        self.oldest_us.store(oldest_us.unwrap_or(i64::MAX), Ordering::Relaxed);
+    }
+
+    /// Records whether the relay has stopped sending, because it is paused or has ended.
+    pub fn rests(&self, rests: bool) {
+        self.rests.store(rests, Ordering::Release);
+    }
+
+    /// Notes that a session starts, from the checkpoint `from` if there is one.
+    pub fn begins(&self, from: Option<&Position>) {
+        self.log().begin(from);
+        let last_run = std::mem::replace(&mut self.inner().last_run, LastRun::Interrupted);
+        self.overlaps(Overlap::of_checkpoint(from, &last_run));
+        self.all()
+            .for_each(|status| status.inner().knows_last_run = last_run != LastRun::Unknown);
+    }
+
+    /// Notes how the run before this one ended.
+    pub fn follows(&self, last_run: LastRun) {
+        self.inner().last_run = last_run;
+    }
+
+    /// Whether this session knows of an earlier one, which explains why a target has seen some events.
+    pub fn knows_last_run(&self) -> bool {
+        self.inner().knows_last_run
+    }
+
+    fn overlaps(&self, overlap: Overlap) {
+        self.all().for_each(|status| status.inner().overlap = overlap);
+    }
+
+    /// Whether no earlier session can have sent the record with this timestamp.
+    pub fn is_first_delivery(&self, timestamp_ms: i64) -> bool {
+        !self.inner().overlap.may_have(timestamp_ms)
+    }
+
+    /// Notes that the source has handed over a batch.
+    pub fn read(&self, batch: &LogBatch) {
+        self.log().read(batch, Instant::now());
+    }
+
+    /// Notes that the relay has taken the batch that ends at `end`.
+    pub fn taken(&self, end: &Position) {
+        self.log().taken(end);
+    }
+
+    pub fn acked(&self, position: &Position) {
+        self.log().acked(position, Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! The interface through which a source updates its pipeline's status.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Overlap, PipelineStatus, State};
+use crate::model::position::{LogPlace, ShownPlace};
+
+/// How much log the database server retains, as last observed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum RetainedLog {
+    /// The WAL that PostgreSQL retains for the replication slot.
+    Slot {
+        slot: String,
+        /// Bytes of WAL from the slot's `restart_lsn` to the end of the log; `None` if the server no longer retains WAL
+        /// for the slot.
+        bytes: Option<u64>,
+        wal_status: Option<String>,
+    },
+    /// The binlog files of MySQL or MariaDB. The server's settings decide how long they are kept, regardless of any
+    /// reader.
+    Binlog {
+        oldest_file: String,
+        files: u64,
+        bytes: u64,
+    },
+}
+
+impl RetainedLog {
+    pub fn bytes(&self) -> Option<u64> {
+        match self {
+            Self::Slot { bytes, .. } => *bytes,
+            Self::Binlog { bytes, .. } => Some(*bytes),
+        }
+    }
+}
+
+/// A source's handle to its pipeline's status.
+#[derive(Debug, Clone)]
+pub struct SourceView(Arc<PipelineStatus>);
+
+impl SourceView {
+    pub fn new(status: Arc<PipelineStatus>) -> Self {
+        Self(status)
+    }
+
+    pub fn streaming(&self) {
+        self.0.streaming();
+    }
+
+    /// Notes that this instance holds the source's lock and is waiting for the position to start from.
+    pub fn starting(&self) {
+        self.0.enter(State::Starting);
+    }
+
+    /// Notes that the source has closed its connection for now.
+    pub fn waiting(&self, reason: String) {
+        self.0.enter(State::Waiting { reason });
+    }
+
+    /// Sets or clears the reason why no events arrive although the log advances. The reason survives reconnects.
+    /// Returns true if it has changed.
+    pub fn trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.0.inner();
+        if let Some(trouble) = &trouble {
+            inner.note_error(trouble);
+        }
+        let news = inner.source_trouble != trouble;
+        inner.source_trouble = trouble;
+        news
+    }
+
+    /// Replaces the list of selected tables whose changes do not arrive. The pipeline is ready only while it is empty.
+    pub fn not_captured(&self, lines: Vec<String>) {
+        self.0.inner().not_captured = lines;
+    }
+
+    /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
+    /// changed. `has_left_out` says whether an earlier connection has skipped such events.
+    pub fn left_out(&self, warning: Option<String>, has_left_out: bool) -> bool {
+        let mut inner = self.0.inner();
+        inner.has_left_out = has_left_out;
+        std::mem::replace(&mut inner.left_out, warning.clone()) != warning
+    }
+
+    /// Records the position that was confirmed to the database.
+    pub fn confirmed(&self, place: ShownPlace) {
+        self.0.inner().confirmed = Some((place, Instant::now()));
+    }
+
+    /// Records the end position of each log file, oldest first. The values are comparable with [`Position::log_place`].
+    ///
+    /// [`Position::log_place`]: crate::model::position::Position::log_place
+    pub fn log_files(&self, files: Vec<LogPlace>) {
+        self.0.log().files(files, Instant::now());
+    }
+
+    /// Records how much log the database server retains.
+    pub fn kept(&self, kept: RetainedLog) {
+        self.0.inner().kept = Some(kept);
+    }
+
+    /// Counts a gap in the log that an operator has accepted.
+    pub fn gap_accepted(&self) {
+        self.0.count(|totals| totals.accepted_gaps += 1);
+        // A restored database gives its new events the numbers of lost ones.
+        self.0.overlaps(Overlap::None);
+    }
+
+    pub(crate) fn replay_slot_made(&self) {
+        self.0.replay_slot_made();
+    }
+}

@@ -1,0 +1,49 @@
+//! A pipeline's queue of spans for the exporter.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use crate::status::trace::sampling::Sampling;
+use crate::status::trace::span::{Span, SpanContext, SpanOrigin};
+
+/// One pipeline's handle to the span exporter. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Tracer {
+    origin: Arc<SpanOrigin>,
+    queue: mpsc::Sender<Span>,
+    sampling: Sampling,
+}
+
+impl Tracer {
+    pub fn new(origin: Arc<SpanOrigin>, queue: mpsc::Sender<Span>, sampling: Sampling) -> Self {
+        Self {
+            origin,
+            queue,
+            sampling,
+        }
+    }
+
+    pub fn origin(&self) -> &Arc<SpanOrigin> {
+        &self.origin
+    }
+
+    /// Starts the span for a batch; `None` if the batch is not sampled.
+    pub fn batch(&self, events: usize, position: impl FnOnce() -> String) -> Option<Span> {
+        let context = SpanContext::new_trace();
+        let is_recorded = self.sampling.records(&context);
+        is_recorded.then(|| Span::batch(&self.origin, context, events, position()))
+    }
+
+    /// Queues a finished span for export. If the queue is full, the span is dropped and counted.
+    pub fn ended(&self, span: Span) {
+        if self.queue.try_send(span).is_err() {
+            self.origin.dropped(1);
+        }
+    }
+
+    /// Number of the pipeline's spans that were dropped.
+    pub fn dropped(&self) -> u64 {
+        self.origin.dropped.load(std::sync::atomic::Ordering::Relaxed)
+    }
+}

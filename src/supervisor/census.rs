@@ -1,0 +1,98 @@
+//! Background tasks that count stored dead letters and outbox rows for the metrics.
+//!
+//! The tasks count only after a metrics scrape, so an unmonitored process queries no server. If a count fails, its
+//! metric is absent and nothing else is affected.
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
+use tracing::Instrument;
+
+use crate::config::{Pipeline, SourceConfig};
+use crate::model::report::error_text::error_chain;
+use crate::sources::{SourceError, mysql, postgres};
+use crate::status::{PipelineStatus, State};
+use crate::stores::dead_letters::DeadLetterCensus;
+
+/// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
+const LOCAL_PACE: Duration = Duration::from_secs(1);
+const REMOTE_PACE: Duration = Duration::from_secs(30);
+
+/// Starts the counting tasks. They run until the set is shut down.
+pub(super) fn start(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    if let Some(census) = DeadLetterCensus::new(pipeline, state_dir) {
+        tasks.spawn(count_letters(census, Counter::new(status)).in_current_span());
+    }
+    if pipeline.source.selects_outbox_tables() {
+        tasks.spawn(measure_tables(pipeline.source.clone(), Counter::new(status)).in_current_span());
+    }
+    tasks
+}
+
+async fn count_letters(mut census: DeadLetterCensus, mut counter: Counter) {
+    let pace = if census.is_remote() { REMOTE_PACE } else { LOCAL_PACE };
+    while counter.is_asked().await {
+        let Ok((counted, same)) = spawn_blocking(move || (census.count(), census)).await else {
+            return counter.status.stored_dead_letters(None);
+        };
+        census = same;
+        let letters = counter.checked("dead letters", counted);
+        counter.status.stored_dead_letters(letters);
+        sleep(pace).await;
+    }
+}
+
+async fn measure_tables(source: SourceConfig, mut counter: Counter) {
+    while counter.is_asked().await {
+        let measured = match &source {
+            SourceConfig::Postgres(config) => Box::pin(postgres::outbox_sizes(config))
+                .await
+                .map_err(SourceError::from),
+            SourceConfig::Mysql(config) => Box::pin(mysql::outbox_sizes(config)).await.map_err(SourceError::from),
+        };
+        let sizes = counter.checked("outbox rows", measured);
+        counter.status.outbox_sizes(sizes.unwrap_or_default());
+        sleep(REMOTE_PACE).await;
+    }
+}
+
+/// State that each counting task needs.
+struct Counter {
+    status: Arc<PipelineStatus>,
+    scrapes: watch::Receiver<()>,
+    is_failing: bool,
+}
+
+impl Counter {
+    fn new(status: &Arc<PipelineStatus>) -> Self {
+        Self {
+            status: Arc::clone(status),
+            scrapes: status.scrapes(),
+            is_failing: false,
+        }
+    }
+
+    /// Waits for the next metrics scrape. A stand-by ignores scrapes and leaves the counting to the active instance.
+    async fn is_asked(&mut self) -> bool {
+        while self.scrapes.changed().await.is_ok() {
+            if !matches!(self.status.state(), State::Starting | State::StandBy { .. }) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Logs the first of several failures in a row.
+    fn checked<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
+        if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, result.is_err()), &result) {
+            tracing::info!(cause = %error_chain(error), "cannot count {what} for the metrics; events are not affected");
+        }
+        result.ok()
+    }
+}

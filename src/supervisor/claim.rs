@@ -1,0 +1,93 @@
+//! Claims a pipeline whose checkpoint is shared with other machines, at the start of each session.
+//!
+//! First the source takes its lock, then older instances are fenced off from the sink and the store, and only then is
+//! the checkpoint read. In any other order, a stand-by would fence the active instance or resume from an outdated
+//! position.
+
+use tokio_util::sync::CancellationToken;
+
+use super::Supervisor;
+use super::errors::SessionError;
+use super::parts::Parts;
+use crate::model::position::Position;
+use crate::relay::window::Unsettled;
+use crate::sinks::Sink;
+use crate::sources::CheckpointAnswer;
+use crate::status::Access;
+use crate::stores::checkpoints::CheckpointStore;
+
+/// The outcome of claiming the pipeline at the start of a session: the checkpoint to start from, or no claim.
+pub(super) enum Claimed {
+    From(Option<Position>),
+    /// The claim failed, or the source ended before the claim was made.
+    NotMade(Option<SessionError>),
+}
+
+impl<P: Parts> Supervisor<P> {
+    pub(super) fn log_checkpoint(&self, from: Option<&Position>, store: &mut P::Store) {
+        let Some(from) = from else {
+            tracing::info!("the pipeline has no saved checkpoint yet");
+            return;
+        };
+        tracing::info!(position = %from, "checkpoint read");
+        if store.gap_accepted() {
+            tracing::warn!(position = %from, "the position was set by hand; events before it may be missing or delivered twice");
+            self.status.count(|totals| totals.accepted_gaps += 1);
+        }
+    }
+
+    /// Waits until the source holds its lock, then fences older instances and reads the checkpoint.
+    pub(super) async fn claim(
+        &self,
+        answer: CheckpointAnswer,
+        leading: Option<&mut P::Sink>,
+        store: &mut P::Store,
+        unsettled: Option<&Unsettled>,
+        stop: &CancellationToken,
+    ) -> Claimed {
+        if !answer.asked().await {
+            return Claimed::NotMade(None);
+        }
+        let claiming = async {
+            if let Some(sink) = leading.and_then(Sink::exactly_once) {
+                sink.fence()
+                    .await
+                    .map_err(|error| self.sinks[0].judge(error, Access::SinkTransactions))?;
+                self.status.access_works(Access::SinkTransactions);
+                self.status.access_works(Access::SinkLogin);
+            }
+            let from = store.load().await?;
+            self.journal.recover(self.pipeline.sink.id(), from.as_ref()).await;
+            Ok::<_, SessionError>(from)
+        };
+        let loaded = tokio::select! {
+            biased; // a stop request or a failed source ends the wait for the broker
+            () = stop.cancelled() => return Claimed::NotMade(None),
+            // Abort if the source has lost its lock: the claim would fence the instance that holds the lock now.
+            () = answer.unwanted() => return Claimed::NotMade(None),
+            loaded = claiming => loaded,
+        };
+        let from = match loaded {
+            Ok(from) => from,
+            Err(error) => {
+                // Stop the source before its request for the checkpoint fails, because it would reconnect after that
+                // failure.
+                stop.cancel();
+                return Claimed::NotMade(Some(error));
+            }
+        };
+        self.status.forget_denial(Access::Checkpoint);
+        self.log_checkpoint(from.as_ref(), store);
+        if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
+            tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");
+            self.status.settled(&unsettled.progress());
+            if let Some(notices) = self.status.notices() {
+                notices.add(&unsettled.settled.dead_lettered, &[]);
+            }
+        }
+        // Reset the status before answering, because the source can hand over batches as soon as it has the checkpoint.
+        self.status.begins(from.as_ref());
+        answer.give(from.clone());
+        Claimed::From(from)
+    }
+}

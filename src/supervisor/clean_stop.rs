@@ -1,0 +1,36 @@
+//! Tells the next run that this one has sent nothing after its checkpoint. If a target then drops a later event as a repeat,
+//! two different events have one id.
+
+use std::path::Path;
+
+use crate::config::{Pipeline, QueueTarget, SinkConfig};
+use crate::status::{LastRun, PipelineStatus};
+use crate::stores::marks::{NoteKind, StateNote};
+
+const RUNNING: &str = "not yet";
+
+pub(super) struct CleanStop(StateNote);
+
+impl CleanStop {
+    /// Gives the last run's note to `status`. Returns `None` if no target of the pipeline says what it drops.
+    pub(super) fn begin(pipeline: &Pipeline, state_dir: &Path, status: &PipelineStatus) -> Option<Self> {
+        let mut targets = pipeline.sinks().filter_map(SinkConfig::queue_target);
+        targets.find(|target| matches!(target, QueueTarget::Nats(_)))?;
+        let note = StateNote::new(state_dir, &pipeline.name, NoteKind::Drained);
+        status.follows(match note.read() {
+            None => LastRun::Unknown,
+            Some(line) if line == RUNNING => LastRun::Interrupted,
+            Some(position) => LastRun::DrainedAt(position),
+        });
+        note.write(RUNNING);
+        Some(Self(note))
+    }
+
+    /// Leaves the note, unless an event is still in flight. Call this after the last save.
+    pub(super) fn end(self, status: &PipelineStatus) {
+        let status = status.snapshot();
+        if let (0, Some(saved)) = (status.totals.after_position(), &status.saved) {
+            self.0.write(&saved.to_string());
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Keeps the source connected during one session. After a temporary error it reconnects and resumes after the last
+//! batch that it handed over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::parts::Parts;
+use crate::clients::backoff::Backoff;
+use crate::config::Restart;
+use crate::model::report::error_text::error_chain;
+use crate::sources::{LogChannel, OperatorWord, Recovery, SourceError, SourceOptions};
+use crate::status::{Access, PipelinePart, PipelineStatus, State};
+
+/// A connection that lasted this long counts as healthy and resets the back-off.
+const LASTING: Duration = Duration::from_secs(10);
+/// How often a stand-by checks whether it can take over the source.
+const STAND_BY: Duration = Duration::from_secs(1);
+
+/// Runs the source and reconnects it after temporary errors.
+pub(super) struct SourceConnector<P> {
+    pub(super) parts: Arc<P>,
+    pub(super) stall_timeout: Duration,
+    pub(super) progress_timeout: Duration,
+    pub(super) once: bool,
+    pub(super) word: OperatorWord,
+    /// Whether the source was already connected in an earlier session.
+    pub(super) again: bool,
+    pub(super) restart: Restart,
+    pub(super) status: Arc<PipelineStatus>,
+}
+
+impl<P: Parts> SourceConnector<P> {
+    /// Whether the source connects again after this error.
+    fn may_pass(&self, error: &SourceError) -> bool {
+        if matches!(error.recovery(), Recovery::StandBy | Recovery::WaitForReader) {
+            self.status.access_works(Access::Source);
+        }
+        let waits_for_access = error.is_denial() && self.status.access_denied(Access::Source, &error_chain(error));
+        waits_for_access || error.recovery() != Recovery::Halt
+    }
+
+    /// Runs until the source ends, or fails in a way that reconnecting cannot fix. Also returns the operator's start
+    /// option, such as `--accept-gap`, if it is still unused.
+    pub(super) async fn run(mut self, mut log: LogChannel) -> (Result<(), SourceError>, OperatorWord) {
+        let mut backoff = Backoff::new(self.restart);
+        let mut again = self.again;
+        loop {
+            let options = SourceOptions {
+                stall_timeout: self.stall_timeout,
+                progress_timeout: self.progress_timeout,
+                once: self.once,
+                word: self.word,
+                again,
+            };
+            let begun = Instant::now();
+            let streams = self.status.streams();
+            // Read this flag before connecting, because the first connection makes the claim and so changes it.
+            let claimed = log.may_be_overtaken();
+            let result = self.parts.source(options, &mut log).await;
+            if self.status.streams() > streams {
+                // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
+                // succeeded.
+                self.word = OperatorWord::Nothing;
+                again = true;
+            }
+            let ending = log.stop.is_cancelled() || log.batches.is_closed();
+            let may_pass = result.as_ref().is_err_and(|error| self.may_pass(error));
+            let error = match result {
+                // End the session: another instance may be sending the events in flight, and this session's position is
+                // outdated.
+                Err(error @ SourceError::TakenOver(_)) if !ending => return (Err(error), self.word),
+                Err(error) if claimed && error.may_be_overtaken() && !ending => {
+                    return (Err(SourceError::TakenOver(Box::new(error))), self.word);
+                }
+                Err(error) if may_pass && !ending => error,
+                // An apparent gap may only mean that another instance has advanced. The next session reads that
+                // instance's checkpoint.
+                Err(error) if may_pass || (claimed && error.may_be_overtaken()) => {
+                    tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
+                    return (Ok(()), self.word);
+                }
+                end => return (end, self.word),
+            };
+            // Reset the back-off only after a lasting connection, so that connections that fail at once cannot cause a
+            // tight loop.
+            if self.status.state() == State::Streaming && begun.elapsed() >= LASTING {
+                backoff.reset();
+            }
+            let reason = error_chain(&error);
+            let wait = match error.recovery() {
+                Recovery::RetryWhenThereIsRoom => Duration::ZERO,
+                Recovery::StandBy | Recovery::WaitForReader => STAND_BY,
+                Recovery::Retry | Recovery::Halt => backoff.wait(),
+            };
+            match error.recovery() {
+                Recovery::StandBy => stand_by(&self.status, reason),
+                Recovery::WaitForReader => wait_for_reader(&self.status, reason),
+                _ => report_restart(&self.status, PipelinePart::Source, &reason, wait),
+            }
+            tokio::select! {
+                biased; // a stop request ends the wait
+                () = log.stop.cancelled() => return (Ok(()), self.word),
+                () = sleep(wait) => {}
+            }
+        }
+    }
+}
+
+/// Enters the stand-by state, and logs it only if the state or its reason is new.
+pub(super) fn stand_by(status: &PipelineStatus, reason: String) {
+    // A stand-by writes nothing, so it would never learn that these refusals have ended.
+    for status in status.all() {
+        for access in [Access::SinkLogin, Access::SinkWrite, Access::Checkpoint] {
+            status.forget_denial(access);
+        }
+    }
+    let state = State::StandBy { reason };
+    if status.state() != state
+        && let State::StandBy { reason } = &state
+    {
+        tracing::warn!(reason, "standing by");
+    }
+    status.enter(state);
+}
+
+/// Enters the waiting state, and logs it only if the state or its reason is new.
+fn wait_for_reader(status: &PipelineStatus, reason: String) {
+    let state = State::Waiting { reason: reason.clone() };
+    if status.state() != state {
+        tracing::warn!(reason, "waiting for another reader to end");
+    }
+    status.enter(state);
+}
+
+/// Counts a restart and enters the waiting state. A repeated reason is logged at debug level only.
+pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason: &str, wait: Duration) {
+    let what = part.name();
+    status.retry(part, wait);
+    status.count(|totals| totals.restarts += 1);
+    let news = status.state()
+        != State::Waiting {
+            reason: reason.to_owned(),
+        };
+    if news {
+        tracing::warn!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");
+    } else {
+        tracing::debug!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");
+    }
+    status.enter(State::Waiting {
+        reason: reason.to_owned(),
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::sync::Mutex;
+
+    use tokio::sync::{mpsc, watch};
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::clients::mysql::MysqlClientError;
+    use crate::model::acks::Acks;
+    use crate::model::position::Lsn;
+    use crate::sinks::SinkError;
+    use crate::sinks::kafka::KafkaSink;
+    use crate::sources::{BatchSender, CheckpointQuestion, Claim, MysqlError, PostgresError};
+    use crate::status::SourceView;
+    use crate::stores::checkpoints::CheckpointError;
+    use crate::stores::checkpoints::file::FileStore;
+    use crate::supervisor::sink_progress::SinkIndex;
+
+    /// A source whose connections end as the script says, one after another.
+    struct Script(Mutex<VecDeque<Connection>>);
+
+    enum Connection {
+        /// Fails before it holds the lock.
+        Fails(SourceError),
+        /// Fails after it was told where to begin.
+        FailsClaimed(SourceError),
+        /// Fails while the session is stopping for another reason.
+        FailsStopped(SourceError),
+        Ends,
+    }
+
+    impl Parts for Script {
+        type Store = FileStore;
+        type Sink = KafkaSink;
+
+        fn store(&self) -> Result<FileStore, CheckpointError> {
+            panic!("a connector opens no store")
+        }
+
+        fn sink(&self, _sink_index: SinkIndex, _acks: Acks) -> Result<KafkaSink, SinkError> {
+            panic!("a connector makes no sink")
+        }
+
+        async fn source(&self, _options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+            let next = self.0.lock().unwrap().pop_front().expect("another connection");
+            match next {
+                Connection::Fails(error) => Err(error),
+                Connection::FailsClaimed(error) => {
+                    log.begin().await?;
+                    Err(error)
+                }
+                Connection::FailsStopped(error) => {
+                    log.stop.cancel();
+                    Err(error)
+                }
+                Connection::Ends => Ok(()),
+            }
+        }
+    }
+
+    /// Runs a connector over these connections, with a shared checkpoint. Returns its result and the number of unused
+    /// connections.
+    async fn end(script: Vec<Connection>) -> (Result<(), SourceError>, usize) {
+        let status = PipelineStatus::named("orders", "k1", None, Default::default(), Default::default());
+        let parts = Arc::new(Script(Mutex::new(script.into())));
+        let connector = SourceConnector {
+            parts: Arc::clone(&parts),
+            stall_timeout: Duration::from_secs(60),
+            progress_timeout: Duration::from_secs(60),
+            once: false,
+            word: OperatorWord::Nothing,
+            again: false,
+            restart: Restart {
+                base_delay: Duration::from_millis(200),
+                max_delay: Duration::from_secs(30),
+                multiplier: 2.0,
+                jitter: (0.5, 1.0),
+            },
+            status: Arc::clone(&status),
+        };
+        let (question, answer) = CheckpointQuestion::new();
+        let (batches, _relay) = mpsc::channel(1);
+        let (_confirmed, confirmed) = watch::channel(None);
+        let log = LogChannel {
+            batches: BatchSender::new(batches, None),
+            confirmed,
+            stop: CancellationToken::new(),
+            claim: Claim::Ask(question),
+            view: SourceView::new(status),
+            diversion: None,
+        };
+        let claimed = async {
+            if answer.asked().await {
+                answer.give(None);
+            }
+        };
+        let ((end, _), ()) = tokio::join!(connector.run(log), claimed);
+        let left = parts.0.lock().unwrap().len();
+        (end, left)
+    }
+
+    fn in_use() -> SourceError {
+        let connection = "7".to_owned();
+        MysqlError::InUse { connection }.into()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_lost_under_the_claim_ends_the_session_at_once() {
+        let lost = SourceError::TakenOver(Box::new(in_use()));
+        let (end, left) = end(vec![Connection::FailsClaimed(lost), Connection::Ends]).await;
+        assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
+        assert_eq!(left, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn before_the_claim_another_instance_is_waited_for() {
+        let script = vec![
+            Connection::Fails(in_use()),
+            Connection::Fails(in_use()),
+            Connection::Ends,
+        ];
+        let (end, left) = end(script).await;
+        assert!(end.is_ok(), "{end:?}");
+        assert_eq!(left, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_source_that_another_instance_took_between_two_connections_ends_the_session() {
+        let closed = Connection::FailsClaimed(MysqlError::Client(MysqlClientError::Closed).into());
+        let (end, left) = end(vec![closed, Connection::Fails(in_use()), Connection::Ends]).await;
+        assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
+        assert_eq!(left, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_another_instance_did_while_the_session_ends_is_no_loss() {
+        let ahead = PostgresError::SlotAhead {
+            slot: "orders".to_owned(),
+            confirmed: Lsn(12),
+            saved: Lsn(10),
+        };
+        let closed = Connection::FailsClaimed(MysqlError::Client(MysqlClientError::Closed).into());
+        let (end, left) = end(vec![closed, Connection::FailsStopped(ahead.into()), Connection::Ends]).await;
+        assert!(end.is_ok(), "{end:?}");
+        assert_eq!(left, 1);
+    }
+}

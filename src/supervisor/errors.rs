@@ -1,0 +1,108 @@
+//! The errors that end a session or a whole pipeline.
+
+use tokio::task::JoinError;
+
+use crate::relay::HaltError;
+use crate::sinks::SinkError;
+use crate::sources::SourceError;
+use crate::status::PipelinePart;
+use crate::stores::checkpoints::CheckpointError;
+
+/// Why a pipeline ended.
+#[derive(Debug, thiserror::Error)]
+pub enum PipelineError {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Sink(#[from] SinkError),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error(transparent)]
+    Halted(#[from] HaltError),
+    #[error(
+        "the process was suspended for {seconds} s during its shutdown; unacknowledged events are sent again at the \
+         next start"
+    )]
+    Suspended { seconds: u64 },
+    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
+    NoQuorum { size: usize, of: usize },
+    #[error("a task of the pipeline failed; this is a bug in tailpost")]
+    Task(#[from] JoinError),
+}
+
+impl PipelineError {
+    /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign
+    /// checkpoint and a fence, about which a person must decide.
+    pub(crate) fn allows_new_start(&self) -> bool {
+        match self {
+            Self::Source(error) => error.is_of_setup(),
+            Self::Sink(error) => error.is_of_setup(),
+            Self::Checkpoint(error) => error.is_of_setup(),
+            Self::Halted(error) => error.is_of_setup(),
+            Self::Suspended { .. } | Self::NoQuorum { .. } | Self::Task(_) => true,
+        }
+    }
+}
+
+/// An error that ends a session. A new session may recover from it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SessionError {
+    #[error(transparent)]
+    Sink(#[from] SinkError),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("the process was suspended for {seconds} s, so another instance may have taken over")]
+    Suspended { seconds: u64 },
+    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
+    NoQuorum { size: usize, of: usize },
+}
+
+impl SessionError {
+    pub(super) fn can_heal(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.can_heal(),
+            Self::Checkpoint(error) => error.can_heal() || error.is_fenced(),
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
+        }
+    }
+
+    /// Whether a stopping pipeline still counts as cleanly stopped after this error. It does if the next start or
+    /// another instance will send the remaining events. A checkpoint that cannot be saved needs an operator.
+    pub(super) fn leaves_the_rest_to_the_next_start(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.can_heal(),
+            Self::Checkpoint(error) => error.is_fenced(),
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
+        }
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.is_fenced(),
+            Self::Checkpoint(error) => error.is_fenced(),
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => false,
+        }
+    }
+
+    pub(super) fn part(&self) -> PipelinePart {
+        match self {
+            Self::Sink(_) | Self::NoQuorum { .. } => PipelinePart::Sink,
+            Self::Checkpoint(_) => PipelinePart::Checkpoint,
+            Self::Source(_) | Self::Suspended { .. } => PipelinePart::Pipeline,
+        }
+    }
+}
+
+impl From<SessionError> for PipelineError {
+    fn from(error: SessionError) -> Self {
+        match error {
+            SessionError::Sink(error) => Self::Sink(error),
+            SessionError::Checkpoint(error) => Self::Checkpoint(error),
+            SessionError::Source(error) => Self::Source(error),
+            SessionError::Suspended { seconds } => Self::Suspended { seconds },
+            SessionError::NoQuorum { size, of } => Self::NoQuorum { size, of },
+        }
+    }
+}

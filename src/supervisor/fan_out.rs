@@ -1,0 +1,212 @@
+//! Feeds several sinks from one source. Each sink gets every batch through its own channel, and has its own relay,
+//! order and watermark. The commit policy decides when the pipeline's position advances.
+//!
+//! The source waits for a *required* sink, whose failure ends the session for all sinks. An *optional* sink is never
+//! waited for: it misses batches while its channel is full, restarts by itself, and counts the events that it loses.
+//! With a quorum all sinks run like optional sinks, and the source waits until a quorum of them has room.
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::pipeline_sink::PipelineSink;
+use super::session::CHANNEL;
+use super::sink_progress::{Reach, SinkIndex};
+use crate::config::CommitPolicy;
+use crate::model::batch::LogBatch;
+use crate::model::position::Position;
+use crate::status::PipelineStatus;
+
+/// Number of batches that may queue for a sink that the source does not wait for. A batch holds at most 256 KiB, or a
+/// single larger event.
+const OPTIONAL_CHANNEL: usize = 32;
+
+/// Combines the progress of all sinks of one session into the pipeline's position.
+#[derive(Debug)]
+pub(super) struct Junction {
+    state: Mutex<Meeting>,
+    status: Arc<PipelineStatus>,
+    /// Cancelled when too many sinks have lost the same batch, so that a new session must read it again.
+    quorum_lost: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Meeting {
+    reach: Reach,
+    /// Publishes the pipeline's position; `None` once all sinks have ended.
+    acked: Option<watch::Sender<Option<Position>>>,
+}
+
+impl Junction {
+    fn meeting(&self) -> MutexGuard<'_, Meeting> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether any batch has not yet reached the sinks that the commit policy requires.
+    pub(super) fn waits(&self) -> bool {
+        !self.meeting().reach.is_empty()
+    }
+
+    /// Updates the sinks' progress, and publishes the pipeline's position if it has advanced.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Reach)) {
+        let mut meeting = self.meeting();
+        change(&mut meeting.reach);
+        if let Some(position) = meeting.reach.advance() {
+            self.status.acked(&position);
+            // Publish under the lock, so that positions are published in order.
+            if let Some(acked) = &meeting.acked {
+                acked.send_replace(Some(position));
+            }
+        }
+        if meeting.reach.is_quorum_lost() {
+            self.quorum_lost.cancel();
+        }
+    }
+}
+
+/// Distributes the source's batches to several sinks during one session.
+pub(super) struct FanOut {
+    pub(super) junction: Arc<Junction>,
+    inlets: Vec<Inlet>,
+}
+
+/// The sending end of one sink's batch channel.
+struct Inlet {
+    is_waited_for: bool,
+    sender: mpsc::Sender<LogBatch>,
+    status: Arc<PipelineStatus>,
+}
+
+/// The channels through which one sink's relay receives batches and reports its position.
+pub(super) struct Outlet {
+    pub(super) batches: mpsc::Receiver<LogBatch>,
+    pub(super) acked: watch::Sender<Option<Position>>,
+}
+
+impl FanOut {
+    /// Creates the channels for all sinks. `acked` receives each position that satisfies the commit policy, and is
+    /// closed when all sinks have ended. `quorum_lost` is cancelled when this session can no longer satisfy the policy.
+    /// `followers` gets the task that collects the positions of the sinks.
+    pub(super) fn new(
+        sinks: &[PipelineSink],
+        policy: CommitPolicy,
+        status: &Arc<PipelineStatus>,
+        acked: watch::Sender<Option<Position>>,
+        quorum_lost: CancellationToken,
+        followers: &mut JoinSet<()>,
+    ) -> (Self, Vec<Outlet>) {
+        let required: Vec<bool> = sinks.iter().map(|configured| configured.is_waited_for).collect();
+        let junction = Arc::new(Junction {
+            state: Mutex::new(Meeting {
+                reach: Reach::new(policy, &required),
+                acked: Some(acked),
+            }),
+            status: Arc::clone(status),
+            quorum_lost,
+        });
+        let mut following = JoinSet::new();
+        let channel_ends = sinks.iter().enumerate().map(|(sink_index, configured)| {
+            let (sender, batches) = mpsc::channel(if configured.is_waited_for {
+                CHANNEL
+            } else {
+                OPTIONAL_CHANNEL
+            });
+            let (acked, positions) = watch::channel(None);
+            following.spawn(follow(sink_index, positions, Arc::clone(&junction)));
+            let inlet = Inlet {
+                is_waited_for: configured.is_waited_for,
+                sender,
+                status: Arc::clone(&configured.status),
+            };
+            (inlet, Outlet { batches, acked })
+        });
+        let (inlets, outlets) = channel_ends.unzip();
+        followers.spawn({
+            let junction = Arc::clone(&junction);
+            async move {
+                while following.join_next().await.is_some() {}
+                junction.meeting().acked = None;
+            }
+        });
+        (Self { junction, inlets }, outlets)
+    }
+
+    /// Hands each batch to every sink, until the source or a required sink ends.
+    pub(super) async fn run(self, mut batches: mpsc::Receiver<LogBatch>, policy: CommitPolicy) {
+        while let Some(batch) = batches.recv().await {
+            if let CommitPolicy::Quorum(size) = policy {
+                self.room_for(size).await;
+            }
+            let mut number = 0;
+            self.junction.change(|reach| number = reach.given(batch.end.clone()));
+            for (sink_index, inlet) in self.inlets.iter().enumerate() {
+                let batch = batch.clone();
+                if inlet.is_waited_for {
+                    if inlet.sender.send(batch).await.is_err() {
+                        return;
+                    }
+                } else {
+                    self.offer(sink_index, inlet, batch, number);
+                }
+            }
+        }
+    }
+
+    /// Offers a batch to a sink that the source does not wait for. If its channel is full or closed, the batch counts
+    /// as lost.
+    fn offer(&self, sink_index: SinkIndex, inlet: &Inlet, batch: LogBatch, number: u64) {
+        if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = inlet.sender.try_send(batch) {
+            let events = batch.events.len() as u64;
+            inlet.status.lose(events);
+            self.junction.change(|reach| reach.lost(sink_index, number));
+        }
+    }
+
+    /// Waits until `size` sinks have room for a batch. Also returns if fewer than `size` sinks remain, which ends the
+    /// session.
+    async fn room_for(&self, size: usize) {
+        type Wait<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
+        let mut waits: Vec<Option<Wait<'_>>> = self
+            .inlets
+            .iter()
+            .map(|inlet| {
+                let wait: Wait<'_> = Box::pin(async { inlet.sender.reserve().await.is_ok() });
+                Some(wait)
+            })
+            .collect();
+        let (mut ready, mut gone) = (0, 0);
+        poll_fn(|context| {
+            for slot in &mut waits {
+                if let Some(Poll::Ready(has_room)) = slot.as_mut().map(|wait| wait.as_mut().poll(context)) {
+                    *slot = None;
+                    match has_room {
+                        true => ready += 1,
+                        false => gone += 1,
+                    }
+                }
+            }
+            let remaining = self.inlets.len() - gone;
+            match ready >= size || remaining < size {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        })
+        .await;
+    }
+}
+
+/// Forwards one sink's acknowledged positions to the junction, until the sink ends.
+async fn follow(sink_index: SinkIndex, mut positions: watch::Receiver<Option<Position>>, junction: Arc<Junction>) {
+    while positions.changed().await.is_ok() {
+        let position = positions.borrow_and_update().clone();
+        if let Some(position) = position {
+            junction.change(|reach| reach.had(sink_index, &position));
+        }
+    }
+}

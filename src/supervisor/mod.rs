@@ -1,0 +1,269 @@
+//! Supervises a pipeline: reconnects a failed source, recreates a failed sink, and stops on errors that a retry cannot
+//! fix.
+//!
+//! A failed source resumes after the last batch that it handed over. The in-flight window stays, so nothing is sent
+//! twice. A failed sink ends the *session*: relay, source and checkpoint saver end together, and the next session
+//! starts at the last acknowledged position. The checkpoint store outlives all sessions, and so does its lock, which
+//! keeps other processes out.
+
+mod census;
+mod claim;
+mod clean_stop;
+mod connect;
+mod errors;
+mod fan_out;
+mod optional_sink;
+mod parts;
+mod pipeline_sink;
+mod relays;
+pub(crate) mod replay;
+mod saver;
+mod session;
+mod sink_progress;
+mod source_maker;
+pub(crate) mod tail;
+#[cfg(test)]
+mod tests;
+pub(crate) mod unpublished;
+mod upkeep;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use crate::clients::backoff::Backoff;
+use crate::config::{OnFenced, Pipeline};
+use crate::model::report::error_text::error_chain;
+use crate::relay::{SearchProgress, SearchState};
+use crate::sources::{GivenFlag, OperatorWord, ReadAhead};
+use crate::status::{Access, PipelineStatus, State};
+use crate::stores::audit::Journal;
+use crate::stores::checkpoints::CheckpointStore;
+use crate::stores::dead_letters::notifier::Notifier;
+use clean_stop::CleanStop;
+use connect::{report_restart, stand_by};
+use errors::SessionError;
+use parts::{Parts, PipelineParts};
+use pipeline_sink::PipelineSink;
+use session::SessionCarryOver;
+use upkeep::Upkeep;
+
+pub use errors::PipelineError;
+pub use pipeline_sink::status_of;
+
+/// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
+const FENCED_WAIT: Duration = Duration::from_secs(30);
+
+/// Options for running a pipeline.
+#[derive(Debug, Clone)]
+pub struct RunOptions {
+    pub state_dir: PathBuf,
+    /// Stop at the position where the database's log ended when the pipeline started.
+    pub once: bool,
+    /// The recovery flag on the command line.
+    pub flag: Option<GivenFlag>,
+    /// What that flag asks of this start. A pipeline that is started again in the same process gets no word.
+    pub word: OperatorWord,
+    /// The names of all pipelines that the process has files for.
+    pub neighbours: Arc<[String]>,
+    pub read_ahead: ReadAhead,
+}
+
+/// Runs one pipeline until it is stopped or cannot continue. Remedies name its `file`.
+///
+/// # Errors
+/// A failure that needs an operator. It is already logged and recorded in `status`.
+pub async fn run(
+    pipeline: Pipeline,
+    file: PathBuf,
+    options: RunOptions,
+    status: Arc<PipelineStatus>,
+    stop: CancellationToken,
+) -> Result<(), PipelineError> {
+    let span = tracing::info_span!("pipeline", name = pipeline.name, tenant = pipeline.tenant);
+    if !options.once {
+        status.allow_waiting_for_access();
+    }
+    let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
+    let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
+    let mut upkeep = span.in_scope(|| Upkeep::start(&pipeline, &file, &options, &status));
+    let clean_stop = CleanStop::begin(&pipeline, &options.state_dir, &status);
+    let sinks = PipelineSink::all(&pipeline, &status);
+    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut upkeep);
+    let journal_ended = journal.ended();
+    let supervisor = Supervisor {
+        parts: Arc::new(parts),
+        pipeline,
+        sinks,
+        once: options.once,
+        word: options.word,
+        journal,
+        status: Arc::clone(&status),
+        stop: stop.clone(),
+    };
+    let notifier = span.in_scope(|| Notifier::start(&supervisor.pipeline, &status));
+    let result = supervisor.run().instrument(span.clone()).await;
+    census.shutdown().await;
+    if options.once && result.is_ok() {
+        stop.run_until_cancelled(upkeep.finish().instrument(span.clone())).await;
+    }
+    upkeep.shutdown().await;
+    journal_ended.instrument(span.clone()).await;
+    if let Some(notifier) = notifier {
+        notifier.close().instrument(span.clone()).await;
+    }
+    let _entered = span.enter();
+    match &result {
+        Ok(()) => {
+            if let Some(clean_stop) = clean_stop {
+                clean_stop.end(&status);
+            }
+            status.enter(State::Stopped);
+            tracing::info!("pipeline stopped");
+        }
+        Err(error) => {
+            let reason = error_chain(error);
+            tracing::error!(error = %reason, "pipeline failed and has stopped");
+            status.enter(State::Failed { reason });
+        }
+    }
+    result
+}
+
+/// Runs the sessions of one pipeline, one after another.
+pub(crate) struct Supervisor<P> {
+    pub(crate) parts: Arc<P>,
+    pub(crate) pipeline: Pipeline,
+    /// The pipeline's sinks, the leading sink first. Never empty.
+    pub(crate) sinks: Vec<PipelineSink>,
+    /// Stop at the position where the database's log ended when the pipeline started.
+    pub(crate) once: bool,
+    pub(crate) word: OperatorWord,
+    pub(crate) journal: Journal,
+    pub(crate) status: Arc<PipelineStatus>,
+    pub(crate) stop: CancellationToken,
+}
+
+impl<P: Parts> Supervisor<P> {
+    /// Runs sessions until the pipeline is stopped or cannot continue.
+    pub(crate) async fn run(self) -> Result<(), PipelineError> {
+        let mut carry_over = self.open_store().await?;
+        let mut backoff = Backoff::new(self.pipeline.restart);
+        let mut fenced_before = false;
+        let mut searches = SearchProgress::new(self.sinks.len());
+        loop {
+            let settled = self.status.snapshot().totals.settled();
+            let (from, search_state) = (carry_over.from.clone(), carry_over.search_state.clone());
+            let (next, error) = self.run_session(carry_over).await?;
+            carry_over = next;
+            let error = match error {
+                None => return Ok(()),
+                Some(error) if self.may_pass(&error) && !self.stop.is_cancelled() => error,
+                // Treat this failure like an expired drain timeout.
+                Some(error) if error.leaves_the_rest_to_the_next_start() => {
+                    tracing::warn!(
+                        error = %error_chain(&error),
+                        "the pipeline failed while it was stopping; unacknowledged events are sent again at the next \
+                         start"
+                    );
+                    return Ok(());
+                }
+                Some(error) => return Err(error.into()),
+            };
+            // With several sinks, only a new position is progress: the healthy sinks settle the same events again in
+            // each session.
+            let has_moved = self.sinks.len() == 1 || carry_over.from != from;
+            if has_moved && self.status.snapshot().totals.settled() > settled {
+                backoff.reset();
+                searches = SearchProgress::new(self.sinks.len());
+                fenced_before = false;
+            }
+            if searches.advanced(&carry_over.search_state) {
+                backoff.reset();
+            }
+            for ((configured, now), before) in self.sinks.iter().zip(&carry_over.search_state).zip(&search_state) {
+                self.span_of(configured).in_scope(|| now.log_progress(before));
+            }
+            // One fencing can come from a transaction that took too long. A second in a row means that another instance
+            // is running.
+            let fenced = error.is_fenced();
+            if fenced && fenced_before {
+                if self
+                    .pipeline
+                    .sink
+                    .kafka()
+                    .is_some_and(|kafka| kafka.on_fenced == OnFenced::Stop)
+                {
+                    return Err(error.into());
+                }
+                stand_by(&self.status, error_chain(&error));
+                self.wait(FENCED_WAIT).await;
+            } else {
+                let wait = backoff.wait();
+                report_restart(&self.status, error.part(), &error_chain(&error), wait);
+                self.wait(wait).await;
+            }
+            fenced_before = fenced;
+            if self.stop.is_cancelled() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether a new session follows this error.
+    fn may_pass(&self, error: &SessionError) -> bool {
+        match error {
+            SessionError::Checkpoint(error) if error.is_denial() => {
+                self.status.access_denied(Access::Checkpoint, &error_chain(error))
+            }
+            error => error.can_heal(),
+        }
+    }
+
+    /// Opens the checkpoint store. A shared checkpoint is read later, by the claim of each session.
+    async fn open_store(&self) -> Result<SessionCarryOver<P::Store>, PipelineError> {
+        let mut store = self.parts.store()?;
+        if !self.pipeline.labels.is_empty() || !self.pipeline.annotations.is_empty() {
+            let (labels, annotations) = (&self.pipeline.labels, &self.pipeline.annotations);
+            tracing::info!(?labels, ?annotations, "pipeline starting");
+        }
+        let from = match store.is_shared() {
+            true => None,
+            false => store.load().await?,
+        };
+        if !store.is_shared() {
+            self.log_checkpoint(from.as_ref(), &mut store);
+        }
+        Ok(SessionCarryOver {
+            store,
+            from,
+            word: self.word,
+            search_state: self.no_searches(),
+            unsettled: None,
+        })
+    }
+
+    /// The tracing span that adds the sink's id to log lines, if the pipeline has several sinks.
+    pub(crate) fn span_of(&self, configured: &PipelineSink) -> tracing::Span {
+        match self.sinks.len() {
+            1 => tracing::Span::current(),
+            _ => tracing::info_span!("sink", id = configured.pipeline.sink.id()),
+        }
+    }
+
+    pub(crate) fn no_searches(&self) -> Vec<SearchState> {
+        self.sinks.iter().map(|_| SearchState::default()).collect()
+    }
+
+    async fn wait(&self, wait: Duration) {
+        tokio::select! {
+            biased; // a stop request ends the wait
+            () = self.stop.cancelled() => {}
+            () = sleep(wait) => {}
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Runs and restarts a sink that the source does not wait for: an optional sink or a member of a quorum.
+
+use std::mem;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::fan_out::{Junction, Outlet};
+use super::parts::Parts;
+use super::pipeline_sink::PipelineSink;
+use super::sink_progress::SinkIndex;
+use crate::clients::backoff::Backoff;
+use crate::model::batch::LogBatch;
+use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::relay::window::{InFlightWindow, WindowLimits};
+use crate::relay::{Ended, HaltError, Relay, RelayEnd, SearchState};
+use crate::sinks::SinkError;
+use crate::status::Access;
+use crate::stores::audit::Journal;
+
+pub(super) struct OptionalSink<P> {
+    pub(super) sink_index: SinkIndex,
+    pub(super) configured: PipelineSink,
+    pub(super) parts: Arc<P>,
+    pub(super) junction: Arc<Junction>,
+    pub(super) journal: Journal,
+    pub(super) overtakable: bool,
+    pub(super) in_quorum: bool,
+    /// Initial state of the search for a refused record. Only quorum members carry it over, because only their batches
+    /// are read again.
+    pub(super) first_search: SearchState,
+    /// The first non-empty search state that a failure left behind, kept for the next session. A sink that restarts
+    /// within this session cannot use it, because it does not get the events again.
+    pub(super) search_state: Option<SearchState>,
+}
+
+/// How an optional sink or a quorum member ended, with its search state for the next session.
+pub(super) struct OptionalSinkEnd {
+    pub(super) sink_index: SinkIndex,
+    /// `None` if the sink ended normally, because the source ended or the pipeline stopped.
+    pub(super) error: Option<OptionalSinkError>,
+    pub(super) search_state: SearchState,
+}
+
+impl<P: Parts> OptionalSink<P> {
+    /// Relays events and restarts the sink after each failure, until the source ends or a restart cannot help.
+    pub(super) async fn run(
+        mut self,
+        outlet: Outlet,
+        stop: CancellationToken,
+        abandon: CancellationToken,
+    ) -> OptionalSinkEnd {
+        let Outlet { mut batches, acked } = outlet;
+        let status = Arc::clone(&self.configured.status);
+        let mut backoff = Backoff::new(self.configured.pipeline.restart);
+        let error = loop {
+            let settled = status.snapshot().totals.settled();
+            let Err(error) = self.relay(&mut batches, &acked, &stop, &abandon).await else {
+                break None;
+            };
+            if !error.can_heal() {
+                break Some(error);
+            }
+            // Count the events in flight as lost. They may have arrived, but there is no way to find out.
+            let lost = status.lose_in_flight();
+            self.lose_all_but(batches.len(), &acked);
+            if stop.is_cancelled() || abandon.is_cancelled() {
+                break None;
+            }
+            if status.snapshot().totals.settled() > settled {
+                backoff.reset();
+            }
+            let wait = backoff.wait();
+            let reason = error.to_string();
+            tracing::warn!(error = %reason, lost, again_in = ?wait, "the sink failed and will be restarted; the pipeline does not wait for it");
+            status.sink_gone(Some(reason));
+            tokio::select! {
+                () = stop.cancelled() => break None,
+                () = abandon.cancelled() => break None,
+                () = sleep(wait) => {}
+            }
+        };
+        batches.close();
+        while let Ok(batch) = batches.try_recv() {
+            status.lose(batch.events.len() as u64);
+        }
+        let lost = status.lose_in_flight();
+        self.lose_all_but(0, &acked);
+        match &error {
+            Some(error) => {
+                let reason = error.to_string();
+                match self.in_quorum {
+                    false => {
+                        tracing::error!(error = %reason, lost, "the sink failed permanently; the pipeline continues without it")
+                    }
+                    // Whether the pipeline continues depends on the other sinks of the quorum.
+                    true => {
+                        tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it")
+                    }
+                }
+                status.registry_trouble(None);
+                status.sink_failed(reason);
+            }
+            None if lost > 0 => {
+                tracing::warn!(
+                    lost,
+                    "the sink stopped before it delivered all its events; the pipeline does not wait for it"
+                );
+            }
+            None => {}
+        }
+        let (sink_index, search_state) = (self.sink_index, self.search_state.unwrap_or(self.first_search));
+        OptionalSinkEnd {
+            sink_index,
+            error,
+            search_state,
+        }
+    }
+
+    /// Marks this sink's unacknowledged batches as lost, except for the last `waiting` batches, which are still queued.
+    fn lose_all_but(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
+        let last = acked.borrow().clone();
+        self.junction.change(|reach| {
+            if let Some(last) = last {
+                reach.had(self.sink_index, &last);
+            }
+            reach.lost_all_but(self.sink_index, waiting);
+        });
+    }
+
+    async fn relay(
+        &mut self,
+        batches: &mut mpsc::Receiver<LogBatch>,
+        acked: &watch::Sender<Option<Position>>,
+        stop: &CancellationToken,
+        abandon: &CancellationToken,
+    ) -> Result<(), OptionalSinkError> {
+        let pipeline = &self.configured.pipeline;
+        let window = InFlightWindow::new(WindowLimits::of(&pipeline.delivery, false));
+        let sink = self.parts.sink(self.sink_index, window.acks());
+        let sink = sink.map_err(|error| self.configured.judge(error, Access::SinkLogin))?;
+        self.configured.status.sink_gone(None);
+        let search_state = mem::take(&mut self.first_search);
+        let parts = self.configured.relay_parts(
+            &*self.parts,
+            &self.journal,
+            (sink, window),
+            search_state,
+            self.overtakable,
+        );
+        let relay = Relay::new(parts);
+        let Ended { end, search_state, .. } = relay.relay(batches, acked, stop, abandon).await;
+        if self
+            .search_state
+            .as_ref()
+            .is_none_or(|search_state| *search_state == SearchState::default())
+        {
+            self.search_state = Some(search_state);
+        }
+        match end {
+            RelayEnd::Drained | RelayEnd::Abandoned => Ok(()),
+            RelayEnd::SinkFailed(error) => Err(self.configured.judge_failure(error).into()),
+            RelayEnd::Halted(halt) => Err(OptionalSinkError::Halted(halt)),
+            RelayEnd::Suspended { seconds } => Err(OptionalSinkError::Suspended { seconds }),
+        }
+    }
+}
+
+/// Why an optional sink or a quorum member ended.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OptionalSinkError {
+    #[error("{}", error_chain(.0))]
+    Sink(#[from] SinkError),
+    #[error("{}", error_chain(.0))]
+    Halted(HaltError),
+    /// The process was suspended and another instance may have taken over the source, so the session must end.
+    #[error("the process was suspended for {seconds} s")]
+    Suspended { seconds: u64 },
+}
+
+impl OptionalSinkError {
+    fn can_heal(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.can_heal(),
+            Self::Halted(_) | Self::Suspended { .. } => false,
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Builds a pipeline's parts: the checkpoint store once, and a new source and new sinks for each session.
+
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::RunOptions;
+use super::pipeline_sink::PipelineSink;
+use super::sink_progress::SinkIndex;
+use super::source_maker::SourceMaker;
+use super::upkeep::Upkeep;
+use crate::config::Pipeline;
+use crate::model::acks::Acks;
+use crate::model::position::Position;
+use crate::processors::Chain;
+use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
+use crate::sources::backfill::BackfillPurpose;
+use crate::sources::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
+use crate::status::PipelineStatus;
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
+use crate::stores::delivered::{DeliveryNotes, WithNotes};
+use crate::stores::marks::{MarkSearch, WithCopy};
+use crate::stores::sequences::{Sequences, WithSequences};
+
+/// Creates the checkpoint store, source, processors and sinks for the supervisor.
+pub(crate) trait Parts: Send + Sync + 'static {
+    type Store: CheckpointStore;
+    type Sink: Sink;
+
+    /// Opens the checkpoint store. Called once per run of the pipeline.
+    fn store(&self) -> Result<Self::Store, CheckpointError>;
+
+    /// Called when a session starts, with the checkpoint that it starts from.
+    fn begin(&self, _from: Option<&Position>) {}
+
+    /// The notes of delivered rows; `None` if nothing is cleaned up.
+    fn notes(&self) -> Option<Arc<DeliveryNotes>> {
+        None
+    }
+
+    /// The read-ahead that the source shares with other pipelines.
+    fn read_ahead(&self) -> ReadAhead {
+        ReadAhead::default()
+    }
+
+    /// Creates the chain of processors for this pipeline's sink.
+    fn chain(&self, pipeline: &Pipeline) -> Chain {
+        Chain::new(pipeline)
+    }
+
+    /// Creates the sink with this index. The sink reports its deliveries to `acks`.
+    fn sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<Self::Sink, SinkError>;
+
+    /// Runs the source for the duration of one database connection.
+    fn source(
+        &self,
+        options: SourceOptions,
+        log: &mut LogChannel,
+    ) -> impl Future<Output = Result<(), SourceError>> + Send;
+}
+
+/// The real parts of a pipeline, as configured in its pipeline file.
+pub(super) struct PipelineParts {
+    pipeline: Pipeline,
+    source: SourceMaker,
+    /// For each sink, its settings and the status that it reports to.
+    sinks: Vec<(SinkParts, Arc<PipelineStatus>)>,
+    /// The stored per-aggregate sequence numbers; `None` if no processor needs them.
+    sequences: Option<Arc<Sequences>>,
+    notes: Option<Arc<DeliveryNotes>>,
+    state_dir: PathBuf,
+    read_ahead: ReadAhead,
+}
+
+impl PipelineParts {
+    pub(super) fn new(
+        pipeline: &Pipeline,
+        sinks: &[PipelineSink],
+        file: PathBuf,
+        options: RunOptions,
+        upkeep: &mut Upkeep,
+    ) -> Self {
+        let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
+        let marks = MarkSearch {
+            pipeline: pipeline.clone(),
+            state_dir: state_dir.clone(),
+            neighbours: options.neighbours,
+        };
+        let identity = PipelineIdentity::running(marks, file, options.flag).giving_up_by(upkeep.give_up.take());
+        let sinks = sinks.iter().map(|configured| {
+            (
+                SinkParts::new(&configured.pipeline, &state_dir),
+                Arc::clone(&configured.status),
+            )
+        });
+        Self {
+            sinks: sinks.collect(),
+            pipeline: pipeline.clone(),
+            source: SourceMaker::new(
+                identity,
+                &pipeline.source,
+                BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
+            ),
+            sequences: pipeline
+                .keeps_sequences()
+                .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),
+            notes: upkeep.notes.clone(),
+            state_dir,
+            read_ahead,
+        }
+    }
+}
+
+impl Parts for PipelineParts {
+    type Store = WithSequences<WithNotes<WithCopy<Store>>>;
+    type Sink = AnySink;
+
+    fn store(&self) -> Result<Self::Store, CheckpointError> {
+        let store = Store::open(&self.pipeline, &self.state_dir)?;
+        let store = WithCopy::new(store, &self.pipeline, &self.state_dir);
+        let store = WithNotes {
+            store,
+            notes: self.notes(),
+        };
+        // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
+        let sequences = self.sequences.clone().filter(|_| !self.pipeline.sink.is_exactly_once());
+        Ok(WithSequences { store, sequences })
+    }
+
+    fn begin(&self, from: Option<&Position>) {
+        if let Some(sequences) = &self.sequences {
+            sequences.begin(from);
+        }
+        if let Some(notes) = &self.notes {
+            notes.begin(from);
+        }
+    }
+
+    fn notes(&self) -> Option<Arc<DeliveryNotes>> {
+        self.notes.clone()
+    }
+
+    fn read_ahead(&self) -> ReadAhead {
+        self.read_ahead.clone()
+    }
+
+    fn chain(&self, pipeline: &Pipeline) -> Chain {
+        let mut chain = Chain::with_bare_ids(pipeline, self.source.identity().bare_ids());
+        if let Some(sequences) = &self.sequences {
+            chain.keep_sequences(Arc::clone(sequences), pipeline.sink.id());
+        }
+        chain
+    }
+
+    fn sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
+        let (sink, status) = &self.sinks[sink_index];
+        sink.make(acks, status)
+    }
+
+    async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+        self.source.run(options, log).await
+    }
+}

@@ -1,0 +1,115 @@
+//! The settings and status of each sink of a pipeline.
+
+use std::sync::Arc;
+
+use super::parts::Parts;
+use crate::config::{CommitPolicy, Pipeline};
+use crate::model::report::error_text::error_chain;
+use crate::processors::DeadLetters;
+use crate::relay::window::InFlightWindow;
+use crate::relay::{RelayParts, SearchState};
+use crate::sinks::{SinkError, acks_in_any_order};
+use crate::status::{Access, PipelineStatus, StatusOutline};
+use crate::stores::audit::Journal;
+use crate::stores::dead_letters::notifier::notices_of;
+
+/// The settings and status of one sink.
+#[derive(Debug, Clone)]
+pub(crate) struct PipelineSink {
+    /// The pipeline's configuration, reduced to this sink.
+    pub(super) pipeline: Pipeline,
+    pub(super) status: Arc<PipelineStatus>,
+    /// Whether the pipeline always waits for this sink: it is required, and the commit policy is not a quorum.
+    pub(super) is_waited_for: bool,
+    /// Whether the sink's acknowledgement counts for the commit policy.
+    is_counted: bool,
+}
+
+impl PipelineSink {
+    /// Returns one value for each sink of the pipeline, the leading sink first.
+    pub(crate) fn all(pipeline: &Pipeline, status: &Arc<PipelineStatus>) -> Vec<Self> {
+        let counted = pipeline.commit_policy == CommitPolicy::Required;
+        let required = pipeline.further_sinks.iter().map(|further| further.required);
+        let required = std::iter::once(true).chain(required);
+        let statuses = std::iter::once(status).chain(status.further_sinks()).cloned();
+        let parts = pipeline.of_each_sink().zip(statuses).zip(required);
+        let sinks = parts.map(|((pipeline, status), required)| Self {
+            pipeline,
+            status,
+            is_waited_for: required && counted,
+            is_counted: required || !counted,
+        });
+        sinks.collect()
+    }
+
+    /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
+    pub(super) fn judge(&self, error: SinkError, access: Access) -> SinkError {
+        let reason = error_chain(&error);
+        match error.is_denial() && self.status.access_denied(access, &reason) {
+            true => SinkError::Denied { reason },
+            false => error,
+        }
+    }
+
+    /// Like [`Self::judge`], for a sink that was running.
+    pub(super) fn judge_failure(&self, error: SinkError) -> SinkError {
+        let is_of_login = self.status.is_denied(Access::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
+        self.judge(
+            error,
+            if is_of_login {
+                Access::SinkLogin
+            } else {
+                Access::SinkWrite
+            },
+        )
+    }
+
+    /// Builds the relay parts for this sink, assuming that it is one of several and that none of its events was counted
+    /// before.
+    pub(super) fn relay_parts<P: Parts>(
+        &self,
+        parts: &P,
+        journal: &Journal,
+        (sink, window): (P::Sink, InFlightWindow),
+        search_state: SearchState,
+        overtakable: bool,
+    ) -> RelayParts<P::Sink> {
+        let pipeline = &self.pipeline;
+        RelayParts {
+            chain: parts.chain(pipeline),
+            dead_letters: DeadLetters::new(pipeline),
+            sink,
+            port: journal.port(pipeline.sink.id(), window.acks()),
+            notes: parts.notes().filter(|_| self.is_counted),
+            window,
+            policies: pipeline.errors,
+            delivery: pipeline.delivery,
+            status: Arc::clone(&self.status),
+            search_state,
+            counted: 0,
+            overtakable,
+            is_only_sink: false,
+            acks_in_any_order: acks_in_any_order(&pipeline.sink),
+        }
+    }
+}
+
+/// Makes the status of a pipeline and of each of its sinks.
+pub fn status_of(pipeline: &Pipeline) -> Arc<PipelineStatus> {
+    let further = pipeline.further_sinks.iter();
+    PipelineStatus::new(StatusOutline {
+        name: pipeline.name.clone(),
+        tenant: pipeline.tenant.clone(),
+        labels: pipeline.labels.clone(),
+        annotations: pipeline.annotations.clone(),
+        leading_sink: pipeline.sink.id().to_owned(),
+        further_sinks: further
+            .map(|further| (further.sink.id().to_owned(), further.required))
+            .collect(),
+        quorum: match pipeline.commit_policy {
+            CommitPolicy::Required => None,
+            CommitPolicy::Quorum(size) => Some(size),
+        },
+        notices: notices_of(pipeline),
+    })
+}

@@ -1,0 +1,239 @@
+//! Sends published events again, beside the running pipeline. The replay has its own connection, lock and temporary slot,
+//! and saves no checkpoint.
+
+mod sink;
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::PipelineError;
+use super::parts::Parts;
+use super::sink_progress::SinkIndex;
+use super::source_maker::SourceMaker;
+use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
+use crate::config::pipeline::OnFault;
+use crate::config::{ErrorPolicy, MysqlStart, Pipeline, Processor, SourceConfig, Start};
+use crate::model::acks::Acks;
+use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, Position};
+use crate::processors::{Chain, RefusedEvents};
+use crate::sinks::{SinkError, SinkParts};
+use crate::sources::backfill::{BackfillPurpose, RowReplay};
+use crate::sources::cleanup::KeptRowSet;
+use crate::sources::replay::{PipelinePast, PublishedSpan, ReplayFilter, ReplayTally};
+use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
+use crate::status::{PipelineStatus, Totals};
+use crate::stores::checkpoints::CheckpointError;
+use sink::{ReplayMark, ReplaySink};
+
+/// The time between two log lines about the progress.
+const REPORT: Duration = Duration::from_secs(5);
+
+/// The events to replay, and where they go.
+#[derive(Debug)]
+pub(crate) struct ReplayRequest {
+    pub(crate) times: TimeRange,
+    /// Each field with the text that it must have.
+    pub(crate) conditions: Vec<(String, String)>,
+    pub(crate) origin: ReplayOrigin,
+    /// The topic or URL that replaces each record's own.
+    pub(crate) to: Option<String>,
+    /// The pipeline's checkpoint. Later events are not published yet, so they are left out.
+    pub(crate) published: Position,
+    pub(crate) past: PipelinePast,
+    pub(crate) refused: Arc<RefusedEvents>,
+    pub(crate) tally: ReplayTally,
+    pub(crate) is_dry_run: bool,
+}
+
+/// Where a replay finds its events.
+#[derive(Debug)]
+pub(crate) enum ReplayOrigin {
+    /// The log that PostgreSQL keeps for the second slot.
+    Slot,
+    /// The binlog, from the start of this file.
+    Binlog { file: String },
+    /// The rows that the outbox tables still have.
+    Rows {
+        time_column: Option<String>,
+        order_by: Vec<String>,
+        /// `None` unless only the rows that the clean-up keeps are wanted.
+        kept: Option<Arc<KeptRowSet>>,
+    },
+}
+
+/// Replays the events for the pipeline's leading sink. Returns the counts.
+///
+/// # Errors
+/// Any error that would also end the pipeline.
+pub(crate) async fn replay(
+    pipeline: Pipeline,
+    request: ReplayRequest,
+    stop: CancellationToken,
+) -> Result<Totals, PipelineError> {
+    let span = tracing::info_span!("replay", name = pipeline.name);
+    let is_cleaned = pipeline.cleanup.is_some();
+    let pipeline = for_replay(pipeline, &request);
+    let status = crate::supervisor::status_of(&pipeline);
+    let ReplayRequest {
+        times,
+        published,
+        past,
+        tally,
+        ..
+    } = request;
+    let bare_ids = published.read_by().map(|read_by| read_by.bare_ids.clone());
+    let (purpose, from, filter) = match request.origin {
+        // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
+        ReplayOrigin::Rows {
+            time_column,
+            order_by,
+            kept,
+        } => {
+            let from = Position::Backfill(Box::new(BackfillPosition::before(published.in_log().into())));
+            let rows = RowReplay {
+                times,
+                time_column,
+                order_by,
+                past,
+                is_cleaned,
+                backfill: pipeline.backfill.clone(),
+                tally,
+            };
+            (
+                BackfillPurpose::Replay(Box::new(rows)),
+                Some(from),
+                kept.map(ReplayFilter::Kept),
+            )
+        }
+        ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {
+            let span = PublishedSpan::new(times, published, past, tally);
+            (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
+        }
+    };
+    let parts = ReplayParts {
+        source: SourceMaker::new(visitor(&pipeline, "replay"), &pipeline.source, purpose),
+        from,
+        bare_ids: Arc::new(bare_ids.map(OnceLock::from).unwrap_or_default()),
+        filter,
+        conditions: request.conditions,
+        refused: request.refused,
+        sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
+        mark: ReplayMark::new(request.to.as_deref()),
+        status: Arc::clone(&status),
+    };
+    let mut running = Box::pin(run_without_checkpoint(parts, pipeline, &status, true, stop).instrument(span));
+    loop {
+        let ended = timeout(REPORT, &mut running).await;
+        let snapshot = status.snapshot();
+        if let Ok(ended) = ended {
+            return ended.map(|()| snapshot.totals);
+        }
+        let rows = snapshot.saved.as_ref().and_then(|saved| saved.backfill()?.total);
+        let log_bytes_left = snapshot.pending_bytes.filter(|_| rows.is_none());
+        tracing::info!(
+            sent = snapshot.totals.published,
+            rows,
+            log_bytes_left,
+            "replay continues"
+        );
+    }
+}
+
+/// Changes the pipeline so that it reads the wanted events, and stores nothing.
+fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
+    let original_slot = match (&pipeline.source, &request.origin) {
+        (SourceConfig::Postgres(source), ReplayOrigin::Slot) => Some(source.replay_slot()),
+        (SourceConfig::Postgres(source), _) => Some(source.slot.clone()),
+        (SourceConfig::Mysql(_), _) => None,
+    };
+    let mut pipeline = without_traces(pipeline, "replay");
+    match (&mut pipeline.source, &request.origin) {
+        (SourceConfig::Postgres(source), _) => (source.copy_of, source.start) = (original_slot, Start::Earliest),
+        (SourceConfig::Mysql(source), ReplayOrigin::Binlog { file }) => {
+            source.start = MysqlStart::File {
+                file: file.clone(),
+                position: BinlogPlace::FILE_START,
+            };
+        }
+        (SourceConfig::Mysql(_), _) => {}
+    }
+    // A replay stores nothing. It counts the events that fail.
+    pipeline.dead_letter = None;
+    let errors = &mut pipeline.errors;
+    for policy in [&mut errors.invalid, &mut errors.unroutable, &mut errors.rejected] {
+        if *policy == ErrorPolicy::DeadLetter {
+            *policy = ErrorPolicy::Skip;
+        }
+    }
+    if request.to.is_some() {
+        pipeline.route_everything();
+    }
+    let has_holes = matches!(request.origin, ReplayOrigin::Rows { kept: Some(_), .. });
+    for processor in &mut pipeline.processors {
+        let Processor::Validate(validate) = processor else {
+            continue;
+        };
+        if let Some(rule) = validate.sequence.as_mut().filter(|_| has_holes) {
+            rule.on_gap = OnFault::Ignore;
+        }
+        let of_sequence = validate
+            .sequence
+            .iter_mut()
+            .flat_map(|rule| [&mut rule.on_repeat, &mut rule.on_gap, &mut rule.on_backwards]);
+        // Only a dead letter has kept an event from the target while the checkpoint passed it.
+        let actions = of_sequence.chain(validate.unique.iter_mut().map(|rule| &mut rule.on_conflict));
+        actions
+            .filter(|action| **action != OnFault::DeadLetter)
+            .for_each(|action| *action = OnFault::Ignore);
+    }
+    pipeline
+}
+
+struct ReplayParts {
+    source: SourceMaker,
+    /// The position to start from; `None` for the start of the log that is kept.
+    from: Option<Position>,
+    /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
+    bare_ids: Arc<OnceLock<BareIds>>,
+    filter: Option<ReplayFilter>,
+    conditions: Vec<(String, String)>,
+    refused: Arc<RefusedEvents>,
+    /// `None` for a dry run.
+    sink: Option<SinkParts>,
+    mark: ReplayMark,
+    status: Arc<PipelineStatus>,
+}
+
+impl Parts for ReplayParts {
+    type Store = Nowhere;
+    type Sink = ReplaySink;
+
+    fn store(&self) -> Result<Nowhere, CheckpointError> {
+        Ok(Nowhere(self.from.clone()))
+    }
+
+    fn chain(&self, pipeline: &Pipeline) -> Chain {
+        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids)).sift(
+            pipeline,
+            &self.conditions,
+            Arc::clone(&self.refused),
+        )
+    }
+
+    fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
+        Ok(match &self.sink {
+            Some(sink) => ReplaySink::Sending(Box::new(sink.make(acks, &self.status)?), self.mark.clone()),
+            None => ReplaySink::Counting(acks),
+        })
+    }
+
+    async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+        log.batches.keep_only(self.filter.as_ref());
+        self.source.run(options, log).await
+    }
+}

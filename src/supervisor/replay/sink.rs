@@ -1,0 +1,106 @@
+//! The sink of a replay: it marks each record, or only counts it.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use tokio::time::Instant;
+
+use crate::model::acks::{Acks, Seq};
+use crate::model::outgoing::Outgoing;
+use crate::model::record::{Header, REPLAYED_AT, Record};
+use crate::model::time::calendar::rfc3339;
+use crate::sinks::{AnySink, GivenBack, Sink, SinkError};
+
+/// The changes that a replay makes to each record.
+#[derive(Debug, Clone)]
+pub(super) struct ReplayMark {
+    header: Header,
+    to: Option<Arc<str>>,
+}
+
+impl ReplayMark {
+    pub(super) fn new(to: Option<&str>) -> Self {
+        Self {
+            header: Header {
+                name: REPLAYED_AT.into(),
+                value: Some(rfc3339(SystemTime::now()).into()),
+            },
+            to: to.map(Arc::from),
+        }
+    }
+
+    /// A record that the sink gave back comes here again, so this must not add the header twice.
+    fn apply(&self, record: &mut Record) {
+        record.headers.retain(|header| header.name != self.header.name);
+        record.headers.push(self.header.clone());
+        if let Some(to) = &self.to {
+            // The partition number belongs to the original topic.
+            (record.topic, record.partition) = (Arc::clone(to), None);
+        }
+    }
+}
+
+pub(super) enum ReplaySink {
+    Sending(Box<AnySink>, ReplayMark),
+    /// Acknowledges each record without sending it.
+    Counting(Acks),
+}
+
+impl ReplaySink {
+    fn target(&mut self) -> Option<&mut AnySink> {
+        match self {
+            Self::Sending(sink, _) => Some(sink),
+            Self::Counting(_) => None,
+        }
+    }
+}
+
+impl Sink for ReplaySink {
+    fn send(&mut self, seq: Seq, mut outgoing: Outgoing) -> Result<(), GivenBack> {
+        match self {
+            Self::Sending(sink, mark) => {
+                if let Outgoing::Record(record) = &mut outgoing {
+                    mark.apply(record);
+                }
+                sink.send(seq, outgoing)
+            }
+            Self::Counting(acks) => {
+                acks.acked(seq);
+                Ok(())
+            }
+        }
+    }
+
+    async fn ready(&mut self) -> Result<(), SinkError> {
+        match self.target() {
+            Some(sink) => sink.ready().await,
+            None => Ok(()),
+        }
+    }
+
+    async fn report(&mut self) {
+        match self.target() {
+            Some(sink) => sink.report().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn flush(&mut self) {
+        if let Some(sink) = self.target() {
+            sink.flush();
+        }
+    }
+
+    fn release(&mut self, seq: Seq) {
+        if let Some(sink) = self.target() {
+            sink.release(seq);
+        }
+    }
+
+    async fn close(self, deadline: Instant) -> Result<(), SinkError> {
+        match self {
+            Self::Sending(sink, _) => sink.close(deadline).await,
+            Self::Counting(_) => Ok(()),
+        }
+    }
+}

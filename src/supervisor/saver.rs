@@ -1,0 +1,173 @@
+//! The task that saves checkpoints. It takes the newest acknowledged position, saves it, and passes it on to be
+//! confirmed.
+//!
+//! The task sits between the relay and the source. So no position is confirmed before it is saved, and a slow disk
+//! blocks neither of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::model::failpoint;
+use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::status::{Access, PipelineStatus};
+use crate::stores::audit::Journal;
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
+
+/// The minimum interval between two saves of the checkpoint. The final save at shutdown does not wait for it.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_secs(1);
+/// While the store denies access, the wait grows up to this time.
+const LONGEST_RETRY: Duration = Duration::from_secs(30);
+/// The maximum number of attempts to save the checkpoint once shutdown has begun.
+const LAST_TRIES: u32 = 3;
+
+/// Saves the positions from `acked` until its sender is dropped. Then saves the last position and returns the store.
+///
+/// # Errors
+/// A save failed permanently, or still failed after `LAST_TRIES` attempts during shutdown.
+pub(super) async fn run<S: CheckpointStore>(
+    mut store: S,
+    journal: Journal,
+    mut acked: watch::Receiver<Option<Position>>,
+    confirmed: watch::Sender<Option<Position>>,
+    status: Arc<PipelineStatus>,
+) -> (S, Result<(), CheckpointError>) {
+    let mut next_save = Instant::now();
+    let mut ending = false;
+    while !ending {
+        ending = acked.changed().await.is_err();
+        if !ending {
+            tokio::select! {
+                biased; // the end does not wait for the interval
+                () = ended(&mut acked) => ending = true,
+                () = sleep_until(next_save) => {}
+            }
+        }
+        let (mut tries, mut last_tries) = (0, 0);
+        loop {
+            let position = acked.borrow_and_update().clone();
+            let Some(position) = position.filter(|position| confirmed.borrow().as_ref() != Some(position)) else {
+                break;
+            };
+            failpoint::hit("before_save");
+            match save(&mut store, &journal, &position).await {
+                Ok(()) => {
+                    failpoint::hit("after_save");
+                    status.checkpoint_trouble(None);
+                    status.saved(&position);
+                    // Confirm only after the save. The database may delete its log up to a confirmed position at once,
+                    // and a restart from an older checkpoint could then not read it.
+                    confirmed.send_replace(Some(position));
+                    break;
+                }
+                Err(error) => {
+                    tries += 1;
+                    last_tries += u32::from(ending);
+                    let text = error_chain(&error);
+                    let is_denied = error.is_denial()
+                        && !error.needs_new_client()
+                        && status.access_denied(Access::Checkpoint, &text);
+                    if !(error.can_heal() || is_denied) || last_tries >= LAST_TRIES {
+                        return (store, Err(error));
+                    }
+                    if tries == 1 {
+                        tracing::error!(
+                            error = %text,
+                            "the checkpoint cannot be saved; nothing is confirmed to the database until a save \
+                             succeeds"
+                        );
+                    }
+                    status.checkpoint_trouble(Some(text));
+                    sleep(RETRY).await;
+                    if is_denied {
+                        let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), ended(&mut acked)).await;
+                    }
+                    ending |= acked.has_changed().is_err();
+                }
+            }
+        }
+        next_save = Instant::now() + SAVE_INTERVAL;
+    }
+    store.flush().await;
+    (store, Ok(()))
+}
+
+/// Syncs the audit log, and then saves the position.
+async fn save(store: &mut impl CheckpointStore, journal: &Journal, position: &Position) -> Result<(), CheckpointError> {
+    // Events before a saved position are never delivered again, so their audit lines must survive a power loss too.
+    journal.sync().await?;
+    store.save(position).await
+}
+
+/// Waits until the sender of acknowledged positions is dropped. Cancel safe.
+async fn ended(acked: &mut watch::Receiver<Option<Position>>) {
+    while acked.changed().await.is_ok() {}
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::model::position::{Lsn, PostgresPosition};
+
+    #[derive(Clone, Default)]
+    struct Recorder(Arc<Mutex<Vec<u64>>>);
+
+    impl CheckpointStore for Recorder {
+        async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
+            Ok(None)
+        }
+
+        async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
+            self.0.lock().unwrap().push(position.log_place().offset);
+            Ok(())
+        }
+    }
+
+    fn position(base: u64) -> Option<Position> {
+        Some(Position::Postgres(PostgresPosition {
+            system_identifier: 1,
+            timeline: 1,
+            base: Lsn(base),
+            partial: None,
+            last_event_end: Lsn::ZERO,
+            landmark: None,
+            read_by: None,
+        }))
+    }
+
+    fn status() -> Arc<PipelineStatus> {
+        PipelineStatus::named("p", "k", None, Default::default(), Default::default())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn saves_are_apart_and_the_last_is_made_at_once() {
+        let (acked, receiver) = watch::channel(None);
+        let (confirmed_sender, mut confirmed) = watch::channel(None);
+        let store = Recorder::default();
+        let task = tokio::spawn(run(
+            store.clone(),
+            Journal::default(),
+            receiver,
+            confirmed_sender,
+            status(),
+        ));
+        acked.send_replace(position(1));
+        confirmed.changed().await.unwrap();
+        for base in 2..=5 {
+            acked.send_replace(position(base));
+        }
+        confirmed.changed().await.unwrap();
+        assert_eq!(*store.0.lock().unwrap(), [1, 5]);
+        acked.send_replace(position(6));
+        drop(acked);
+        task.await.unwrap().1.unwrap();
+        assert_eq!(*store.0.lock().unwrap(), [1, 5, 6]);
+        assert_eq!(*confirmed.borrow(), position(6));
+    }
+}

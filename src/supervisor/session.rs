@@ -1,0 +1,367 @@
+//! Runs one session: the source, the relays and the checkpoint saver, from their start until one of them fails.
+
+use std::mem;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::Supervisor;
+use super::claim::Claimed;
+use super::connect::SourceConnector;
+use super::errors::{PipelineError, SessionError};
+use super::optional_sink::{OptionalSinkEnd, OptionalSinkError};
+use super::parts::Parts;
+use super::relays::Ends;
+use super::saver;
+use super::sink_progress::SinkIndex;
+use crate::config::CommitPolicy;
+use crate::model::batch::LogBatch;
+use crate::model::position::Position;
+use crate::model::report::error_text::error_chain;
+use crate::relay::window::{InFlightWindow, Unsettled, WindowLimits};
+use crate::relay::{Ended, HaltError, RelayEnd, SearchState};
+use crate::sinks::{Sink, SinkError};
+use crate::sources::{BatchSender, CheckpointQuestion, Claim, LogChannel, OperatorWord, SourceError};
+use crate::status::{Access, SourceView};
+use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
+
+/// Capacity of the batch channel from source to relay: just enough for both to work at the same time.
+pub(super) const CHANNEL: usize = 2;
+
+/// A required sink that has been created but not used yet.
+pub(super) struct RequiredSink<S> {
+    pub(super) sink_index: SinkIndex,
+    pub(super) sink: S,
+    pub(super) window: InFlightWindow,
+}
+
+/// The state that one session hands to the next.
+pub(super) struct SessionCarryOver<S> {
+    pub(super) store: S,
+    pub(super) from: Option<Position>,
+    pub(super) word: OperatorWord,
+    /// For each sink, the state of the search for a refused record.
+    pub(super) search_state: Vec<SearchState>,
+    /// A commit whose outcome is not known.
+    pub(super) unsettled: Option<Unsettled>,
+}
+
+/// The two ways to end a session.
+#[derive(Clone)]
+pub(super) struct SessionSignals {
+    /// Lets the records in flight drain.
+    pub(super) stop: CancellationToken,
+    /// Ends at once, because another instance has taken over.
+    pub(super) abandon: CancellationToken,
+}
+
+/// The task of a session's source, and the other ends of its channels.
+struct RunningSource {
+    task: JoinHandle<(Result<(), SourceError>, OperatorWord)>,
+    batches: mpsc::Receiver<LogBatch>,
+    confirmed: watch::Sender<Option<Position>>,
+}
+
+impl<P: Parts> Supervisor<P> {
+    /// Runs one session. Returns no session error if the pipeline ended as requested.
+    pub(super) async fn run_session(
+        &self,
+        mut carry_over: SessionCarryOver<P::Store>,
+    ) -> Result<(SessionCarryOver<P::Store>, Option<SessionError>), PipelineError> {
+        let mut required = match self.create_required_sinks().await {
+            Ok(required) => required,
+            Err(error) if error.can_heal() => return Ok((carry_over, Some(error.into()))),
+            Err(error) => return Err(error.into()),
+        };
+        let signals = SessionSignals {
+            stop: self.stop.child_token(),
+            abandon: CancellationToken::new(),
+        };
+        let is_shared = carry_over.store.is_shared();
+        let (question, answer) = is_shared.then(CheckpointQuestion::new).unzip();
+        let claim = question.map_or(Claim::Known { shared: false }, Claim::Ask);
+        let source = self.start_source(carry_over.from.as_ref(), claim, carry_over.word, &signals);
+        if let Some(answer) = answer {
+            let leading = required.first_mut().map(|required| &mut required.sink);
+            let (store, unsettled) = (&mut carry_over.store, carry_over.unsettled.as_ref());
+            match self.claim(answer, leading, store, unsettled, &signals.stop).await {
+                Claimed::From(from) => carry_over.from = from,
+                Claimed::NotMade(failed) => {
+                    let (ended, word) = source.task.await?;
+                    close(required).await;
+                    (carry_over.from, carry_over.word) = (None, word);
+                    return Ok((carry_over, failed.or(taken_over(ended)?)));
+                }
+            }
+        }
+        self.parts.begin(carry_over.from.as_ref());
+        let (acked, to_save) = watch::channel(None);
+        let last_acked = acked.subscribe();
+        let saver = self.start_saver(carry_over.store, to_save, source.confirmed, &signals);
+        let relays = self.start_relays(
+            required,
+            carry_over.search_state,
+            (source.batches, acked),
+            is_shared,
+            &signals,
+        );
+        let drain_timeout = self.pipeline.delivery.drain_timeout;
+        let ends = relays.ended(&signals.stop, drain_timeout, self.spare_sinks()).await;
+        signals.stop.cancel();
+        let (saver, source) = (saver.await, source.task.await);
+        let ((store, saved), (source_ended, word), mut ends) = (saver?, source?, ends?);
+        let mut next = SessionCarryOver {
+            store,
+            from: last_acked.borrow().clone().or(carry_over.from),
+            word,
+            search_state: self.no_searches(),
+            unsettled: None,
+        };
+        self.carry_searches_over(&mut ends, &mut next);
+        Ok((next, self.session_error(saved, source_ended, ends)?))
+    }
+
+    fn start_source(
+        &self,
+        from: Option<&Position>,
+        claim: Claim,
+        word: OperatorWord,
+        signals: &SessionSignals,
+    ) -> RunningSource {
+        let (batch_sender, batches) = mpsc::channel(CHANNEL);
+        let (confirmed, to_confirm) = watch::channel(None);
+        self.status.begins(from);
+        let log = LogChannel {
+            batches: BatchSender::new(batch_sender, from.cloned())
+                .reporting_to(Arc::clone(&self.status))
+                .sharing(self.parts.read_ahead()),
+            confirmed: to_confirm,
+            stop: signals.stop.clone(),
+            claim,
+            view: SourceView::new(Arc::clone(&self.status)),
+            diversion: None,
+        };
+        let delivery = self.pipeline.delivery;
+        let connector = SourceConnector {
+            parts: Arc::clone(&self.parts),
+            stall_timeout: delivery.stall_timeout,
+            progress_timeout: delivery.progress_timeout,
+            once: self.once,
+            word,
+            again: self.status.snapshot().saved.is_some(),
+            restart: self.pipeline.restart,
+            status: Arc::clone(&self.status),
+        };
+        let (connecting, signals) = (connector.run(log), signals.clone());
+        let run = async move {
+            let ended = connecting.await;
+            // A source that cannot continue ends the session. Records in flight may drain, unless another instance has
+            // taken over and will send them.
+            match &ended.0 {
+                Ok(()) => {}
+                Err(SourceError::TakenOver(_)) => signals.abandon.cancel(),
+                Err(_) => signals.stop.cancel(),
+            }
+            ended
+        };
+        RunningSource {
+            task: tokio::spawn(run.in_current_span()),
+            batches,
+            confirmed,
+        }
+    }
+
+    fn start_saver(
+        &self,
+        store: P::Store,
+        acked: watch::Receiver<Option<Position>>,
+        confirmed: watch::Sender<Option<Position>>,
+        signals: &SessionSignals,
+    ) -> JoinHandle<(P::Store, Result<(), CheckpointError>)> {
+        let saver = saver::run(store, self.journal.clone(), acked, confirmed, Arc::clone(&self.status));
+        let (saver, signals) = (saver.in_current_span(), signals.clone());
+        tokio::spawn(async move {
+            let (store, result) = saver.await;
+            // The session ends with the checkpoint saver, because no position could be confirmed without it.
+            match &result {
+                Err(error) if error.is_fenced() => signals.abandon.cancel(),
+                _ => signals.stop.cancel(),
+            }
+            (store, result)
+        })
+    }
+
+    /// Number of optional sinks or quorum members that may fail permanently while the pipeline continues.
+    fn spare_sinks(&self) -> usize {
+        match self.pipeline.commit_policy {
+            CommitPolicy::Required => self.sinks.len(),
+            CommitPolicy::Quorum(size) => self.sinks.len() - size,
+        }
+    }
+
+    /// Moves each relay's search state, and a commit with an unknown outcome, into the next session.
+    fn carry_searches_over(&self, ends: &mut Ends, next: &mut SessionCarryOver<P::Store>) {
+        for (
+            sink_index,
+            Ended {
+                search_state,
+                unsettled,
+                ..
+            },
+        ) in &mut ends.required
+        {
+            next.search_state[*sink_index] = mem::take(search_state).from(next.from.as_ref());
+            next.unsettled = next.unsettled.take().or(unsettled.take());
+        }
+        // Only quorum members keep their search state: an optional sink never gets the same events again.
+        if self.pipeline.commit_policy != CommitPolicy::Required {
+            for OptionalSinkEnd {
+                sink_index,
+                search_state,
+                ..
+            } in &mut ends.optional
+            {
+                next.search_state[*sink_index] = mem::take(search_state).from(next.from.as_ref());
+            }
+        }
+    }
+
+    /// Picks the most severe error among those of the saver, the source and the relays.
+    #[expect(clippy::result_large_err, reason = "called once per session")]
+    fn session_error(
+        &self,
+        saved: Result<(), CheckpointError>,
+        source_ended: Result<(), SourceError>,
+        ends: Ends,
+    ) -> Result<Option<SessionError>, PipelineError> {
+        let unsaved = match saved {
+            Ok(()) => None,
+            Err(error) if error.is_fenced() => return Ok(Some(error.into())),
+            // The next session retries the save, and keeps this session's position and search state.
+            Err(error) if error.can_heal() || error.is_denial() => Some(SessionError::from(error)),
+            Err(error) => return Err(error.into()),
+        };
+        let mut failed = Vec::new();
+        for (sink_index, ended) in ends.required {
+            match ended.end {
+                RelayEnd::Halted(halt) => return Err(self.named_halt(sink_index, halt).into()),
+                RelayEnd::SinkFailed(error) => {
+                    let error = self.sinks[sink_index].judge_failure(error);
+                    failed.push(SessionError::from(self.named(sink_index, error)));
+                }
+                RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
+                RelayEnd::Drained | RelayEnd::Abandoned => {}
+            }
+        }
+        // An error of the source takes priority over an error of a sink, which can be recreated.
+        if let Some(error) = taken_over(source_ended)? {
+            return Ok(Some(error));
+        }
+        // Prefer an error that a restart cannot fix.
+        let mut worst = unsaved;
+        for error in failed {
+            if worst.as_ref().is_none_or(SessionError::can_heal) {
+                worst = Some(error);
+            }
+        }
+        let (spare, mut given_up) = (self.spare_sinks(), 0);
+        for OptionalSinkEnd { sink_index, error, .. } in ends.optional {
+            given_up += usize::from(error.is_some());
+            match error {
+                Some(OptionalSinkError::Suspended { seconds }) => {
+                    worst = worst.or(Some(SessionError::Suspended { seconds }))
+                }
+                Some(OptionalSinkError::Halted(halt)) if given_up > spare => {
+                    return Err(self.named_halt(sink_index, halt).into());
+                }
+                Some(OptionalSinkError::Sink(error)) if given_up > spare => {
+                    return Err(self.named(sink_index, error).into());
+                }
+                Some(OptionalSinkError::Halted(_) | OptionalSinkError::Sink(_)) | None => {}
+            }
+        }
+        if let (true, CommitPolicy::Quorum(size)) = (ends.quorum_lost, self.pipeline.commit_policy) {
+            let of = self.sinks.len();
+            worst = worst.or(Some(SessionError::NoQuorum { size, of }));
+        }
+        Ok(worst)
+    }
+
+    /// The sink's id for error messages; `None` if the pipeline has only one sink.
+    fn name_of(&self, sink_index: SinkIndex) -> Option<String> {
+        let several = self.sinks.len() > 1;
+        several.then(|| self.sinks[sink_index].pipeline.sink.id().to_owned())
+    }
+
+    fn named_halt(&self, sink_index: SinkIndex, halt: HaltError) -> HaltError {
+        match self.name_of(sink_index) {
+            None => halt,
+            Some(id) => HaltError::Of {
+                id,
+                source: Box::new(halt),
+            },
+        }
+    }
+
+    fn named(&self, sink_index: SinkIndex, error: SinkError) -> SinkError {
+        match self.name_of(sink_index) {
+            None => error,
+            Some(id) => SinkError::Of {
+                id,
+                source: Box::new(error),
+            },
+        }
+    }
+
+    /// Creates the required sinks.
+    async fn create_required_sinks(&self) -> Result<Vec<RequiredSink<P::Sink>>, SinkError> {
+        let mut made = Vec::new();
+        for (sink_index, configured) in self
+            .sinks
+            .iter()
+            .enumerate()
+            .filter(|(_, configured)| configured.is_waited_for)
+        {
+            let commits = configured.pipeline.sink.is_exactly_once();
+            let window = InFlightWindow::new(WindowLimits::of(&self.pipeline.delivery, commits));
+            let made_here = self
+                .span_of(configured)
+                .in_scope(|| self.parts.sink(sink_index, window.acks()));
+            match made_here {
+                Ok(sink) => made.push(RequiredSink {
+                    sink_index,
+                    sink,
+                    window,
+                }),
+                Err(error) => {
+                    close(made).await;
+                    return Err(self.named(sink_index, configured.judge(error, Access::SinkLogin)));
+                }
+            }
+        }
+        Ok(made)
+    }
+}
+
+/// Sorts the end of a source. After a take-over the next session tries to get the source's lock back. Any other error
+/// ends the pipeline.
+#[expect(clippy::result_large_err, reason = "called once per session")]
+fn taken_over(ended: Result<(), SourceError>) -> Result<Option<SessionError>, PipelineError> {
+    match ended {
+        Ok(()) => Ok(None),
+        Err(error @ SourceError::TakenOver(_)) => Ok(Some(error.into())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn close<S: Sink>(required: Vec<RequiredSink<S>>) {
+    for RequiredSink { sink, .. } in required {
+        if let Err(error) = sink.close(Instant::now()).await {
+            tracing::debug!(error = %error_chain(&error), "the sink closed with an error");
+        }
+    }
+}

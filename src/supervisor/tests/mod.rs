@@ -1,0 +1,3 @@
+//! Tests of a whole pipeline without servers.
+
+mod simulation;

@@ -1,0 +1,52 @@
+//! Reads the log after a pipeline's checkpoint, beside the pipeline. Those events are still on their way.
+
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::source_maker::SourceMaker;
+use super::tail::{visitor, without_traces};
+use crate::config::{Pipeline, SourceConfig, Start};
+use crate::model::batch::LogBatch;
+use crate::model::position::Position;
+use crate::sources::backfill::BackfillPurpose;
+use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord, SourceError, SourceOptions};
+use crate::status::SourceView;
+
+/// Passes on each batch from `checkpoint` to the present end of the log.
+pub(crate) async fn each_batch(
+    pipeline: &Pipeline,
+    checkpoint: Position,
+    mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
+) -> Result<(), SourceError> {
+    let (mut reader, mut from) = (without_traces(pipeline.clone(), "cleanup"), Some(checkpoint));
+    if let (SourceConfig::Postgres(copy), SourceConfig::Postgres(original)) = (&mut reader.source, &pipeline.source) {
+        // The slot may have passed the checkpoint that was read.
+        (copy.copy_of, copy.start, from) = (Some(original.slot.clone()), Start::Earliest, None);
+    }
+    let ((sender, mut batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
+    let mut log = LogChannel {
+        batches: BatchSender::new(sender, from),
+        confirmed,
+        stop: CancellationToken::new(),
+        claim: Claim::Known { shared: false },
+        view: SourceView::new(crate::supervisor::status_of(&reader)),
+        diversion: None,
+    };
+    let options = SourceOptions {
+        stall_timeout: reader.delivery.stall_timeout,
+        progress_timeout: reader.delivery.progress_timeout,
+        once: true,
+        word: OperatorWord::Nothing,
+        again: true,
+    };
+    let source = SourceMaker::new(visitor(&reader, "cleanup"), &reader.source, BackfillPurpose::None);
+    let taking = async move {
+        while let Some(batch) = batches.recv().await {
+            take(batch)?;
+        }
+        drop(confirming);
+        Ok(())
+    };
+    let reading = async move { Box::pin(source.run(options, &mut log)).await };
+    tokio::try_join!(reading, taking).map(drop)
+}

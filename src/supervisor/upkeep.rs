@@ -1,0 +1,84 @@
+//! Background tasks that look after the database: the clean-up, and the slot that keeps the log for replays.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use super::RunOptions;
+use crate::config::{Pipeline, SourceConfig};
+use crate::sinks;
+use crate::sources::cleanup::{Cleaner, CleanupContext, GiveUp};
+use crate::sources::postgres::ReplaySlot;
+use crate::status::PipelineStatus;
+use crate::stores::delivered::DeliveryNotes;
+use crate::stores::shared;
+
+#[derive(Default)]
+pub(super) struct Upkeep {
+    /// `None` if the pipeline has no clean-up.
+    pub(super) notes: Option<Arc<DeliveryNotes>>,
+    pub(super) give_up: Option<GiveUp>,
+    endless: JoinSet<()>,
+    /// The search for settings under which a server drops what it has acknowledged.
+    warnings: JoinSet<()>,
+    /// Ends last, because the other tasks need the notes.
+    keeping_notes: JoinSet<()>,
+    giving_up: JoinSet<()>,
+    /// `None` unless the slot is moved only at the end of the run.
+    replay_slot: Option<ReplaySlot>,
+}
+
+impl Upkeep {
+    /// Starts the tasks that the pipeline file asks for.
+    pub(super) fn start(pipeline: &Pipeline, file: &Path, options: &RunOptions, status: &Arc<PipelineStatus>) -> Self {
+        let mut upkeep = Self::default();
+        upkeep
+            .warnings
+            .spawn(sinks::warn_of_risks(pipeline.clone()).in_current_span());
+        upkeep
+            .warnings
+            .spawn(shared::warn_of_risks(pipeline.clone()).in_current_span());
+        if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
+            upkeep.keeping_notes.spawn(keeping.in_current_span());
+            let (give_up, giving_up) = GiveUp::new(context.clone());
+            upkeep.giving_up.spawn(giving_up.in_current_span());
+            (upkeep.notes, upkeep.give_up) = (Some(context.notes()), Some(give_up));
+            if !options.once {
+                let arguments = format!("{} --state-dir {}", file.display(), options.state_dir.display());
+                upkeep
+                    .endless
+                    .spawn(Cleaner::new(context, arguments).run().in_current_span());
+            }
+        }
+        if let SourceConfig::Postgres(source) = &pipeline.source
+            && let Some(keep) = source.replay_keep
+        {
+            let slot = ReplaySlot {
+                config: Arc::new(source.as_ref().clone()),
+                keep,
+                status: Arc::clone(status),
+            };
+            match options.once {
+                true => upkeep.replay_slot = Some(slot),
+                false => drop(upkeep.endless.spawn(slot.keep_behind().in_current_span())),
+            }
+        }
+        upkeep
+    }
+
+    /// Does the work that a run with `--once` must not leave behind.
+    pub(super) async fn finish(&mut self) {
+        self.giving_up.join_next().await;
+        if let Some(slot) = &self.replay_slot {
+            slot.advance(&mut None).await;
+        }
+    }
+
+    pub(super) async fn shutdown(mut self) {
+        self.giving_up.shutdown().await;
+        self.endless.shutdown().await;
+        self.keeping_notes.shutdown().await;
+    }
+}

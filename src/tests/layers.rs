@@ -1,0 +1,92 @@
+//! Checks that each top-level module imports only from the layers below it. Tests may import from anywhere.
+
+use std::fs;
+use std::path::Path;
+
+use regex::Regex;
+
+/// From the bottom up. Modules of one layer do not import each other.
+const LAYERS: &[&[&str]] = &[
+    &["model"],
+    &["config", "status"],
+    &["clients", "json"],
+    &["stores"],
+    &["sources", "processors", "sinks"],
+    &["relay"],
+    &["supervisor"],
+    &["observe"],
+    &["convert"],
+    &["cli"],
+];
+
+/// Files and folders with these names are compiled only for tests or benchmarks.
+const NOT_PRODUCT: [&str; 2] = ["tests", "bench"];
+
+fn layer(module: &str) -> Option<usize> {
+    LAYERS.iter().position(|layer| layer.contains(&module))
+}
+
+/// Returns a line for each forbidden import in one file. `depth` is 1 for the file of a top-level module.
+fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String> {
+    let from_root = Regex::new(&format!(r"(?:\bcrate::|(?:\bsuper::){{{depth}}})(\w+|\{{)")).unwrap();
+    let product = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+    let mut found = Vec::new();
+    for (index, line) in product
+        .enumerate()
+        .filter(|(_, line)| !line.trim_start().starts_with("//"))
+    {
+        for path in from_root.captures_iter(line) {
+            let fault = match (&path[1], layer(&path[1])) {
+                ("{", _) => "imports several top-level modules at once; write a `use` for each".to_owned(),
+                (other, Some(above)) if other != module && Some(above) >= layer(module) => {
+                    format!("imports `{other}`, which is not in a layer below `{module}`")
+                }
+                _ => continue,
+            };
+            found.push(format!("{file}:{}: {fault}", index + 1));
+        }
+    }
+    found
+}
+
+fn check(module: &str, depth: usize, path: &Path, found: &mut Vec<String>) {
+    let name = path.file_stem().unwrap().to_str().unwrap();
+    if NOT_PRODUCT.contains(&name) {
+        return;
+    }
+    if path.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            check(module, depth + 1, &entry.unwrap().path(), found);
+        }
+    } else if path.extension().is_some_and(|extension| extension == "rs") {
+        let (file, text) = (path.display().to_string(), fs::read_to_string(path).unwrap());
+        found.extend(violations(module, depth - usize::from(name == "mod"), &file, &text));
+    }
+}
+
+#[test]
+fn each_module_imports_only_from_the_layers_below() {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap() {
+        let path = entry.unwrap().path();
+        let module = path.file_stem().unwrap().to_str().unwrap();
+        if !["lib", "main", "tests"].contains(&module) {
+            assert!(layer(module).is_some(), "`{module}` is in no layer: add it to LAYERS");
+            check(module, 1, &path, &mut found);
+        }
+    }
+    assert!(found.is_empty(), "see docs/architecture.md:\n{}", found.join("\n"));
+}
+
+#[test]
+fn an_import_that_goes_up_or_sideways_is_named() {
+    let text =
+        "use crate::model::Record;\nuse crate::relay::Relay;\nlet a = crate::sources::f();\nuse crate::sinks::Sink;";
+    assert_eq!(
+        violations("sinks", 2, "a.rs", text),
+        [
+            "a.rs:2: imports `relay`, which is not in a layer below `sinks`",
+            "a.rs:3: imports `sources`, which is not in a layer below `sinks`"
+        ]
+    );
+}
