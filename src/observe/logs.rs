@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use tracing_subscriber::EnvFilter;
 
-/// Earlier names of modules, which log filters may still use, with their present names.
+/// Earlier names of modules, which log filters may still use, with their next names. A later line may move them again.
 const MOVED: &[(&str, &str)] = &[
     ("audit", "stores::audit"),
     ("checkpoint", "stores::checkpoints"),
@@ -21,6 +21,48 @@ const MOVED: &[(&str, &str)] = &[
     ("telemetry", "observe"),
     ("telemetry::otlp", "clients::otlp"),
     ("tls", "clients::tls"),
+    ("model::finding", "model::report::finding"),
+    ("model::status", "status"),
+    ("model::trace", "status::trace"),
+    ("processors::sieve", "processors::replay_filter"),
+    ("relay::census", "supervisor::census"),
+    ("relay::claim", "supervisor::claim"),
+    ("relay::connect", "supervisor::connect"),
+    ("relay::optional_sink", "supervisor::optional_sink"),
+    ("relay::relays", "supervisor::relays"),
+    ("relay::replay", "supervisor::replay"),
+    ("relay::saver", "supervisor::saver"),
+    ("relay::session", "supervisor::session"),
+    ("relay::supervise", "supervisor"),
+    ("relay::tail", "supervisor::tail"),
+    ("relay::upkeep", "supervisor::upkeep"),
+    ("sinks::kafka::committing", "sinks::kafka::exactly_once::committing"),
+    ("sinks::kafka::reach", "sinks::kafka::diagnosis::reachability"),
+    ("sources::mysql::coverage", "sources::mysql::monitor::coverage"),
+    ("sources::mysql::session", "sources::mysql::start::session"),
+    ("sources::mysql::setup", "sources::mysql::start::setup"),
+    ("sources::mysql::stored", "sources::mysql::table_access"),
+    ("sources::mysql::tables", "sources::mysql::assemble::tables"),
+    (
+        "sources::postgres::choice",
+        "sources::postgres::connection::server_choice",
+    ),
+    ("sources::postgres::link", "sources::postgres::stream::socket"),
+    ("sources::postgres::ownership", "sources::postgres::start::ownership"),
+    (
+        "sources::postgres::replay_slot",
+        "sources::postgres::monitor::replay_slot",
+    ),
+    ("sources::postgres::session", "sources::postgres::start::session"),
+    (
+        "sources::postgres::slot_creation",
+        "sources::postgres::start::slot_creation",
+    ),
+    (
+        "sources::postgres::table_watch",
+        "sources::postgres::monitor::table_watch",
+    ),
+    ("sources::stored", "sources::table_access"),
 ];
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at
@@ -64,24 +106,33 @@ pub fn start(format: LogFormat) {
 
 /// Adds a directive with the present name for each directive that names a module by an earlier one.
 fn with_present_names(filter: &str) -> String {
-    let mut directives = vec![filter.to_owned()];
-    for directive in filter.split(',') {
-        let Some(path) = directive.trim().strip_prefix("tailpost::") else {
-            continue;
-        };
-        let (module, rest) = path.split_at(path.find(['=', '[']).unwrap_or(path.len()));
-        for (earlier, present) in MOVED {
-            let below = module
-                .strip_prefix(earlier)
-                .filter(|below| below.is_empty() || below.starts_with("::"));
-            // A filter for a module also meant the parts that have moved out of it.
-            let is_above = earlier.strip_prefix(module).is_some_and(|part| part.starts_with("::"));
-            if let Some(below) = below.or(is_above.then_some("")) {
-                directives.push(format!("tailpost::{present}{below}{rest}"));
-            }
-        }
+    let mut directives: Vec<String> = filter.split(',').map(str::to_owned).collect();
+    for (earlier, next) in MOVED {
+        let mut moved: Vec<_> = directives
+            .iter()
+            .filter_map(|directive| after_move(directive, earlier, next))
+            .collect();
+        // The last directive for a module wins, so the one that named it most exactly must come last.
+        moved.sort_by_key(|(exactness, _)| *exactness);
+        directives.extend(moved.into_iter().map(|(_, directive)| directive));
     }
     directives.join(",")
+}
+
+/// The directive for the module's next name, and the length of the name in the given one. `None` if the move does not
+/// affect the directive.
+fn after_move(directive: &str, earlier: &str, next: &str) -> Option<(usize, String)> {
+    let path = directive.trim().strip_prefix("tailpost::")?;
+    let (module, rest) = path.split_at(path.find(['=', '[']).unwrap_or(path.len()));
+    // A filter for a module also meant the parts that have moved out of it.
+    let has_left = path_below(earlier, module).is_some() && path_below(next, module).is_none();
+    let below = path_below(module, earlier).or(has_left.then_some(""))?;
+    Some((module.len(), format!("tailpost::{next}{below}{rest}")))
+}
+
+fn path_below<'a>(path: &'a str, module: &str) -> Option<&'a str> {
+    path.strip_prefix(module)
+        .filter(|below| below.is_empty() || below.starts_with("::"))
 }
 
 #[cfg(test)]
@@ -89,9 +140,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_filter_for_the_relay_covers_the_supervisor_and_keeps_its_exceptions() {
+        let filter = with_present_names("tailpost::relay::saver=off,tailpost::relay=debug");
+        let targets: tracing_subscriber::filter::Targets = filter.parse().unwrap();
+        assert!(targets.would_enable("tailpost::supervisor::session", &tracing::Level::DEBUG));
+        assert!(!targets.would_enable("tailpost::supervisor::saver", &tracing::Level::ERROR));
+    }
+
+    #[test]
     fn a_filter_may_use_a_module_s_earlier_name() {
         for (filter, added) in [
-            ("debug,tailpost::relay=trace,tailpost::sources=off", ""),
+            ("debug,tailpost::sinks=trace,tailpost::sources=off", ""),
+            (
+                "tailpost::source::mysql::session=off",
+                ",tailpost::sources::mysql::session=off,tailpost::sources::mysql::start::session=off",
+            ),
             ("tailpost::source=trace", ",tailpost::sources=trace"),
             ("warn,tailpost::source::mysql", ",tailpost::sources::mysql"),
             (
