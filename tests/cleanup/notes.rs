@@ -215,24 +215,3 @@ fn a_note_may_be_larger_than_the_messages_of_nats() {
     let (nats, bed) = (Nats::start("max_payload: 3000"), bed(Db::Postgres));
     a_stand_by_empties_the_table(&bed, &kept_in(&nats, &bed));
 }
-
-#[test]
-fn a_run_without_events_keeps_the_notes_of_the_last_commit() {
-    let bed = bed(Db::Postgres);
-    let new_pod = || bed.relay(&stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)));
-    new_pod().run_once();
-    stored::insert(&mut bed.app(), 0..10);
-    // The first commit of a pod may hold only a position.
-    eventually(DEADLINE, "a kill after the commit of the rows", || {
-        let mut pod = new_pod();
-        pod.arm(Some("after_commit:1"));
-        pod.start();
-        pod.wait_killed();
-        bed.committed_reader(&["events"]).all().len() == 10
-    });
-    bed.admin().run("CREATE TABLE moves_the_log (id int)");
-    new_pod().run_once();
-    let mut pod = new_pod();
-    pod.start_ready();
-    stored::wait_rows(&bed, "events", 0);
-}

@@ -235,3 +235,27 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Option<Finding> {
         format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
     Some(Finding::warning("clean-up", text))
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_checkpoint_waits_until_the_notes_of_the_last_session_are_read() {
+        let (requests, _received) = mpsc::channel(8);
+        let notes = DeliveryNotes {
+            signatures: 1,
+            unwritten: Mutex::default(),
+            requests,
+            is_slow: AtomicBool::new(false),
+        };
+        let must_wait = || notes.flush().now_or_never().is_none();
+        assert!(!must_wait());
+        notes.begin(None);
+        assert!(must_wait());
+        notes.unwritten().take_session();
+        assert!(must_wait());
+    }
+}
