@@ -1,30 +1,24 @@
 //! Shared test code: servers, a bed (a test's own database and topics), the binary as a child process, and readers of
 //! its output.
 
-pub mod acl;
 pub mod any_bed;
 pub mod app;
 pub mod bed;
 pub mod binlog;
-pub mod broker_node;
-pub mod broker_proxy;
 pub mod browser;
 pub mod cli;
-pub mod connect;
 pub mod db;
 pub mod denial;
 pub mod disk_copy;
 pub mod http;
 pub mod java;
 pub mod kafka;
-pub mod kafka_wire;
 pub mod load;
 pub mod mysql;
 pub mod mysql_bed;
 pub mod mysql_conn;
 pub mod place;
 pub mod plot;
-pub mod positions;
 pub mod postgres;
 pub mod proxy;
 pub mod queues;

@@ -1,4 +1,4 @@
-//! Streams of real servers, compared with the output of another decoder: see `tests/golden/pgoutput/README.md`.
+//! Streams of real servers, compared with the output of another decoder: see `tests/data/golden/pgoutput/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -32,7 +32,7 @@ struct Line {
 }
 
 static STREAMS: LazyLock<Vec<Stream>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/pgoutput");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden/pgoutput");
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut paths: Vec<_> = paths
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))

@@ -3,7 +3,7 @@
 //! Messages borrow or share the payload's memory. Only table descriptions and TRUNCATE lists allocate, bounded by the
 //! payload's real size. [`wire`](wire) parses the enclosing frames; [`relation`](relation) and
 //! [`tuple`](mod@tuple) build tables and rows. See "Logical Replication Message Formats" in PostgreSQL's
-//! documentation. `tests/golden/pgoutput` has real streams.
+//! documentation. `tests/data/golden/pgoutput` has real streams.
 
 pub(super) mod bytea;
 pub(super) mod encoding;

@@ -1,5 +1,5 @@
 //! Streams of real servers, compared with the output of mysqlbinlog for the same files: see
-//! `tests/golden/binlog/README.md`.
+//! `tests/data/golden/binlog/README.md`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -35,7 +35,7 @@ struct Told {
 }
 
 pub(crate) static STREAMS: LazyLock<Vec<Stream>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/binlog");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden/binlog");
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut paths: Vec<_> = paths
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))

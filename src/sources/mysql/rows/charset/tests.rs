@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn golden(name: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/charset");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden/charset");
     fs::read_to_string(folder.join(name)).unwrap()
 }
 

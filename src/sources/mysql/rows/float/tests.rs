@@ -19,7 +19,7 @@ fn double(value: f64) -> String {
 
 #[test]
 fn numbers_are_printed_as_the_server_prints_them() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/float/mysql-9.7.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden/float/mysql-9.7.txt");
     let golden = fs::read_to_string(path).unwrap();
     for line in golden.lines() {
         let [column_type, bits, text] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();

@@ -8,7 +8,7 @@ use super::*;
 
 /// Documents of a real server with its own text of each.
 fn golden() -> Vec<(Vec<u8>, String)> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/json/mysql-9.7.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden/json/mysql-9.7.txt");
     let golden = fs::read_to_string(path).unwrap();
     let documents = golden.lines().map(|line| {
         let (digits, text) = line.split_once('\t').unwrap();

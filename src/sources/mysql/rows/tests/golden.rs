@@ -1,5 +1,5 @@
-//! Rows of real servers, compared with what the servers themselves print: `tests/golden/binlog/README.md` and
-//! `tests/golden/rows/README.md`.
+//! Rows of real servers, compared with what the servers themselves print: `tests/data/golden/binlog/README.md` and
+//! `tests/data/golden/rows/README.md`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -43,7 +43,7 @@ struct ReadRow {
 
 pub(crate) static GOLDEN: LazyLock<Vec<Golden>> = LazyLock::new(|| {
     let mut paths = Vec::new();
-    for folder in ["tests/golden/binlog", "tests/golden/rows"] {
+    for folder in ["tests/data/golden/binlog", "tests/data/golden/rows"] {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         paths.extend(fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()));
     }

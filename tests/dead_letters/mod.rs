@@ -1,0 +1,9 @@
+//! Events that cannot be delivered, and the commands that work on them.
+
+mod dlq;
+mod dlq_owners;
+mod dlq_processors;
+mod giving_up;
+mod notices;
+mod policies;
+mod storing;

@@ -1,0 +1,7 @@
+//! The switch from Debezium.
+
+mod convert;
+mod convert_options;
+mod migration;
+mod records;
+mod source_block;

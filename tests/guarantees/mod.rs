@@ -1,0 +1,22 @@
+//! The promises of delivery: no loss, one order for each key, and one reader at a time.
+
+mod chaos;
+mod crash;
+mod delivery;
+mod denied_access;
+mod event_ids;
+mod exactly_once;
+mod failpoints;
+pub(crate) mod group;
+mod group_files;
+mod memory;
+mod no_silent_gap;
+mod ordering;
+mod outage;
+pub(crate) mod resume;
+mod several_sinks;
+mod shutdown;
+mod standby;
+mod stuck;
+mod synchronous;
+mod takeover;

@@ -1,0 +1,166 @@
+//! The first remedy of a halt keeps the events, where that is possible. Each test follows it, and counts.
+
+use std::fs;
+
+use super::{
+    IN_KAFKA, as_admin, assert_arrived, assert_halts, at_latest, deliver, drop_slot, for_table, insert, make_table,
+    run_once_with, write,
+};
+use crate::support::kafka::positions::Positions;
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, binlog, eventually, over_each, remedy};
+
+/// Checks that the line names `first` before it names a flag.
+fn assert_comes_first(line: &str, first: &str) {
+    let (_, remedy) = line.split_once("Remedy: ").expect("a remedy");
+    assert!(
+        remedy.find(first).expect(first) < remedy.find(" --").unwrap_or(usize::MAX),
+        "{line}"
+    );
+}
+
+#[test]
+fn a_lost_slot_is_copied_back_from_the_slot_for_replays() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}  replay: {{keep: 1h}}\n"));
+    deliver(&bed, &mut relay, 1..=2);
+    write(&bed, "outbox", 3..=4);
+    drop_slot(&bed);
+    let line = assert_halts(&mut relay, &["is gone"]);
+    assert_comes_first(&line, "run SELECT");
+    as_admin(
+        &bed,
+        &format!("SELECT {})", remedy::between(&line, "run SELECT ", ").").unwrap()),
+    );
+    relay.run_once();
+    assert_eq!(bed.values(4), ["1", "2", "3", "4"]);
+}
+
+over_each!(the_rows_of_an_accepted_gap_can_be_replayed: postgres, mysql, mariadb);
+fn the_rows_of_an_accepted_gap_can_be_replayed(db: Db) {
+    let server = OwnServer::of(
+        db,
+        if db == Db::Postgres {
+            "-c max_slot_wal_keep_size=1MB"
+        } else {
+            ""
+        },
+    );
+    let bed = Bed::on(db, &server);
+    make_table(&bed);
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    insert(&bed, 1);
+    match &bed {
+        Bed::Postgres(postgres) => eventually(DEADLINE, "the slot is lost", || {
+            as_admin(
+                &bed,
+                "SELECT pg_logical_emit_message(true, 'x', ''); SELECT pg_switch_wal(); CHECKPOINT",
+            );
+            postgres.wal_status().as_deref() == Some("lost")
+        }),
+        Bed::Mysql(mysql) => binlog::purge_all(mysql),
+    }
+    assert_halts(&mut relay, &["are lost, but `tailpost replay` can send the rows"]);
+    run_once_with(&mut relay, "--accept-gap");
+    insert(&bed, 2);
+    relay.start_ready();
+    let replayed = relay.command(&["replay"], &["--since", "1h", "--from", "rows"]);
+    assert_eq!(replayed.code, 0, "{replayed:?}");
+    assert_arrived(&bed, 1..=2);
+}
+
+#[test]
+fn a_slot_that_is_ahead_of_a_restored_state_folder_is_read_with_the_newer_folder() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    let older = fs::read(relay.checkpoint_file()).unwrap();
+    deliver(&bed, &mut relay, 2..=2);
+    let newer = fs::read(relay.checkpoint_file()).unwrap();
+    fs::write(relay.checkpoint_file(), older).unwrap();
+    write(&bed, "outbox", 3..=3);
+    assert_comes_first(
+        &assert_halts(&mut relay, &["ahead of the checkpoint"]),
+        "another state folder",
+    );
+    fs::write(relay.checkpoint_file(), newer).unwrap();
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_changed_publication_is_changed_back_and_a_dropped_one_costs_only_the_time_without_it() {
+    loses_its_publication(&for_table());
+    loses_its_publication(&(for_table() + IN_KAFKA));
+}
+
+fn loses_its_publication(pipeline: &str) {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    // Only its owner can add a table to a publication.
+    let Bed::Postgres(postgres) = &bed else { unreachable!() };
+    as_admin(&bed, "CREATE PUBLICATION <publication> FOR TABLE outbox");
+    let mut relay = bed.relay(pipeline);
+    relay.run_once();
+    insert(&bed, 1);
+    relay.rewrite(&bed.fill(pipeline).replace(&postgres.publication, "another"));
+    assert_comes_first(
+        &assert_halts(&mut relay, &["`another` does not exist"]),
+        "change it back",
+    );
+    relay.rewrite(&bed.fill(pipeline));
+    relay.run_once();
+    assert_arrived(&bed, [1]);
+
+    insert(&bed, 2);
+    as_admin(&bed, "DROP PUBLICATION <publication>");
+    insert(&bed, 3);
+    let line = assert_halts(&mut relay, &["does not exist"]);
+    as_admin(&bed, &remedy::between(&line, "dropped, run ", ", note").unwrap());
+    let noted = postgres
+        .admin()
+        .query_one("SELECT quote_literal(pg_current_wal_lsn())", &[]);
+    insert(&bed, 4);
+    let line = assert_halts(&mut relay, &["did not exist yet", "--accept-gap"]);
+    let advance = remedy::between(&line, "Otherwise run ", ", or better").unwrap();
+    as_admin(&bed, &advance.replace("pg_current_wal_lsn()", noted.unwrap().get(0)));
+    run_once_with(&mut relay, "--accept-gap");
+    assert_arrived(&bed, [1, 2, 4]);
+}
+
+over_each!(a_damaged_checkpoint_file_or_a_changed_source_id_goes_on_from_the_copy: postgres + mysql, mariadb);
+fn a_damaged_checkpoint_file_or_a_changed_source_id_goes_on_from_the_copy(db: Db) {
+    let bed = Bed::new(db);
+    let pipeline = at_latest(&bed, ANY_OUTBOX);
+    let mut relay = bed.relay(&pipeline);
+    deliver(&bed, &mut relay, 1..=1);
+    let remove_and_go_on = |relay: &mut Relay, number, fault| {
+        write(&bed, "outbox", number..=number);
+        assert_halts(relay, &[fault, "remove"]);
+        fs::remove_file(relay.checkpoint_file()).unwrap();
+        relay.run_once();
+    };
+    fs::write(relay.checkpoint_file(), "{").unwrap();
+    remove_and_go_on(&mut relay, 2, "is damaged");
+    relay.rewrite(&bed.fill(&pipeline).replace("id: src1", "id: src2"));
+    remove_and_go_on(&mut relay, 3, "source `src1`");
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_damaged_checkpoint_in_kafka_is_replaced_by_its_copy() {
+    let bed = Bed::new(Db::Mysql);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_KAFKA}"));
+    deliver(&bed, &mut relay, 1..=1);
+    write(&bed, "outbox", 2..=2);
+    Positions::of(&bed).put(&format!("{}/src1", bed.name), b"{");
+    assert_halts(&mut relay, &["is damaged", "NAME.json.copy"]);
+    let (file, state) = (relay.pipeline_file(), relay.state_dir());
+    let copy = relay.checkpoint_file().with_extension("json.copy");
+    let command = format!("`tailpost position import --replace {file:?} --state-dir {state:?} < {copy:?}`");
+    remedy::run_command(&command, "tailpost position import");
+    relay.run_once();
+    assert_eq!(bed.values(2), ["1", "2"]);
+}

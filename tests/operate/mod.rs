@@ -1,0 +1,18 @@
+//! The commands, endpoints and messages that an operator uses.
+
+mod alert;
+mod cli;
+mod examples;
+mod http_port;
+mod logins;
+mod managed_services;
+mod otlp;
+mod page;
+mod pause;
+mod reload;
+mod runbook;
+mod service;
+mod staged_faults;
+mod status;
+mod stock_metrics;
+mod tail;

@@ -1,0 +1,217 @@
+//! The notes of delivered rows travel with the checkpoint, and their failure does not stop the delivery.
+
+use super::{AT_ONCE, bed};
+use crate::guarantees::group::{Machine, wait_spread};
+use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{self, Queue};
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
+
+/// With this clean-up, an instance writes notes and deletes nothing during a test.
+const LATER: &str = "cleanup: {after: 1h}";
+
+/// A pipeline that sends to this server, and keeps its checkpoint there.
+fn kept_in(queue: &dyn Queue, bed: &Bed) -> String {
+    let more = format!("  {AT_ONCE}\n  checkpoint: {{type: {}}}\n", queue.sink().0);
+    queues::pipeline(queue.sink(), &queue.create(&bed.name), "", &more).replace("<outbox>", "tables: [public.events]")
+}
+
+/// A server whose only account has these limits.
+fn limited_nats(limits: &str) -> Nats {
+    Nats::start(&format!(
+        "accounts {{ A {{ jetstream {{ {limits} }}, users: [{{user: u, password: p}}] }} }}\nno_auth_user: u"
+    ))
+}
+
+/// Writes four notes, each in a run of its own. Then starts the clean-up.
+fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&Relay)) -> Relay {
+    let mut relay = bed.relay(&pipeline.replace(AT_ONCE, LATER));
+    relay.run_once();
+    for number in 0..4 {
+        stored::insert(&mut bed.app(), number..number + 1);
+        relay.run_once();
+    }
+    relay.rewrite(&bed.fill(pipeline));
+    before_start(&relay);
+    relay.start_ready();
+    relay
+}
+
+/// One instance delivers rows. A stand-by with its own state folder takes over, and must delete them.
+fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
+    let (mut first, mut second) = (bed.relay(&pipeline.replace(AT_ONCE, LATER)), bed.relay(pipeline));
+    first.start_ready();
+    second.start();
+    second.wait_log("standing by");
+    stored::insert(&mut bed.app(), 0..500);
+    first.wait_published(500);
+    first.stop();
+    stored::wait_rows(bed, "events", 0);
+    assert_eq!(second.published(), 0);
+}
+
+over_each!(a_stand_by_finds_the_notes_in_a_table_of_an_idle_server: postgres, mysql, mariadb);
+fn a_stand_by_finds_the_notes_in_a_table_of_an_idle_server(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = stored::with_table(Bed::on(db, &server));
+    stored::allow_deletes(&bed);
+    let more = format!("{AT_ONCE}\n  checkpoint: {}", bed.state_table());
+    a_stand_by_empties_the_table(&bed, &stored::pipeline(&bed, "", &more));
+}
+
+#[test]
+fn a_stand_by_finds_the_notes_in_redis_and_in_nats() {
+    let servers: [&dyn Queue; 2] = [&Redis::start("redis", ""), &Nats::start("")];
+    for queue in servers {
+        let bed = bed(Db::Postgres);
+        a_stand_by_empties_the_table(&bed, &kept_in(queue, &bed));
+    }
+}
+
+#[test]
+fn the_next_machine_of_a_group_finds_the_notes_in_their_topic() {
+    let bed = bed(Db::Postgres);
+    let [mut first, mut second] = [("a", LATER), ("b", AT_ONCE)].map(|(name, cleanup)| {
+        let text = bed.fill(&(stored::pipeline(&bed, "", cleanup) + stored::IN_A_TOPIC));
+        Machine::new(&bed, name, &[("p".to_owned(), text)])
+    });
+    first.start();
+    wait_spread(&[&first], 1);
+    stored::insert(&mut bed.app(), 0..500);
+    first.relay.wait_published(500);
+    second.start();
+    first.relay.stop();
+    stored::wait_rows(&bed, "events", 0);
+    stored::account(500, bed.reader(&["events"]).all()).assert_exact();
+}
+
+over_each!(new_pods_empty_the_table_after_kills_around_an_exactly_once_commit: mysql, postgres, mariadb);
+fn new_pods_empty_the_table_after_kills_around_an_exactly_once_commit(db: Db) {
+    let bed = bed(db);
+    let new_pod = || bed.relay(&stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)));
+    for (first, failpoint) in [(0, "after_commit:3"), (2_000, "send:700")] {
+        new_pod().run_once();
+        stored::insert(&mut bed.app(), first..first + 2_000);
+        let mut pod = bed.relay(
+            &(stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)) + "  delivery: {max_in_flight_events: 200}\n"),
+        );
+        pod.arm(Some(failpoint));
+        pod.start();
+        pod.wait_killed();
+    }
+    let mut pod = new_pod();
+    pod.start_ready();
+    stored::wait_rows(&bed, "events", 0);
+    stored::account(4_000, bed.committed_reader(&["events"]).all()).assert_exact();
+}
+
+#[test]
+fn a_new_pod_without_the_checkpoint_file_continues_at_the_slot() {
+    let bed = bed(Db::Postgres);
+    stored::insert(&mut bed.app(), 0..10);
+    let [mut first, mut second] = [(); 2].map(|()| stored::relay(&bed, "{backfill: true}", AT_ONCE));
+    first.run_once();
+    stored::insert(&mut bed.app(), 10..11);
+    second.start_ready();
+    stored::wait_rows(&bed, "events", 10);
+    stored::wait_kept(&second, 10);
+    stored::account(11, bed.reader(&["events"]).all()).assert_exact();
+}
+
+#[test]
+fn notes_that_cannot_be_written_or_have_no_room_do_not_stop_the_delivery() {
+    let bed = bed(Db::Postgres);
+    let mut relay = stored::relay(&bed, "", "cleanup: {after: 1h, max_notes_bytes: 64KiB}");
+    let folder = relay.state_dir().join(format!("{}.cleanup", bed.name));
+    std::fs::create_dir_all(relay.state_dir()).unwrap();
+    std::fs::write(&folder, "a file in the way").unwrap();
+    relay.start_ready();
+    stored::insert(&mut bed.app(), 0..3);
+    bed.wait_done_to_the_end(&relay);
+    relay.wait_log("the notes of delivered rows cannot be kept");
+    relay.stop();
+    std::fs::remove_file(&folder).unwrap();
+    relay.start_ready();
+    for first in [3, 10_003] {
+        stored::insert(&mut bed.app(), first..first + 10_000);
+        bed.wait_done_to_the_end(&relay);
+    }
+    relay.wait_log("have reached `cleanup.max_notes_bytes`");
+    assert_eq!(relay.published(), 20_000);
+    assert!(relay.metric("tailpost_cleanup_notes_bytes", &[]) < 131_072.0);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn notes_in_nats_are_read_without_consumers() {
+    let (nats, bed) = (limited_nats(""), bed(Db::Postgres));
+    let consumers = || {
+        let asking = async {
+            async_nats::jetstream::new(nats.client().await)
+                .query_account()
+                .await
+                .unwrap()
+                .consumers
+        };
+        tokio::runtime::Runtime::new().unwrap().block_on(asking)
+    };
+    let _relay = clean_after_four_notes(&bed, &kept_in(&nats, &bed), |_| {
+        eventually(DEADLINE, "the end of the earlier runs' consumers", || consumers() == 0);
+    });
+    stored::wait_rows(&bed, "events", 0);
+    assert!(consumers() <= 1, "only the list of the notes needs a consumer");
+}
+
+#[test]
+fn a_note_that_cannot_be_removed_is_reported_and_holds_up_no_other() {
+    let (redis, bed) = (Redis::start("redis", ""), bed(Db::Postgres));
+    let _relay = clean_after_four_notes(&bed, &kept_in(&redis, &bed), |relay| {
+        redis.run::<()>(&["ACL", "SETUSER", "default", "-hdel"]);
+        relay.checked(0, &["cannot be listed or removed"]);
+    });
+    stored::wait_rows(&bed, "events", 0);
+}
+
+#[test]
+fn notes_leave_room_for_the_events_on_their_server() {
+    let servers: [&dyn Queue; 2] = [
+        &Redis::start("redis", "--maxmemory 3mb"),
+        &limited_nats("max_file: 2MB"),
+    ];
+    for queue in servers {
+        let bed = Bed::new(Db::Postgres);
+        let mut app = bed.app();
+        app.run("CREATE TABLE events (long_key text PRIMARY KEY, id serial, aggregate_id text DEFAULT 'a', payload text DEFAULT '1')");
+        let mut relay = bed.relay(&kept_in(queue, &bed).replace(AT_ONCE, LATER));
+        relay.start_ready();
+        // The notes of these keys take more than 3 MB, and the events very little.
+        app.run(
+            "INSERT INTO events SELECT string_agg(encode(sha512(gen_random_uuid()::text::bytea), 'base64'), '') \
+             FROM generate_series(1, 1500) n, generate_series(1, 25) part GROUP BY n",
+        );
+        relay.wait_log("half of the room");
+        app.run("INSERT INTO events VALUES ('last')");
+        relay.wait_published(1501);
+    }
+}
+
+#[test]
+fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
+    let (nats, bed) = (limited_nats("max_file: 5KB"), bed(Db::Postgres));
+    let mut relay = bed.relay(&kept_in(&nats, &bed).replace("checkpoint: {type: nats}", "errors: {rejected: skip}"));
+    relay.start_ready();
+    bed.app().run(
+        "INSERT INTO events (id, aggregate_id, payload) SELECT n, 'a', repeat('1', 2000) FROM generate_series(1, 20) n",
+    );
+    relay.wait_log("limits of the account");
+    assert_eq!(stored::count(&mut bed.app(), "events WHERE id = '20'"), 1);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_note_may_be_larger_than_the_messages_of_nats() {
+    let (nats, bed) = (Nats::start("max_payload: 3000"), bed(Db::Postgres));
+    a_stand_by_empties_the_table(&bed, &kept_in(&nats, &bed));
+}

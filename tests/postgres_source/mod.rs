@@ -1,0 +1,18 @@
+//! The PostgreSQL source.
+
+mod connection;
+mod encodings;
+mod failover;
+mod gaps;
+mod lock;
+mod login;
+mod new_tables;
+mod pooler;
+mod publication;
+mod refusal;
+mod resume;
+mod row_keys;
+mod rows;
+mod server_choice;
+pub(crate) mod slot;
+mod starts;

@@ -1,0 +1,5 @@
+//! The HTTP sink.
+
+mod rdf4j;
+mod requests;
+mod solr;

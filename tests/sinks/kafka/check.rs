@@ -1,0 +1,76 @@
+//! `check` and `run` name the same cause when Kafka cannot be used.
+
+use crate::support::kafka::broker_proxy::BrokerProxy;
+use crate::support::relay::free_address;
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually};
+
+#[test]
+fn settings_that_end_a_run_fail_the_check() {
+    let bed = TestBed::new();
+    for (conf, cause) in [
+        (
+            "transaction.timeout.ms: 1000000",
+            "transaction.max.timeout.ms is less than tailpost's transaction.timeout.ms",
+        ),
+        ("socket.timeout.ms: 200000", "socket.timeout.ms"),
+        (
+            "security.protocol: SSL, ssl.ca.location: /nowhere/ca.pem",
+            "ssl.ca.location: /nowhere/ca.pem cannot be read",
+        ),
+    ] {
+        let pipeline = ANY_OUTBOX.replace(
+            "id: k1",
+            &format!("id: k1, exactly_once: true, client_conf: {{{conf}}}"),
+        );
+        let mut relay = bed.relay(&format!(
+            "{pipeline}  checkpoint: {{type: kafka, config: {{topic: <name>.positions}}}}\n"
+        ));
+        relay.checked(1, &[cause]);
+        relay.expect_error("librdkafka");
+        relay.expect_error(cause);
+        relay.start();
+        assert_eq!(relay.wait_exit(DEADLINE), 1);
+        assert!(relay.log().contains(cause), "{}", relay.log());
+    }
+}
+
+#[test]
+fn check_asks_whether_the_checkpoint_topic_can_be_created_and_creates_nothing() {
+    let bed = TestBed::new();
+    for (keys, code, text) in [
+        ("replication_factor: 1", 0, "answers"),
+        ("replication_factor: 3", 1, "lower replication_factor"),
+        ("create: false", 1, "does not exist. Remedy: create it with"),
+    ] {
+        bed.relay(&format!(
+            "{ANY_OUTBOX}  checkpoint: {{type: kafka, config: {{topic: <name>.positions, {keys}}}}}\n"
+        ))
+        .checked(code, &[text]);
+    }
+}
+
+#[test]
+fn an_advertised_address_that_cannot_be_reached_is_named() {
+    let nobody = free_address().to_string();
+    let mut broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{nobody}"));
+    let bed = TestBed::new();
+    let mut relay = bed.relay(&ANY_OUTBOX.replace("<brokers>", &broker.brokers()));
+    let cause = format!(
+        "sends its clients to {nobody}, which cannot be reached from here. Remedy: correct advertised.listeners"
+    );
+    relay.checked(1, &[&cause]);
+    // librdkafka asks for the brokers by itself, and then drops the connection with tailpost's own request.
+    let proxy = BrokerProxy::new();
+    proxy.forward_to(&broker.brokers());
+    proxy.answer_metadata_once();
+    bed.relay(&ANY_OUTBOX.replace("<brokers>", proxy.address()))
+        .checked(1, &[&cause]);
+    relay.start();
+    eventually(DEADLINE, "the slot is made", || bed.confirmed().is_some());
+    bed.app().emit("outbox", r#"{"payload": 1}"#);
+    relay.wait_not_ready(&cause);
+    broker.restart_with("");
+    relay.wait_published(1);
+    relay.wait_ready();
+}

@@ -1,0 +1,131 @@
+//! Kafka: a hanging transaction, a quota, a topic that grows, and a compacted topic.
+
+use std::collections::HashSet;
+
+use rand::distr::{Alphanumeric, SampleString};
+
+use crate::support::kafka::wire::{leave_hanging_transaction, limit_rate};
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+
+fn exactly_once() -> String {
+    let keys = "id: k1, exactly_once: true, client_conf: {client.id: relay, transaction.timeout.ms: 10000}";
+    ANY_OUTBOX.replace("id: k1", keys) + "  checkpoint: {type: kafka, config: {topic: positions}}\n"
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_pipeline_aborts_its_own_hanging_transaction_and_names_the_remedy_for_another() {
+    let broker = OwnServer::kafka("transaction.partition.verification.enable=false");
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
+    let mut relay = bed.relay(&exactly_once());
+    relay.run_once();
+    bed.app().emit(&Event::of("1"));
+    relay.run_once();
+    leave_hanging_transaction(&broker.brokers(), &format!("tailpost-{}", bed.name), "positions");
+    bed.app().emit(&Event::of("2"));
+    relay.run_once();
+    assert_eq!(bed.values(2), ["1", "2"]);
+    leave_hanging_transaction(&broker.brokers(), "another", "positions");
+    relay.start();
+    relay.wait_not_ready("find-hanging --topic positions");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn transactions_shrink_to_fit_a_quota() {
+    const EVENTS: usize = 2000;
+    let broker = OwnServer::kafka("");
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
+    let mut relay = bed.relay(&exactly_once());
+    relay.run_once();
+    limit_rate(&broker.brokers(), "relay", 100_000.0);
+    let event = |_| Event::of(format!("\"{}\"", Alphanumeric.sample_string(&mut rand::rng(), 2000)));
+    bed.app().emit_all(&Vec::from_iter((0..EVENTS).map(event))).unwrap();
+    relay.start();
+    relay.wait_log("it is over its quota");
+    relay.wait_published(EVENTS as u64);
+    assert_eq!(bed.committed_reader(&["events"]).exactly(EVENTS).len(), EVENTS);
+}
+
+#[test]
+fn an_event_may_name_a_partition_that_was_just_added() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let mut relay =
+        bed.relay(&ANY_OUTBOX.replace("raw_payload: true", "raw_payload: true, columns: {partition: part}"));
+    let emit = |partition: u8| {
+        let message = serde_json::json!({"aggregate_id": "7", "payload": 1, "part": partition});
+        bed.app()
+            .run(&format!("SELECT pg_logical_emit_message(true, 'outbox', '{message}')"));
+    };
+    relay.start_ready();
+    emit(0);
+    relay.wait_published(1);
+    bed.kafka.grow_topic(&bed.events(), 6);
+    eventually(DEADLINE, "six partitions", || bed.kafka.ends(&bed.events()).len() == 6);
+    emit(5);
+    relay.wait_published(2);
+    assert_eq!(bed.kafka.ends(&bed.events())[&5], 1);
+}
+
+#[test]
+fn a_compacted_topic_is_warned_of_and_a_missing_key_is_named() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.events(), 1, &[("cleanup.policy", "compact")]);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    relay.checked(0, &["compaction deletes"]);
+    relay.start_ready();
+    bed.app()
+        .run(r#"SELECT pg_logical_emit_message(true, 'outbox', '{"payload": 1}')"#);
+    relay.wait_settled(1);
+    relay.wait_log("compaction deletes");
+    assert!(
+        relay.letters("dead.sqlite")[0]
+            .letter
+            .error
+            .contains("the record has no key")
+    );
+}
+
+#[test]
+fn a_record_that_is_larger_than_a_segment_is_too_large() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka.create_topic(
+        &bed.events(),
+        1,
+        &[("segment.bytes", "1048576"), ("max.message.bytes", "5000000")],
+    );
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    relay.start_ready();
+    let large = format!("\"{}\"", Alphanumeric.sample_string(&mut rand::rng(), 2_000_000));
+    bed.app().emit_all(&["1", &large, "2"].map(Event::of)).unwrap();
+    relay.wait_settled(3);
+    assert_eq!(bed.values(2), ["1", "2"]);
+    assert_eq!(relay.letters("dead.sqlite")[0].letter.detail, "too_large");
+}
+
+#[test]
+fn no_record_overtakes_a_refused_first_batch_of_a_partition() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.events(), 1, &[("max.message.bytes", "50000")]);
+    let pipeline = ANY_OUTBOX.replace("brokers:", "client_conf: {batch.num.messages: 2}, brokers:");
+    let mut relay = bed.relay(&format!("{pipeline}{DEAD_LETTERS}"));
+    relay.expect_error("librdkafka");
+    relay.start_ready();
+    let text = |bytes| format!("\"{}\"", "x".repeat(bytes));
+    // The sink learns the topic's limit without writing. Only the broker knows the lower limit that follows.
+    bed.app().emit(&Event::of(text(60_000)));
+    relay.wait_settled(1);
+    bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "5000")]);
+    bed.app()
+        .emit_all(&["1", &text(10_000), "2", "3"].map(Event::of))
+        .unwrap();
+    relay.wait_settled(5);
+    let (mut reader, mut seen) = (bed.reader(&["events"]), HashSet::new());
+    let values = reader.all().iter().filter_map(|record| record.value_text());
+    let first_copies: Vec<_> = values.filter(|value| seen.insert(*value)).collect();
+    assert_eq!(first_copies, ["1", "2", "3"]);
+}

@@ -1,0 +1,10 @@
+//! The Kafka sink, with brokers and topics that have limits or faults.
+
+mod check;
+mod faults;
+mod policy;
+mod replicas;
+mod request_limit;
+mod rights;
+mod timestamps;
+mod unknown_topics;

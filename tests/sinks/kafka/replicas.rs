@@ -1,0 +1,72 @@
+//! A topic with fewer replicas in sync than its `min.insync.replicas`.
+
+use crate::support::kafka::broker_node::BrokerNode;
+use crate::support::relay::Relay;
+use crate::support::server::Postgres;
+use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually, heavy};
+
+/// A running pipeline, one of whose topics needs both brokers.
+struct Demanding {
+    relay: Relay,
+    bed: TestBed,
+    cause: String,
+}
+
+impl Demanding {
+    /// `topic` is the one that needs both brokers.
+    fn start(brokers: &str, sink_keys: &str, topic: &str) -> Self {
+        let bed = TestBed::on(Postgres::shared(), brokers);
+        let sink = format!("id: k1, create_topics: {{partitions: 1, replication_factor: 2}}{sink_keys}");
+        let checkpoint = "  checkpoint: {type: kafka, config: {topic: <name>.positions, replication_factor: 2}}\n";
+        let mut relay = bed.relay(&(ANY_OUTBOX.replace("id: k1", &sink) + checkpoint));
+        relay.expect_error("librdkafka");
+        relay.expect_error("the checkpoint cannot be saved");
+        relay.start_ready();
+        bed.app().emit("outbox", r#"{"aggregate_id": "a", "payload": 1}"#);
+        relay.wait_published(1);
+        let policy = if topic == "positions" { "compact" } else { "delete" };
+        let topic = bed.topic(topic);
+        bed.kafka
+            .alter_topic(&topic, &[("min.insync.replicas", "2"), ("cleanup.policy", policy)]);
+        let cause = format!(
+            "partition 0 of topic `{topic}` has 1 of 2 replicas in sync, expected 2 (min.insync.replicas). Remedy: \
+             start the brokers"
+        );
+        Self { relay, bed, cause }
+    }
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn too_few_replicas_are_named_everywhere_and_waited_for() {
+    let _heavy = heavy();
+    let [first, mut second] = BrokerNode::pair();
+    let exactly_once = ", exactly_once: true, client_conf: {transaction.timeout.ms: 600000}";
+    let mut pipelines = [
+        ("", "events"),
+        (exactly_once, "events"),
+        ("", "positions"),
+        (exactly_once, "positions"),
+    ]
+    .map(|(sink_keys, topic)| Demanding::start(&first.brokers(), sink_keys, topic));
+    second.stop();
+    for Demanding { relay, bed, cause } in &pipelines {
+        eventually(DEADLINE, "`check` fails for the replicas", || {
+            let checked = relay.command(&["check"], &[]);
+            checked.code == 1 && checked.stdout.contains(cause)
+        });
+        bed.app().emit("outbox", r#"{"aggregate_id": "a", "payload": 2}"#);
+    }
+    for Demanding { relay, cause, .. } in &mut pipelines {
+        relay.wait_not_ready(cause);
+        relay.wait_log(cause);
+        eventually(DEADLINE, "the status has the cause", || {
+            relay.status().to_string().contains(&*cause)
+        });
+    }
+    second.start();
+    for Demanding { relay, bed, .. } in &mut pipelines {
+        assert_eq!(bed.values(2), ["1", "2"]);
+        relay.wait_ready();
+    }
+}

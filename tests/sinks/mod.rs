@@ -1,0 +1,6 @@
+//! The sinks, each with its real target or a mock of it.
+
+mod http;
+mod kafka;
+mod lines;
+mod queues;

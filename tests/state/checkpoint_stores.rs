@@ -1,0 +1,420 @@
+//! The rules that every checkpoint store follows, and the additional behaviour of the Kafka store.
+
+use rdkafka::producer::{BaseRecord, Producer};
+use tailpost::model::position::{Lsn, Position, PostgresPosition};
+use tailpost::stores::checkpoints::file::FileStore;
+use tailpost::stores::checkpoints::kafka::WrittenBy;
+use tailpost::stores::checkpoints::{CheckpointError, CheckpointStore, Heading, KafkaStoreError, Store};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::support::kafka::broker_proxy::BrokerProxy;
+use crate::support::kafka::positions::{Positions, runtime};
+use crate::support::kafka::{ANSWER, Kafka};
+use crate::support::server::OwnServer;
+use crate::support::{DEADLINE, eventually, found, unique_name, variable};
+
+/// The folder or topic in which the stores of one test keep their checkpoints.
+enum Shelf {
+    File(TempDir),
+    Kafka { kafka: Kafka, topic: String },
+}
+
+impl Shelf {
+    fn files() -> Self {
+        Self::File(tempfile::tempdir().unwrap())
+    }
+
+    fn kafka() -> Self {
+        Self::Kafka {
+            kafka: Kafka::new(&variable("TAILPOST_TEST_KAFKA")),
+            topic: format!("{}.positions", unique_name()),
+        }
+    }
+
+    fn open(&self, pipeline: &str) -> Result<Store, CheckpointError> {
+        Ok(match self {
+            Self::File(folder) => Store::File(FileStore::open(folder.path(), Heading::new(pipeline, "src1"))?),
+            Self::Kafka { .. } => Store::Kafka(self.positions().store(pipeline, WrittenBy::Own)),
+        })
+    }
+
+    /// Overwrites a pipeline's checkpoint with these bytes.
+    fn put(&self, pipeline: &str, value: &[u8]) {
+        match self {
+            Self::File(folder) => std::fs::write(folder.path().join(format!("{pipeline}.json")), value).unwrap(),
+            Self::Kafka { .. } => self.positions().put(&format!("{pipeline}/src1"), value),
+        }
+    }
+
+    fn positions(&self) -> Positions<'_> {
+        let Self::Kafka { kafka, topic } = self else {
+            panic!("not in Kafka")
+        };
+        Positions {
+            kafka,
+            topic: topic.clone(),
+        }
+    }
+}
+
+impl Drop for Shelf {
+    fn drop(&mut self) {
+        if let Self::Kafka { kafka, topic } = self {
+            kafka.delete_topics(topic);
+        }
+    }
+}
+
+/// Generates `sentence::file` and `sentence::kafka` from a function that takes a [`Shelf`].
+macro_rules! over_each_store {
+    ($sentence:ident) => {
+        mod $sentence {
+            #[test]
+            fn file() {
+                super::$sentence(&super::Shelf::files());
+            }
+
+            #[test]
+            fn kafka() {
+                super::$sentence(&super::Shelf::kafka());
+            }
+        }
+    };
+}
+
+fn at(base: u64) -> Position {
+    Position::Postgres(PostgresPosition {
+        system_identifier: 7,
+        timeline: 1,
+        base: Lsn(base),
+        partial: None,
+        last_event_end: Lsn(base),
+        landmark: None,
+        read_by: None,
+    })
+}
+
+fn load(runtime: &Runtime, store: &mut Store) -> Option<Position> {
+    runtime.block_on(store.load()).expect("load")
+}
+
+fn save(runtime: &Runtime, store: &mut Store, base: u64) {
+    runtime.block_on(store.save(&at(base))).expect("save");
+}
+
+over_each_store!(what_was_never_saved_is_no_position);
+fn what_was_never_saved_is_no_position(shelf: &Shelf) {
+    let runtime = runtime();
+    let mut store = shelf.open("p").unwrap();
+    assert_eq!(load(&runtime, &mut store), None);
+    assert_eq!(load(&runtime, &mut store), None, "nor after it was looked for");
+}
+
+over_each_store!(the_last_save_is_what_a_later_instance_finds);
+fn the_last_save_is_what_a_later_instance_finds(shelf: &Shelf) {
+    let runtime = runtime();
+    let mut store = shelf.open("p").unwrap();
+    load(&runtime, &mut store);
+    for base in 1..=20 {
+        save(&runtime, &mut store, base);
+    }
+    drop(store);
+    let mut store = shelf.open("p").unwrap();
+    assert_eq!(load(&runtime, &mut store), Some(at(20)));
+    // An older position is saved too: the order of positions is the relay's business.
+    save(&runtime, &mut store, 5);
+    assert_eq!(load(&runtime, &mut store), Some(at(5)));
+}
+
+over_each_store!(pipelines_do_not_see_each_others_positions);
+fn pipelines_do_not_see_each_others_positions(shelf: &Shelf) {
+    let runtime = runtime();
+    let mut stores = ["p", "p2", "q"].map(|pipeline| shelf.open(pipeline).unwrap());
+    let [one, two, three] = &mut stores;
+    load(&runtime, one);
+    save(&runtime, one, 1);
+    assert_eq!(load(&runtime, two), None);
+    save(&runtime, two, 2);
+    assert_eq!(load(&runtime, three), None);
+    assert_eq!(load(&runtime, one), Some(at(1)));
+    assert_eq!(load(&runtime, two), Some(at(2)));
+}
+
+over_each_store!(a_later_versions_checkpoint_is_refused_by_name);
+fn a_later_versions_checkpoint_is_refused_by_name(shelf: &Shelf) {
+    refuses(
+        shelf,
+        br#"{"version": 2, "place": "elsewhere"}"#,
+        &["version 2, expected 1"],
+    );
+}
+
+over_each_store!(a_damaged_checkpoint_is_refused_by_name);
+fn a_damaged_checkpoint_is_refused_by_name(shelf: &Shelf) {
+    refuses(shelf, br#"{"version": 1, "pipeline": "p", "#, &["is damaged"]);
+}
+
+fn refuses(shelf: &Shelf, value: &[u8], texts: &[&str]) {
+    let runtime = runtime();
+    let mut store = shelf.open("p").unwrap();
+    load(&runtime, &mut store);
+    save(&runtime, &mut store, 1);
+    shelf.put("p", value);
+    let error = runtime.block_on(store.load()).unwrap_err();
+    assert!(!error.can_heal(), "{error}");
+    let text = error.to_string();
+    let place = match shelf {
+        Shelf::File(_) => "p.json`",
+        Shelf::Kafka { .. } => "`p/src1` in topic",
+    };
+    for part in texts.iter().chain([&place]) {
+        assert!(text.contains(part), "`{part}` is not in: {text}");
+    }
+}
+
+over_each_store!(of_two_instances_only_one_can_save);
+fn of_two_instances_only_one_can_save(shelf: &Shelf) {
+    let runtime = runtime();
+    let mut first = shelf.open("p").unwrap();
+    load(&runtime, &mut first);
+    save(&runtime, &mut first, 1);
+    let second = shelf.open("p").and_then(|mut second| {
+        let loaded = runtime.block_on(second.load())?;
+        assert_eq!(loaded, Some(at(1)));
+        Ok(second)
+    });
+    match second {
+        // The second store was locked out.
+        Err(error) => {
+            assert!(matches!(shelf, Shelf::File(_)), "{error}");
+            save(&runtime, &mut first, 2);
+        }
+        // The second store has fenced the first.
+        Ok(mut second) => {
+            save(&runtime, &mut second, 2);
+            let error = runtime.block_on(first.save(&at(9))).unwrap_err();
+            assert!(error.is_fenced(), "{error}");
+            assert_eq!(load(&runtime, &mut second), Some(at(2)), "not what the first one tried");
+        }
+    }
+}
+
+#[test]
+fn a_look_at_a_checkpoint_in_kafka_shuts_nobody_out_and_makes_no_topic() {
+    let shelf = Shelf::kafka();
+    let runtime = runtime();
+    assert_eq!(shelf.positions().saved("p").unwrap(), None);
+    assert!(shelf.positions().kafka.ends(&shelf.positions().topic).is_empty());
+    let mut store = shelf.open("p").unwrap();
+    load(&runtime, &mut store);
+    save(&runtime, &mut store, 1);
+    assert_eq!(shelf.positions().saved("p").unwrap(), Some(at(1)));
+    save(&runtime, &mut store, 2);
+    assert_eq!(shelf.positions().saved("p").unwrap(), Some(at(2)));
+}
+
+#[test]
+fn a_position_far_from_the_end_of_a_busy_topic_is_found() {
+    let shelf = Shelf::kafka();
+    let runtime = runtime();
+    let mut store = shelf.open("p").unwrap();
+    load(&runtime, &mut store);
+    save(&runtime, &mut store, 1);
+    let positions = shelf.positions();
+    let neighbour = positions.kafka.transactional_producer(&unique_name());
+    neighbour.init_transactions(ANSWER).unwrap();
+    // Write more records than the first two search windows cover. The abort leaves records that no reader sees.
+    for (count, commits) in [(9_000, true), (3_000, false)] {
+        neighbour.begin_transaction().unwrap();
+        for number in 0..count {
+            let value = number.to_string();
+            let record = BaseRecord::to(&positions.topic)
+                .partition(0)
+                .key("q/src1")
+                .payload(&value);
+            neighbour.send(record).map_err(|(error, _)| error).unwrap();
+        }
+        neighbour.flush(ANSWER).unwrap();
+        match commits {
+            true => neighbour.commit_transaction(ANSWER).unwrap(),
+            false => neighbour.abort_transaction(ANSWER).unwrap(),
+        }
+    }
+    assert_eq!(positions.saved("p").unwrap(), Some(at(1)));
+    assert_eq!(positions.saved("never").unwrap(), None);
+}
+
+#[test]
+fn behind_another_pipelines_open_transaction_the_position_is_waited_for_and_not_guessed() {
+    let shelf = Shelf::kafka();
+    let runtime = runtime();
+    let mut store = shelf.open("p").unwrap();
+    load(&runtime, &mut store);
+    save(&runtime, &mut store, 1);
+    let positions = shelf.positions();
+    let neighbour = positions.kafka.transactional_producer(&unique_name());
+    neighbour.init_transactions(ANSWER).unwrap();
+    neighbour.begin_transaction().unwrap();
+    let record = BaseRecord::to(&positions.topic)
+        .partition(0)
+        .key("q/src1")
+        .payload("{}");
+    neighbour.send(record).map_err(|(error, _)| error).unwrap();
+    neighbour.flush(ANSWER).unwrap();
+    // This save is committed, but after the open transaction, so a plain reader of committed records does not see it
+    // yet.
+    save(&runtime, &mut store, 2);
+    let error = positions.saved("p").unwrap_err();
+    assert!(
+        error.can_heal() && error.to_string().contains("a transaction is open"),
+        "{error}"
+    );
+    neighbour.abort_transaction(ANSWER).unwrap();
+    assert_eq!(positions.saved("p").unwrap(), Some(at(2)));
+}
+
+#[test]
+fn a_checkpoint_that_was_there_and_is_gone_is_no_first_start() {
+    let runtime = runtime();
+    for writer in [WrittenBy::Own, WrittenBy::Sink] {
+        let shelf = Shelf::kafka();
+        let positions = shelf.positions();
+        let mut first = shelf.open("p").unwrap();
+        load(&runtime, &mut first);
+        save(&runtime, &mut first, 1);
+        let mut store = Store::Kafka(positions.store("p", writer));
+        assert_eq!(load(&runtime, &mut store), Some(at(1)));
+        positions.kafka.delete_topics(&positions.topic);
+        eventually(DEADLINE, "the topic is gone", || {
+            positions.kafka.ends(&positions.topic).is_empty()
+        });
+        // Create the topic again, as the start of another pipeline does.
+        load(&runtime, &mut Store::Kafka(positions.store("q", WrittenBy::Own)));
+        let error = runtime.block_on(store.load()).unwrap_err();
+        assert!(
+            !error.can_heal()
+                && error
+                    .to_string()
+                    .contains("holds no checkpoint of pipeline `p` any more"),
+            "{error}"
+        );
+    }
+}
+
+/// A broker behind a proxy, and a store on it that holds a saved position.
+fn behind_a_proxy(runtime: &Runtime) -> (OwnServer, BrokerProxy, Shelf) {
+    let proxy = BrokerProxy::new();
+    let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
+    proxy.forward_to(&broker.brokers());
+    let shelf = Shelf::Kafka {
+        kafka: Kafka::new(proxy.address()),
+        topic: format!("{}.positions", unique_name()),
+    };
+    let mut store = shelf.open("p").unwrap();
+    load(runtime, &mut store);
+    save(runtime, &mut store, 1);
+    (broker, proxy, shelf)
+}
+
+#[test]
+fn a_partition_without_a_leader_is_waited_for_and_not_taken_for_one_without_a_position() {
+    let runtime = runtime();
+    let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
+    proxy.lead_none(true);
+    let mut store = shelf.open("p").unwrap();
+    for error in [
+        runtime.block_on(store.load()).unwrap_err(),
+        shelf.positions().saved("p").unwrap_err(),
+    ] {
+        assert!(
+            error.can_heal() && error.to_string().contains("its partition has no leader"),
+            "{error}"
+        );
+    }
+    assert!(proxy.changed() > 0);
+    proxy.lead_none(false);
+    assert_eq!(load(&runtime, &mut store), Some(at(1)));
+}
+
+#[test]
+fn a_partition_that_seems_to_end_early_is_read_to_its_end() {
+    let runtime = runtime();
+    let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
+    proxy.end_early();
+    assert_eq!(shelf.positions().saved("p").unwrap(), Some(at(1)));
+    assert_eq!(proxy.changed(), 1);
+}
+
+#[test]
+fn a_checkpoint_topic_is_made_compacted_and_another_one_is_refused() {
+    let shelf = Shelf::kafka();
+    let runtime = runtime();
+    let positions = shelf.positions();
+    let error = runtime
+        .block_on(positions.store_by("p", WrittenBy::Own, false).load())
+        .unwrap_err();
+    assert!(
+        error.can_heal()
+            && error
+                .to_string()
+                .contains("does not exist. Remedy: create it with cleanup.policy=compact"),
+        "{error}"
+    );
+    load(&runtime, &mut shelf.open("p").unwrap());
+    assert_eq!(
+        positions.kafka.topic_config(&positions.topic, "cleanup.policy"),
+        "compact"
+    );
+    assert_eq!(positions.kafka.ends(&positions.topic).len(), 1);
+
+    let other = Shelf::kafka();
+    let positions = other.positions();
+    positions
+        .kafka
+        .create_topic(&positions.topic, 1, &[("cleanup.policy", "delete")]);
+    let error = runtime.block_on(other.open("p").unwrap().load()).unwrap_err();
+    assert!(
+        !error.can_heal()
+            && error
+                .to_string()
+                .contains("has cleanup.policy=delete, expected compact"),
+        "{error}"
+    );
+    positions.kafka.alter_topic(
+        &positions.topic,
+        &[("cleanup.policy", "compact,delete"), ("retention.ms", "-1")],
+    );
+    load(&runtime, &mut other.open("p").unwrap());
+}
+
+#[test]
+fn a_save_whose_outcome_was_not_known_is_settled_before_the_next() {
+    let broker = OwnServer::kafka("");
+    let kafka = Kafka::new(&broker.brokers());
+    let positions = Positions {
+        kafka: &kafka,
+        topic: "positions".to_owned(),
+    };
+    let runtime = runtime();
+    let mut store = positions.store("p", WrittenBy::Own);
+    runtime.block_on(store.load()).unwrap();
+    runtime.block_on(store.save(&at(1))).unwrap();
+    let frozen = broker.freeze();
+    let error = runtime.block_on(store.save(&at(2))).unwrap_err();
+    assert!(
+        error.can_heal() && matches!(error, CheckpointError::Kafka(KafkaStoreError::Unavailable { .. })),
+        "{error}"
+    );
+    frozen.thaw();
+    // After a long absence, a broker leads its partitions only once its controller has seen it. Until then, retry the
+    // save as the saver does.
+    eventually(DEADLINE, "the next is saved", || {
+        let saved = runtime.block_on(store.save(&at(3)));
+        saved.map_err(|error| assert!(error.can_heal(), "{error}")).is_ok()
+    });
+    let saved = found(DEADLINE, "a position that can be read", || positions.saved("p").ok());
+    assert_eq!(saved, Some(at(3)));
+    let mut next = positions.store("p", WrittenBy::Own);
+    assert_eq!(runtime.block_on(next.load()).unwrap(), Some(at(3)));
+}

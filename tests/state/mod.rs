@@ -1,0 +1,8 @@
+//! The data that tailpost stores, also from released versions.
+
+mod audit;
+mod checkpoint_stores;
+mod checkpoint_topic;
+mod position;
+mod released;
+mod table;
