@@ -286,16 +286,17 @@ fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
     let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
     proxy.forward_to(&broker.brokers());
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
-    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    // The sink cannot know the partition of a record without a key, so it does not send the first one alone.
+    bed.kafka.create_topic(&bed.events(), 2, &[]);
     let brokers = format!(
-        "brokers: '{}', client_conf: {{batch.num.messages: 1}}{more}",
+        "brokers: '{}', client_conf: {{batch.num.messages: 1, sticky.partitioning.linger.ms: 900000}}{more}",
         proxy.address()
     );
     let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers: '<brokers>'", &brokers));
     relay.start();
     relay.wait_ready();
     proxy.refuse_first(&bed.events());
-    let event = |number: u64| Event::of(number.to_string()).key("1");
+    let event = |number: u64| Event::of(number.to_string());
     bed.app().emit_all(&[event(1), event(2)]).expect("written");
     bed.wait_done_to_the_end(&relay);
     assert_eq!(proxy.changed(), 1);

@@ -112,8 +112,8 @@ impl BrokerProxy {
         self.shared.ends_early.store(true, Ordering::SeqCst);
     }
 
-    /// Withholds the next batch for this topic from the broker, and refuses it once the following batch is written. The
-    /// topic must have one partition.
+    /// Withholds the next batch for this topic from the broker, and refuses it once the following batch is written. Both
+    /// batches must be for one partition.
     pub fn refuse_first(&self, topic: &str) {
         *lock(&self.shared.refuses_first) = Some(topic.to_owned());
     }
