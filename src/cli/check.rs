@@ -21,7 +21,7 @@ use crate::observe::logs::LogFormat;
 use crate::processors::Chain;
 use crate::sinks;
 use crate::sources;
-use crate::sources::mysql::FirstStart;
+use crate::sources::database::{self, FirstStart};
 use crate::sources::{Beginning, PipelineIdentity};
 use crate::stores::marks::MarkSearch;
 use crate::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
@@ -117,22 +117,17 @@ async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, stat
     let beginning = beginning.as_ref();
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
-    let mut findings = match &pipeline.source {
-        config::SourceConfig::Postgres(postgres) => sources::postgres::preflight(postgres, identity, beginning).await,
-        config::SourceConfig::Mysql(mysql) => {
-            let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
-            let judge = |flaw: &Flaw, selection| match pipeline
-                .of_each_sink()
-                .any(|pipeline| Chain::new(&pipeline).is_harmed_by(flaw, selection))
-            {
-                false => Verdict::Good,
-                true if halts => Verdict::Bad,
-                true => Verdict::Warning,
-            };
-            let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
-            sources::mysql::preflight(mysql, identity, first_start, beginning).await
-        }
+    let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
+    let judge = |flaw: &Flaw, selection| match pipeline
+        .of_each_sink()
+        .any(|pipeline| Chain::new(&pipeline).is_harmed_by(flaw, selection))
+    {
+        false => Verdict::Good,
+        true if halts => Verdict::Bad,
+        true => Verdict::Warning,
     };
+    let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
+    let mut findings = database::preflight(&pipeline.source, identity, first_start, beginning).await;
     findings.extend(sources::backfill::findings(pipeline, saved).await);
     findings.extend(sources::cleanup::findings(pipeline).await);
     findings.extend(delivered::preflight(pipeline).await);

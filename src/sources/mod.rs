@@ -8,16 +8,16 @@ mod batches;
 mod capture;
 mod chronicle;
 pub(crate) mod cleanup;
+pub(crate) mod database;
 mod echo;
 pub(crate) mod layouts;
 pub mod mysql;
 mod ownership;
 pub mod postgres;
-mod table_access;
-
 mod read_ahead;
 pub(crate) mod replay;
 mod select;
+mod table_access;
 
 use std::future::Future;
 use std::mem;

@@ -15,7 +15,7 @@ use tracing::Instrument;
 
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::report::error_text::error_chain;
-use crate::sources::{SourceError, mysql, postgres};
+use crate::sources::database;
 use crate::status::{PipelineStatus, State};
 use crate::stores::dead_letters::DeadLetterCensus;
 
@@ -50,12 +50,7 @@ async fn count_letters(mut census: DeadLetterCensus, mut counter: Counter) {
 
 async fn measure_tables(source: SourceConfig, mut counter: Counter) {
     while counter.is_asked().await {
-        let measured = match &source {
-            SourceConfig::Postgres(config) => Box::pin(postgres::outbox_sizes(config))
-                .await
-                .map_err(SourceError::from),
-            SourceConfig::Mysql(config) => Box::pin(mysql::outbox_sizes(config)).await.map_err(SourceError::from),
-        };
+        let measured = database::outbox_sizes(&source).await;
         let sizes = counter.checked("outbox rows", measured);
         counter.status.outbox_sizes(sizes.unwrap_or_default());
         sleep(REMOTE_PACE).await;

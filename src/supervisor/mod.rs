@@ -20,7 +20,6 @@ pub(crate) mod replay;
 mod saver;
 mod session;
 mod sink_progress;
-mod source_maker;
 pub(crate) mod tail;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,5 @@
 //! Prints the records that a pipeline would publish to standard output. Only the source and the processors run; there
 //! is no real sink and no checkpoint.
-//!
-//! Nothing on the servers is changed or retained. PostgreSQL is read through a temporary slot, and MySQL with a server
-//! id and a lock that only this run uses.
 
 use std::sync::Arc;
 
@@ -12,13 +9,13 @@ use tracing::Instrument;
 use super::parts::Parts;
 use super::pipeline_sink::PipelineSink;
 use super::sink_progress::SinkIndex;
-use super::source_maker::SourceMaker;
 use super::{PipelineError, Supervisor};
-use crate::config::{self, Checkpoint, MysqlStart, Pipeline, Start};
+use crate::config::{Checkpoint, DeadLetterConfig, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::position::Position;
 use crate::sinks::{AnySink, SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
+use crate::sources::database::{self, SourceMaker, VisitStart};
 use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceError, SourceOptions};
 use crate::status::PipelineStatus;
 use crate::stores::audit::Journal;
@@ -35,7 +32,7 @@ pub(crate) async fn tail(
     closed: CancellationToken,
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("tail", name = pipeline.name);
-    let pipeline = without_traces(pipeline, "tail");
+    let pipeline = for_visit(pipeline, "tail", &VisitStart::LogEnd);
     let status = crate::supervisor::status_of(&pipeline);
     let parts = TailParts {
         source: SourceMaker::new(visitor(&pipeline, "tail"), &pipeline.source, BackfillPurpose::None),
@@ -74,32 +71,34 @@ pub(super) async fn run_without_checkpoint(
     supervisor.run().await
 }
 
-/// Changes the pipeline so that it starts at the end of the log and has no side effects. The leading sink's settings
-/// still shape the records. `command` becomes a part of the temporary slot's name.
-pub(super) fn without_traces(mut pipeline: Pipeline, command: &str) -> Pipeline {
-    pipeline.further_sinks = Vec::new();
-    pipeline.checkpoint = Checkpoint::File;
-    pipeline.audit = None;
-    pipeline.dispatches = None;
+/// Builds a pipeline without side effects from the settings that shape the leading sink's records.
+pub(super) fn for_visit(mut pipeline: Pipeline, command: &str, start: &VisitStart) -> Pipeline {
     pipeline.sink.set_at_least_once();
-    if let Some(dead_letter) = &mut pipeline.dead_letter {
-        dead_letter.notify = None;
+    // Every field is named, so that the compiler asks whether a visit needs a new feature.
+    Pipeline {
+        name: pipeline.name,
+        tenant: pipeline.tenant,
+        labels: pipeline.labels,
+        annotations: pipeline.annotations,
+        source: database::visiting(pipeline.source, command, start),
+        processors: pipeline.processors,
+        sink: pipeline.sink,
+        commit_policy: pipeline.commit_policy,
+        errors: pipeline.errors,
+        delivery: pipeline.delivery,
+        restart: pipeline.restart,
+        dead_letter: pipeline
+            .dead_letter
+            .map(|config| DeadLetterConfig { notify: None, ..config }),
+        // A visit only reads these three settings, and starts no task for them.
+        backfill: pipeline.backfill,
+        existing_rows: pipeline.existing_rows,
+        cleanup: pipeline.cleanup,
+        further_sinks: Vec::new(),
+        audit: None,
+        dispatches: None,
+        checkpoint: Checkpoint::File,
     }
-    match &mut pipeline.source {
-        config::SourceConfig::Postgres(postgres) => {
-            postgres.slot = format!("tailpost_{command}_{:08x}", rand::random::<u32>());
-            postgres.temporary = true;
-            postgres.create = false;
-            postgres.failover = false;
-            postgres.start = Start::Latest;
-        }
-        config::SourceConfig::Mysql(mysql) => {
-            // Pick a large random server id, because people give small ids to their servers and pipelines.
-            mysql.server_id = rand::random_range(u32::MAX / 2..u32::MAX);
-            mysql.start = MysqlStart::Latest;
-        }
-    }
-    pipeline
 }
 
 struct TailParts {

@@ -3,12 +3,12 @@
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::source_maker::SourceMaker;
-use super::tail::{visitor, without_traces};
-use crate::config::{Pipeline, SourceConfig, Start};
+use super::tail::{for_visit, visitor};
+use crate::config::Pipeline;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::sources::backfill::BackfillPurpose;
+use crate::sources::database::{self, SourceMaker, VisitStart};
 use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord, SourceError, SourceOptions};
 use crate::status::SourceView;
 
@@ -18,11 +18,8 @@ pub(crate) async fn each_batch(
     checkpoint: Position,
     mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
 ) -> Result<(), SourceError> {
-    let (mut reader, mut from) = (without_traces(pipeline.clone(), "cleanup"), Some(checkpoint));
-    if let (SourceConfig::Postgres(copy), SourceConfig::Postgres(original)) = (&mut reader.source, &pipeline.source) {
-        // The slot may have passed the checkpoint that was read.
-        (copy.copy_of, copy.start, from) = (Some(original.slot.clone()), Start::Earliest, None);
-    }
+    let reader = for_visit(pipeline.clone(), "cleanup", &VisitStart::Checkpoint);
+    let from = database::position_to_visit(&pipeline.source, checkpoint);
     let ((sender, mut batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
     let mut log = LogChannel {
         batches: BatchSender::new(sender, from),

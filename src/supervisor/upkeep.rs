@@ -7,10 +7,10 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::RunOptions;
-use crate::config::{Pipeline, SourceConfig};
+use crate::config::Pipeline;
 use crate::sinks;
 use crate::sources::cleanup::{Cleaner, CleanupContext, GiveUp};
-use crate::sources::postgres::ReplaySlot;
+use crate::sources::database::{self, ReplaySlot};
 use crate::status::PipelineStatus;
 use crate::stores::delivered::DeliveryNotes;
 use crate::stores::shared;
@@ -52,14 +52,7 @@ impl Upkeep {
                     .spawn(Cleaner::new(context, arguments).run().in_current_span());
             }
         }
-        if let SourceConfig::Postgres(source) = &pipeline.source
-            && let Some(keep) = source.replay_keep
-        {
-            let slot = ReplaySlot {
-                config: Arc::new(source.as_ref().clone()),
-                keep,
-                status: Arc::clone(status),
-            };
+        if let Some(slot) = database::replay_slot(&pipeline.source, status) {
             match options.once {
                 true => upkeep.replay_slot = Some(slot),
                 false => drop(upkeep.endless.spawn(slot.keep_behind().in_current_span())),

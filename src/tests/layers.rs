@@ -22,6 +22,18 @@ const LAYERS: &[&[&str]] = &[
 /// Files and folders with these names are compiled only for tests or benchmarks.
 const NOT_PRODUCT: [&str; 2] = ["tests", "bench"];
 
+/// Only these paths may choose by the kind of database, or call one source's own module. The last three handle data
+/// whose format is a database's own: a position that an operator writes, a state table, and an event's origin.
+const KNOW_DATABASES: [&str; 7] = [
+    "src/sources/",
+    "src/config/",
+    "src/convert/",
+    "src/cli/demo/",
+    "src/cli/position/",
+    "src/stores/marks/servers.rs",
+    "src/processors/dead_letter/revival/",
+];
+
 fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))
 }
@@ -31,10 +43,19 @@ fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String>
     let from_root = Regex::new(&format!(r"(?:\bcrate::|(?:\bsuper::){{{depth}}})(\w+|\{{)")).unwrap();
     let product = text.lines().take_while(|line| !line.ends_with("mod tests {"));
     let mut found = Vec::new();
+    let one_database =
+        Regex::new(r"\bSourceConfig::(Postgres|Mysql)\b|(crate::|[^:])sources::(\{.*)?\b(postgres|mysql)\b").unwrap();
+    let knows_databases = KNOW_DATABASES.iter().any(|path| file.contains(path));
     for (index, line) in product
         .enumerate()
         .filter(|(_, line)| !line.trim_start().starts_with("//"))
     {
+        if !knows_databases && one_database.is_match(line) {
+            found.push(format!(
+                "{file}:{}: names one database; call `sources::database`",
+                index + 1
+            ));
+        }
         for path in from_root.captures_iter(line) {
             let fault = match (&path[1], layer(&path[1])) {
                 ("{", _) => "imports several top-level modules at once; write a `use` for each".to_owned(),
@@ -89,4 +110,19 @@ fn an_import_that_goes_up_or_sideways_is_named() {
             "a.rs:3: imports `sources`, which is not in a layer below `sinks`"
         ]
     );
+}
+
+#[test]
+fn a_choice_by_database_outside_the_sources_is_named() {
+    for text in [
+        "SourceConfig::Mysql(_) => true,",
+        "use crate::sources::{LogEnd, mysql};",
+        "let end = sources::postgres::log_end();",
+    ] {
+        assert_eq!(
+            violations("cli", 2, "src/cli/check.rs", text),
+            ["src/cli/check.rs:1: names one database; call `sources::database`"]
+        );
+        assert!(violations("sources", 2, "src/sources/echo.rs", text).is_empty());
+    }
 }

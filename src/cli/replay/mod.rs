@@ -16,15 +16,16 @@ use tokio_util::task::AbortOnDropHandle;
 use super::dlq::{DlqError, moment, refused_events};
 use super::position::PositionError;
 use crate::config::syntax::quantity::show_duration;
-use crate::config::{Pipeline, SinkConfig, SourceConfig};
+use crate::config::{Pipeline, SinkConfig};
 use crate::model::position::{FirstRun, KeptSpan, Position};
 use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::RefusedEvents;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
+use crate::sources::database::{self, KeptLog};
 use crate::sources::replay::PipelinePast;
-use crate::sources::{LogEnd, SourceError, TimeRange, mysql};
+use crate::sources::{LogEnd, SourceError, TimeRange};
 use crate::supervisor::PipelineError;
 use crate::supervisor::replay::{ReplayOrigin, ReplayRequest, replay};
 use verdict::ReplayVerdict;
@@ -239,10 +240,7 @@ impl ReplayArguments {
 
     /// Chooses where to find the events, and refuses options that do not fit the pipeline.
     fn place(&self, pipeline: &Pipeline) -> Result<EventPlace, String> {
-        let has_log = match &pipeline.source {
-            SourceConfig::Postgres(source) => source.replay_keep.is_some(),
-            SourceConfig::Mysql(_) => true,
-        };
+        let has_log = database::keeps_log(&pipeline.source);
         let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
         let place = self.from.unwrap_or(if has_log && !self.kept {
             EventPlace::Log
@@ -299,8 +297,7 @@ impl ReplayArguments {
         } else if past.run.started_us == 0 || past.run.is_full() {
             complain!("note: only the rows that the tables still have are replayed");
         }
-        let has_messages = matches!(source, SourceConfig::Postgres(source) if !source.outbox.prefixes.is_empty());
-        if has_messages || source.selects_tables() {
+        if database::selects_messages(source) || source.selects_tables() {
             let text = "only the rows of outbox tables are replayed, and no messages or other changes";
             match self.from.is_some() || self.kept {
                 true => complain!("note: {text}"),
@@ -328,32 +325,12 @@ impl ReplayArguments {
         past: &PipelinePast,
         verdict: &mut ReplayVerdict,
     ) -> Result<ReplayOrigin, ReplayError> {
-        let (origin, begins_us, cause) = match &pipeline.source {
-            SourceConfig::Postgres(source) => {
-                let (keep, now_us) = (
-                    source.replay_keep.unwrap_or_default(),
-                    Timestamp::now().as_microsecond(),
-                );
-                let read_by = published.read_by();
-                let begins_us =
-                    KeptSpan::continued(read_by.and_then(|read_by| read_by.kept_log), keep, now_us).begins_us(now_us);
-                let cause = format!(
-                    "the slot for replays has no older log (`replay.keep` is {})",
-                    show_duration(keep)
-                );
-                (ReplayOrigin::Slot, begins_us.max(past.run.log_since_us()), cause)
-            }
-            SourceConfig::Mysql(source) => {
-                let (file, created) = mysql::file_at(source, self.since.unwrap_or(UNIX_EPOCH))
-                    .await
-                    .map_err(SourceError::from)?;
-                (
-                    ReplayOrigin::Binlog { file },
-                    created.as_microsecond(),
-                    "the binlog begins there".to_owned(),
-                )
-            }
-        };
+        let since = self.since.unwrap_or(UNIX_EPOCH);
+        let KeptLog {
+            start,
+            begins_us,
+            cause,
+        } = database::kept_log(&pipeline.source, since, published, &past.run).await?;
         let remedy = if pipeline.source.selects_outbox_tables() {
             ". Give --from rows for the rows that the tables still have"
         } else {
@@ -371,6 +348,6 @@ impl ReplayArguments {
                 false => complain!("note: {text}"),
             }
         }
-        Ok(origin)
+        Ok(ReplayOrigin::Log(start))
     }
 }

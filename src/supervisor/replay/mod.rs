@@ -14,16 +14,16 @@ use tracing::Instrument;
 use super::PipelineError;
 use super::parts::Parts;
 use super::sink_progress::SinkIndex;
-use super::source_maker::SourceMaker;
-use super::tail::{Nowhere, run_without_checkpoint, visitor, without_traces};
+use super::tail::{Nowhere, for_visit, run_without_checkpoint, visitor};
 use crate::config::pipeline::OnFault;
-use crate::config::{ErrorPolicy, MysqlStart, Pipeline, Processor, SourceConfig, Start};
+use crate::config::{ErrorPolicy, Pipeline, Processor};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, BareIds, BinlogPlace, Position};
+use crate::model::position::{BackfillPosition, BareIds, Position};
 use crate::processors::{Chain, RefusedEvents};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
+use crate::sources::database::{SourceMaker, VisitStart};
 use crate::sources::replay::{PipelinePast, PublishedSpan, ReplayFilter, ReplayTally};
 use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::status::{PipelineStatus, Totals};
@@ -53,10 +53,8 @@ pub(crate) struct ReplayRequest {
 /// Where a replay finds its events.
 #[derive(Debug)]
 pub(crate) enum ReplayOrigin {
-    /// The log that PostgreSQL keeps for the second slot.
-    Slot,
-    /// The binlog, from the start of this file.
-    Binlog { file: String },
+    /// The log that the server has kept.
+    Log(VisitStart),
     /// The rows that the outbox tables still have.
     Rows {
         time_column: Option<String>,
@@ -110,7 +108,7 @@ pub(crate) async fn replay(
                 kept.map(ReplayFilter::Kept),
             )
         }
-        ReplayOrigin::Slot | ReplayOrigin::Binlog { .. } => {
+        ReplayOrigin::Log(_) => {
             let span = PublishedSpan::new(times, published, past, tally);
             (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
         }
@@ -146,22 +144,11 @@ pub(crate) async fn replay(
 
 /// Changes the pipeline so that it reads the wanted events, and stores nothing.
 fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
-    let original_slot = match (&pipeline.source, &request.origin) {
-        (SourceConfig::Postgres(source), ReplayOrigin::Slot) => Some(source.replay_slot()),
-        (SourceConfig::Postgres(source), _) => Some(source.slot.clone()),
-        (SourceConfig::Mysql(_), _) => None,
+    let start = match &request.origin {
+        ReplayOrigin::Log(start) => start,
+        ReplayOrigin::Rows { .. } => &VisitStart::Checkpoint,
     };
-    let mut pipeline = without_traces(pipeline, "replay");
-    match (&mut pipeline.source, &request.origin) {
-        (SourceConfig::Postgres(source), _) => (source.copy_of, source.start) = (original_slot, Start::Earliest),
-        (SourceConfig::Mysql(source), ReplayOrigin::Binlog { file }) => {
-            source.start = MysqlStart::File {
-                file: file.clone(),
-                position: BinlogPlace::FILE_START,
-            };
-        }
-        (SourceConfig::Mysql(_), _) => {}
-    }
+    let mut pipeline = for_visit(pipeline, "replay", start);
     // A replay stores nothing. It counts the events that fail.
     pipeline.dead_letter = None;
     let errors = &mut pipeline.errors;

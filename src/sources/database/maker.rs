@@ -9,7 +9,7 @@ use crate::sources::postgres::{PostgresError, PostgresSource};
 use crate::sources::{CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions};
 
 /// A source's configuration, and the state that it keeps across connections.
-pub(super) struct SourceMaker {
+pub(crate) struct SourceMaker {
     identity: Arc<PipelineIdentity>,
     database: SourceDatabase,
     report: CaptureReport,
@@ -22,7 +22,7 @@ enum SourceDatabase {
 }
 
 impl SourceMaker {
-    pub(super) fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
+    pub(crate) fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
         Self {
             identity: Arc::new(identity),
             database: match source {
@@ -39,12 +39,12 @@ impl SourceMaker {
         }
     }
 
-    pub(super) fn identity(&self) -> &PipelineIdentity {
+    pub(crate) fn identity(&self) -> &PipelineIdentity {
         &self.identity
     }
 
     /// Runs the source until its connection ends.
-    pub(super) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+    pub(crate) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches.read_outboxes_by(self.backfill.source.outbox_fields());
         let result = match Box::pin(self.read(options, None, log)).await {
             // Another log shows only in the stream. With `--accept-gap`, try once more.

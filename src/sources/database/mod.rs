@@ -1,0 +1,112 @@
+//! The operations that differ from one database to another. The layers above call these, and not a source's own module.
+
+mod maker;
+mod visit;
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use jiff::Timestamp;
+
+use super::{Beginning, PipelineIdentity, SourceError, mysql, postgres};
+use crate::config::SourceConfig;
+use crate::config::syntax::quantity::show_duration;
+use crate::model::position::{FirstRun, KeptSpan, Position};
+use crate::model::report::finding::Finding;
+use crate::status::{OutboxSize, PipelineStatus};
+
+pub(crate) use super::mysql::FirstStart;
+pub(crate) use super::postgres::ReplaySlot;
+pub(crate) use maker::SourceMaker;
+pub(crate) use visit::{VisitStart, position_to_visit, visiting};
+
+/// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.
+pub(crate) async fn preflight(
+    source: &SourceConfig,
+    identity: &PipelineIdentity,
+    first_start: Option<FirstStart<'_>>,
+    beginning: Option<&Beginning>,
+) -> Vec<Finding> {
+    match source {
+        SourceConfig::Postgres(config) => postgres::preflight(config, identity, beginning).await,
+        SourceConfig::Mysql(config) => mysql::preflight(config, identity, first_start, beginning).await,
+    }
+}
+
+pub(crate) async fn outbox_sizes(source: &SourceConfig) -> Result<Vec<OutboxSize>, SourceError> {
+    Ok(match source {
+        SourceConfig::Postgres(config) => Box::pin(postgres::outbox_sizes(config)).await?,
+        SourceConfig::Mysql(config) => Box::pin(mysql::outbox_sizes(config)).await?,
+    })
+}
+
+/// Whether the pipeline selects events that are only in the log, and in no table.
+pub(crate) fn selects_messages(source: &SourceConfig) -> bool {
+    match source {
+        SourceConfig::Postgres(config) => !config.outbox.prefixes.is_empty(),
+        SourceConfig::Mysql(_) => false,
+    }
+}
+
+/// Whether the server keeps log from before the checkpoint.
+pub(crate) fn keeps_log(source: &SourceConfig) -> bool {
+    match source {
+        SourceConfig::Postgres(config) => config.replay_keep.is_some(),
+        SourceConfig::Mysql(_) => true,
+    }
+}
+
+/// The slot that keeps the log for replays; `None` if the pipeline has no such slot.
+pub(crate) fn replay_slot(source: &SourceConfig, status: &Arc<PipelineStatus>) -> Option<ReplaySlot> {
+    match source {
+        SourceConfig::Postgres(config) => Some(ReplaySlot {
+            keep: config.replay_keep?,
+            config: Arc::new(config.as_ref().clone()),
+            status: Arc::clone(status),
+        }),
+        SourceConfig::Mysql(_) => None,
+    }
+}
+
+/// The log that a replay can read.
+pub(crate) struct KeptLog {
+    pub(crate) start: VisitStart,
+    /// The time at `start`, in microseconds since 1970.
+    pub(crate) begins_us: i64,
+    /// Why the log reaches no further back.
+    pub(crate) cause: String,
+}
+
+/// Finds the log from the time `since` on, or as much of it as the server has kept.
+pub(crate) async fn kept_log(
+    source: &SourceConfig,
+    since: SystemTime,
+    checkpoint: &Position,
+    run: &FirstRun,
+) -> Result<KeptLog, SourceError> {
+    match source {
+        SourceConfig::Postgres(config) => {
+            let (keep, now_us) = (
+                config.replay_keep.unwrap_or_default(),
+                Timestamp::now().as_microsecond(),
+            );
+            let span = KeptSpan::continued(checkpoint.read_by().and_then(|read_by| read_by.kept_log), keep, now_us);
+            Ok(KeptLog {
+                start: VisitStart::ReplaySlot,
+                begins_us: span.begins_us(now_us).max(run.log_since_us()),
+                cause: format!(
+                    "the slot for replays has no older log (`replay.keep` is {})",
+                    show_duration(keep)
+                ),
+            })
+        }
+        SourceConfig::Mysql(config) => {
+            let (file, created) = mysql::file_at(config, since).await?;
+            Ok(KeptLog {
+                start: VisitStart::LogFile(file),
+                begins_us: created.as_microsecond(),
+                cause: "the binlog begins there".to_owned(),
+            })
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The settings of a source that reads beside the running pipeline, and leaves nothing on the server.
+//!
+//! PostgreSQL is read through a temporary slot, and MySQL with a server id that only this visit uses.
+
+use crate::config::{MysqlStart, SourceConfig, Start};
+use crate::model::position::{BinlogPlace, Position};
+
+/// Where a visit begins in the log.
+#[derive(Debug)]
+pub(crate) enum VisitStart {
+    LogEnd,
+    /// At a position that the caller gives. The log is there from the pipeline's checkpoint on.
+    Checkpoint,
+    /// At the oldest log that the slot for replays keeps.
+    ReplaySlot,
+    /// At the start of this binlog file.
+    LogFile(String),
+}
+
+/// The settings for a visit. `command` becomes a part of the temporary slot's name.
+pub(crate) fn visiting(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
+    match &mut source {
+        SourceConfig::Postgres(config) => {
+            (config.copy_of, config.start) = match start {
+                VisitStart::LogEnd => (None, Start::Latest),
+                VisitStart::ReplaySlot => (Some(config.replay_slot()), Start::Earliest),
+                VisitStart::Checkpoint | VisitStart::LogFile(_) => (Some(config.slot.clone()), Start::Earliest),
+            };
+            config.slot = format!("tailpost_{command}_{:08x}", rand::random::<u32>());
+            config.temporary = true;
+            config.create = false;
+            config.failover = false;
+        }
+        SourceConfig::Mysql(config) => {
+            // Pick a large random server id, because people give small ids to their servers and pipelines.
+            config.server_id = rand::random_range(u32::MAX / 2..u32::MAX);
+            config.start = match start {
+                VisitStart::LogFile(file) => MysqlStart::File {
+                    file: file.clone(),
+                    position: BinlogPlace::FILE_START,
+                },
+                VisitStart::LogEnd | VisitStart::Checkpoint | VisitStart::ReplaySlot => MysqlStart::Latest,
+            };
+        }
+    }
+    source
+}
+
+/// The position from which a visit reads the unpublished events; `None` if the server knows that position.
+pub(crate) fn position_to_visit(source: &SourceConfig, checkpoint: Position) -> Option<Position> {
+    match source {
+        // The slot may have passed the checkpoint that was read.
+        SourceConfig::Postgres(_) => None,
+        SourceConfig::Mysql(_) => Some(checkpoint),
+    }
+}
