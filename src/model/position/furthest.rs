@@ -305,6 +305,15 @@ mod tests {
         events.map(|event| (event.clone(), identity.after(&event))).collect()
     }
 
+    #[test]
+    #[should_panic(expected = "not from the same origin")]
+    fn a_batch_of_another_origin_has_no_position_after_the_event() {
+        let text = r#"{"mysql": {"server": {"id": 1}, "file": "binlog.000001", "pos": 4}}"#;
+        serde_json::from_str::<Position>(text)
+            .unwrap()
+            .after(&postgres_event(5, 2));
+    }
+
     proptest! {
         /// Even after going back, an event is covered if it or a later event was reached.
         #[test]

@@ -178,15 +178,18 @@ impl Position {
     }
 
     /// The position just after `event`. The event must belong to a batch that ends at `self`.
+    ///
+    /// # Panics
+    /// If the event and the batch have different origins. A guessed position could skip events.
     pub fn after(&self, event: &EventPosition) -> Self {
         match (self, event) {
             (Self::Postgres(batch), EventPosition::Postgres(event)) => Self::Postgres(batch.after(event)),
             (_, EventPosition::Mysql(event)) => Self::Mysql(Box::new(event.after())),
             (Self::Backfill(batch), EventPosition::Backfill(row)) => Self::Backfill(Box::new(batch.after(row))),
             (_, EventPosition::Part(part)) => Self::InRow(Box::new(part.after())),
-            // These cases cannot occur, because all events of a batch have one origin. The end of the batch is also a
-            // valid position, only a later one.
-            (_, EventPosition::Postgres(_) | EventPosition::Backfill(_)) => self.clone(),
+            (_, EventPosition::Postgres(_) | EventPosition::Backfill(_)) => {
+                unreachable!("an event is not from the same origin as its batch")
+            }
         }
     }
 }
