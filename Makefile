@@ -14,7 +14,9 @@ endif
 
 # Always build the whole workspace. A single package can have different features, and librdkafka would be compiled again.
 TEST := cargo test --workspace $(LOCKED)
-DENY := PATH="$$PATH:$(CURDIR)/target/deny/bin" cargo deny --log-level error $(LOCKED) check
+# The server tests run under nextest, which prints the time of each.
+TIMED := PATH="$$PATH:$(CURDIR)/target/tools/nextest/bin" cargo nextest run --workspace $(LOCKED) --test main
+DENY := PATH="$$PATH:$(CURDIR)/target/tools/deny/bin" cargo deny --log-level error $(LOCKED) check
 
 # A fixed seed gives property tests the same cases in each run, so they never fail by chance. Set another seed to try other cases.
 export PROPTEST_RNG_SEED ?= 1
@@ -62,8 +64,8 @@ TEST_THREADS ?= 6
 # The demo runs the binary that the tests built. A separate build would compile again, because the tests' dependencies enable
 # more features, in this crate (failpoints) and in others.
 servers-test:
-	@tools/setup.sh chromium conda
-	$(TEST) --test main -- --test-threads $(TEST_THREADS)
+	@tools/setup.sh chromium conda nextest
+	$(TIMED) --test-threads $(TEST_THREADS)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
 
@@ -78,7 +80,7 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 test-all: test test-chart test-nats ## run test, then each behaviour on the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh with pg mysql mariadb kafka -- \
-	  $(TEST) --test main -- --test-threads 4 --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::
+	  env $(TIMED) --test-threads 4 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::
 
 SEEDS ?= 1000000
 FROM ?= 0

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing tools to build and test tailpost. Quick and silent if nothing is missing.
 #
-#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, conda, deny (default: all of them); valgrind, dist
+#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, conda, deny, nextest (default: all of them); valgrind, dist
 #   tools/setup.sh package NAME...  installs more Debian packages, for the other scripts in tools/
 #   tools/setup.sh toolchain        prints the rustup toolchain to use, if the pinned version is installed under another name
 #
@@ -68,14 +68,17 @@ chromium() {
 
 conda() { # Debian has no package for micromamba
   have micromamba ||
-    { echo "setup: micromamba is missing, which fetches RabbitMQ, Moto, Helm and cargo-deny for the tests: see https://mamba.readthedocs.io" >&2; exit 1; }
+    { echo "setup: micromamba is missing, which fetches RabbitMQ, Moto, Helm, cargo-deny and cargo-nextest for the tests: see https://mamba.readthedocs.io" >&2; exit 1; }
 }
 
-deny() { # conda-forge has it compiled, which saves minutes
-  have cargo-deny || [ -x "$root/target/deny/bin/cargo-deny" ] || {
-    conda && micromamba create --quiet --yes --prefix "$root/target/deny" --override-channels --channel conda-forge cargo-deny=0.19 >&2
+cargo_tool() { # cargo_tool NAME VERSION; conda-forge has it compiled, which saves minutes
+  have "cargo-$1" || [ -x "$root/target/tools/$1/bin/cargo-$1" ] || {
+    conda && micromamba create --quiet --yes --prefix "$root/target/tools/$1" --override-channels --channel conda-forge "cargo-$1=$2" >&2
   }
 }
+
+deny() { cargo_tool deny 0.19; }
+nextest() { cargo_tool nextest 0.9; }
 
 valgrind() {
   type -P valgrind >/dev/null || need valgrind "counts instructions, for bench-micro"
@@ -112,10 +115,10 @@ case ${1:-} in
   toolchain) toolchain; exit ;;
   package) shift; for p; do need "$p" "asked for"; done ;;
   *)
-    [ $# -gt 0 ] || set -- rust build postgres mysql kafka chromium conda deny
+    [ $# -gt 0 ] || set -- rust build postgres mysql kafka chromium conda deny nextest
     for part; do
       case $part in
-        rust | build | postgres | mysql | kafka | chromium | conda | deny | valgrind | dist) "$part" ;;
+        rust | build | postgres | mysql | kafka | chromium | conda | deny | nextest | valgrind | dist) "$part" ;;
         *) sed -n '2,/^set -/p' "$0" | sed '$d; s/^# \{0,1\}//'; exit 2 ;;
       esac
     done ;;

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -625,14 +624,11 @@ impl Metrics {
     }
 }
 
-/// An unused address. Its port is below the range for outgoing connections, and is returned only once in this process.
+/// An unused address. Its port is below the range for outgoing connections, and no running test has got it.
 pub fn free_address() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
-        let offset = (std::process::id() as u16)
-            .wrapping_mul(61)
-            .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let address = SocketAddr::from(([127, 0, 0, 1], 10_000 + offset % 9_000));
+        let offset = (super::machine::next_number("ports") % 9_000) as u16;
+        let address = SocketAddr::from(([127, 0, 0, 1], 10_000 + offset));
         // The probe must not listen: a child that another test is starting holds a copy of the socket for a moment.
         let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
         probe.set_reuse_address(true).expect("a socket option");
