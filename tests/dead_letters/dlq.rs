@@ -373,7 +373,7 @@ fn a_replay_beside_transactions_fences_nobody() {
 }
 
 #[test]
-fn letters_go_elsewhere_with_other_headers_where_that_is_said() {
+fn dead_letters_can_be_replayed_to_another_topic_with_other_headers() {
     let dead_lettered = DeadLettered::in_topic();
     let mended = dead_lettered.bed.topic("mended");
     dead_lettered.bed.kafka.create_topic(&mended, 1, &[]);
@@ -451,7 +451,7 @@ fn a_topic_is_purged_as_a_whole_or_up_to_a_time() {
 }
 
 #[test]
-fn without_a_place_or_its_server_it_is_said_what_is_missing() {
+fn dlq_names_a_missing_store_or_an_unreachable_server() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
     let http = HTTP_PIPELINE.replace("<url>", &target.url());

@@ -187,7 +187,7 @@ fn an_operator_finds_the_oldest_event_and_gives_it_up(db: Db) {
 }
 
 #[test]
-fn an_event_is_not_given_up_without_a_place_for_dead_letters() {
+fn give_up_is_refused_without_a_dead_letter_store() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(502));
     let mut relay = bed.relay(&to_http(&target, "", ""));

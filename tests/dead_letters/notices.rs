@@ -69,7 +69,7 @@ fn count(body: &Value) -> u64 {
 }
 
 #[test]
-fn a_webhook_that_is_away_is_told_with_the_next_and_holds_nothing_back() {
+fn a_missed_notice_goes_with_the_next_one_and_delays_no_event() {
     let bed = Bed::new(Db::Postgres);
     let webhook = Target::new(|_, _| Answer::Status(503));
     let mut relay = started(&bed, &TO_KAFKA.replace("<notify>", &notify(&webhook)));
@@ -119,7 +119,7 @@ fn a_webhook_that_is_away_is_told_with_the_next_and_holds_nothing_back() {
 }
 
 #[test]
-fn each_letter_of_a_file_is_told_of_once_and_the_rest_at_the_end() {
+fn each_dead_letter_in_a_file_is_reported_once_by_the_end_of_the_run() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(400));
     let webhook = Target::new(|_, _| Answer::Status(200));

@@ -163,7 +163,7 @@ fn by_skip_the_others_arrive_in_order_and_each_is_counted_by_its_reason(db: Db) 
 }
 
 #[test]
-fn what_is_over_the_sources_limit_is_rejected_only_where_it_is_an_event() {
+fn an_oversized_change_is_rejected_only_if_it_is_selected() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(

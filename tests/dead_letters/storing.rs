@@ -508,7 +508,7 @@ fn a_compressed_dead_letter_that_is_too_large_is_found_and_dead_lettered_as_a_st
 }
 
 #[test]
-fn what_is_found_too_large_within_transactions_is_dead_lettered_once_as_a_stub() {
+fn exactly_once_stores_one_stub_for_a_record_that_is_too_large() {
     stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, true);
 }
 
@@ -648,8 +648,8 @@ fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usi
     repeated
 }
 
-over_each!(killed_around_dead_letters_it_repeats_or_keeps_them_and_loses_none: postgres, mysql);
-fn killed_around_dead_letters_it_repeats_or_keeps_them_and_loses_none(db: Db) {
+over_each!(a_kill_around_dead_letters_repeats_or_keeps_them_and_loses_none: postgres, mysql);
+fn a_kill_around_dead_letters_repeats_or_keeps_them_and_loses_none(db: Db) {
     let bed = Bed::new(db);
     // `send` counts records and dead letters. The kills come after a dead letter, before one, and in the steps that
     // follow the acknowledgements.
@@ -684,7 +684,7 @@ fn killed_around_dead_letters_within_transactions_each_is_there_once(db: Db) {
 }
 
 #[test]
-fn a_record_whose_topic_nobody_makes_is_dead_lettered_and_the_others_go_on() {
+fn a_record_for_a_missing_topic_is_dead_lettered_and_the_others_arrive() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", "allow.auto.create.topics: false");
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline);

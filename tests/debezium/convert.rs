@@ -466,7 +466,7 @@ fn the_server_with_a_trace_and_a_regular_expression() {
 }
 
 #[test]
-fn what_cannot_be_taken_over_is_told_and_ends_with_2() {
+fn convert_exits_2_and_names_the_reason_for_an_unusable_connector() {
     let cases = [
         ("{", "JSON"),
         ("{}", "`connector.class`"),

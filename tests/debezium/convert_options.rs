@@ -86,7 +86,7 @@ fn ordinary_tables_that_a_pattern_captures_are_taken_over() {
 }
 
 #[test]
-fn lists_of_schemas_and_of_excluded_tables_narrow_what_is_read() {
+fn schema_lists_and_excluded_tables_narrow_the_selection() {
     let ended = with_options(serde_json::json!({"table.include.list": r".*\.outbox", "schema.include.list": "shop"}));
     assert_eq!(ended.code, 0, "{}", ended.stderr);
     assert!(ended.stdout.contains("tables: [shop.outbox]"), "{}", ended.stdout);
@@ -100,7 +100,7 @@ fn lists_of_schemas_and_of_excluded_tables_narrow_what_is_read() {
 }
 
 #[test]
-fn what_is_done_to_ordinary_tables_alone_is_told() {
+fn options_that_affect_only_ordinary_tables_are_reported() {
     let options = serde_json::json!({
         "transforms": "outbox,unwrap",
         "transforms.unwrap.type": "io.debezium.transforms.ExtractNewRecordState",
@@ -138,7 +138,7 @@ fn what_is_done_to_ordinary_tables_alone_is_told() {
 }
 
 #[test]
-fn what_would_be_lost_or_changed_in_silence_is_told() {
+fn options_that_would_be_lost_or_changed_are_reported() {
     let table = serde_json::json!({"table.include.list": "public.outbox"});
     let cases = [
         (
@@ -256,7 +256,7 @@ fn messages_keep_nulls_and_rows_do_not() {
 }
 
 #[test]
-fn placeholders_are_variables_and_defaults_of_passwords_stay_behind() {
+fn placeholders_become_variables_without_default_passwords() {
     let ended = with_options(serde_json::json!({
         "table.include.list": "public.outbox",
         "topic.prefix": "${env:PREFIX}",
@@ -292,7 +292,7 @@ fn placeholders_are_variables_and_defaults_of_passwords_stay_behind() {
 }
 
 #[test]
-fn what_validate_would_refuse_is_never_said_to_be_taken_over() {
+fn an_invalid_value_is_never_reported_as_converted() {
     let refused = [
         ("transforms.outbox.route.topic.regex", "(?<routedByValue>.*+)x"),
         ("transforms.outbox.route.topic.regex", "(?<routedByValue>(?=a).*)"),
@@ -354,7 +354,7 @@ fn a_sasl_mechanism_that_this_build_lacks_is_not_taken_over() {
 }
 
 #[test]
-fn input_that_is_no_connector_is_named_for_what_it_is() {
+fn convert_names_the_kind_of_an_input_that_is_no_connector() {
     for (text, cause) in [
         (" \n", "is empty"),
         ("\n// orders\n{}", "line 2 is a comment"),

@@ -456,7 +456,7 @@ fn ours(case: &str, number: usize, key: &str, value: Option<&[u8]>, timestamp_ms
 }
 
 #[test]
-fn what_its_converters_spoil_is_sent_as_it_is() {
+fn values_that_debezium_corrupts_are_sent_unchanged() {
     // Debezium sends `Struct{b=1}`.
     same_on_postgres("p09", |case| {
         let payload = |statement: &String| {
@@ -498,7 +498,7 @@ fn rows_at_which_its_task_ends_have_an_outcome() {
 
 /// Debezium's task fails if the table has no id column.
 #[test]
-fn without_a_column_of_its_own_an_id_is_the_event_s_place() {
+fn without_an_id_column_the_id_is_the_log_position() {
     let case = case("p25");
     let (bed, mut relay) = on_postgres(&case);
     relay.start();
@@ -567,7 +567,7 @@ fn the_guide_s_example_runs() {
 }
 
 #[test]
-fn headers_come_of_an_hstore_and_of_a_trace_s_properties() {
+fn headers_are_read_from_an_hstore_and_from_trace_properties() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(

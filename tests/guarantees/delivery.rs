@@ -320,8 +320,8 @@ fn assert_two_outboxes_arrived(bed: &MysqlBed, app: &mut App, order: &str, commi
     assert_eq!(rows[2]["after"], Value::Null);
 }
 
-over_each!(an_event_comes_whole_and_what_is_rolled_back_does_not_come: postgres + mysql, mariadb);
-fn an_event_comes_whole_and_what_is_rolled_back_does_not_come(db: Db) {
+over_each!(an_event_arrives_whole_and_a_rolled_back_event_never_arrives: postgres + mysql, mariadb);
+fn an_event_arrives_whole_and_a_rolled_back_event_never_arrives(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}', default_topic: '<topic>'"));
     relay.start();

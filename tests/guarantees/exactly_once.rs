@@ -97,7 +97,7 @@ fn sigkill_in_the_middle_of_transactions_loses_and_doubles_nothing(db: Db) {
 }
 
 #[test]
-fn of_a_transaction_that_a_kill_cut_short_nothing_is_ever_visible() {
+fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
     let _alone = heavy();
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -416,7 +416,7 @@ fn a_topic_with_a_smaller_limit_in_the_middle_of_a_transaction_loses_and_doubles
 }
 
 #[test]
-fn what_was_taken_before_a_topic_that_is_missing_is_committed_while_that_is_waited_for() {
+fn earlier_records_are_committed_while_the_sink_waits_for_a_missing_topic() {
     let broker = OwnServer::kafka("auto.create.topics.enable=false");
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -466,7 +466,7 @@ fn a_broker_that_is_away_at_the_start_is_waited_for_and_named() {
 }
 
 #[test]
-fn with_the_checkpoint_in_kafka_another_machine_goes_on_at_least_once() {
+fn with_the_checkpoint_in_kafka_another_machine_continues_at_least_once() {
     let bed = Bed::new(Db::Mysql);
     let text = pipeline("", "").replace(", exactly_once: true", "");
     let mut first: Relay = bed.relay(&text);

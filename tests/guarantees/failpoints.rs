@@ -44,8 +44,8 @@ const PLAN: Plan = Plan {
     batch: 20,
 };
 
-over_each!(killed_between_send_ack_save_and_confirm_it_repeats_only_what_was_not_saved: postgres, mysql);
-fn killed_between_send_ack_save_and_confirm_it_repeats_only_what_was_not_saved(db: Db) {
+over_each!(a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events: postgres, mysql);
+fn a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events(db: Db) {
     let points = match db {
         Db::Postgres => [POINTS, CONFIRMING].concat(),
         Db::Mysql | Db::Mariadb => POINTS.to_vec(),

@@ -178,7 +178,7 @@ fn take_over_under_load(db: Db, count: usize) {
 }
 
 #[test]
-fn a_pipeline_goes_only_to_a_machine_with_its_file_and_stays_there_when_it_fails() {
+fn a_pipeline_continuesly_to_a_machine_with_its_file_and_stays_there_when_it_fails() {
     let bed = Bed::new(Db::Mysql);
     let files = kafka_pipelines(&bed, 2);
     let [mut first, mut second] = ["first", "second"].map(|name| Machine::new(&bed, name, &files));
@@ -267,7 +267,7 @@ fn while_kafka_is_away_each_machine_keeps_its_pipelines() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_pipeline_without_a_control_topic_is_told_and_holds_no_other_back() {
+fn a_pipeline_without_a_control_topic_is_reported_and_holds_no_other_back() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Mysql, None, Some(&broker));
     let topic = format!("tailpost-group.{0}.{0}-p1", bed.name);
@@ -292,7 +292,7 @@ fn a_pipeline_without_a_control_topic_is_told_and_holds_no_other_back() {
 }
 
 #[test]
-fn check_tells_what_stays_on_a_machine_and_run_refuses_what_cannot_work() {
+fn check_names_local_state_and_run_refuses_a_pipeline_unfit_for_a_group() {
     let bed = Bed::new(Db::Postgres);
     let local = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n  audit: {path: audit.jsonl}\n";
     let machine = Machine::new(&bed, "a", &[]);

@@ -141,8 +141,8 @@ fn killed_before_a_transaction_each_of_its_rows_comes_once(db: Db) {
     stopped_between(db, 0, Relay::sigkill);
 }
 
-over_each!(killed_between_rows_of_one_transaction_each_comes_once: postgres + mysql, mariadb);
-fn killed_between_rows_of_one_transaction_each_comes_once(db: Db) {
+over_each!(a_kill_between_rows_of_one_transaction_delivers_each_event_once: postgres + mysql, mariadb);
+fn a_kill_between_rows_of_one_transaction_delivers_each_event_once(db: Db) {
     stopped_between(db, 1, Relay::sigkill);
     stopped_between(db, 2, Relay::sigkill);
 }
@@ -214,8 +214,8 @@ pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count
     println!("{repeated} of {count} came again, {before} had come before it was killed");
 }
 
-over_each!(killed_inside_a_transaction_of_50_000_rows_it_repeats_only_what_was_not_saved: mariadb, mysql);
-fn killed_inside_a_transaction_of_50_000_rows_it_repeats_only_what_was_not_saved(db: Db) {
+over_each!(a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events: mariadb, mysql);
+fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db) {
     let bed = Bed::new(db);
     const COUNT: usize = 50_000;
     let gated = ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}'").replace(

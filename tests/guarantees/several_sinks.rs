@@ -147,8 +147,8 @@ fn the_position_waits_for_the_slowest_and_each_has_every_event_in_its_order(db: 
     assert_eq!(records, [texts(1..=20), texts(1..=20)].concat());
 }
 
-over_each!(a_sink_that_is_not_required_holds_up_nothing_and_counts_what_it_loses: postgres, mysql);
-fn a_sink_that_is_not_required_holds_up_nothing_and_counts_what_it_loses(db: Db) {
+over_each!(an_optional_sink_delays_nothing_and_counts_its_lost_events: postgres, mysql);
+fn an_optional_sink_delays_nothing_and_counts_its_lost_events(db: Db) {
     let bed = Bed::new(db);
     let (target, open) = gated();
     let delivery = "  delivery: {max_in_flight_events: 100}\n";
@@ -193,7 +193,7 @@ fn a_sink_that_is_not_required_holds_up_nothing_and_counts_what_it_loses(db: Db)
 }
 
 #[test]
-fn a_quorum_goes_on_without_the_others_and_stands_still_without_itself() {
+fn delivery_continues_with_a_quorum_of_sinks_and_waits_without_one() {
     let bed = Bed::new(Db::Postgres);
     let (target, open) = gated();
     let quorum = "  commit_policy: {mode: quorum, quorum: 2}\n  delivery: {max_in_flight_events: 100}\n";

@@ -243,8 +243,8 @@ fn takes_over_from_one_that_stood_still(db: Db, mode: Mode) {
     take_stock(&trial, load);
 }
 
-over_each!(an_instance_that_wakes_up_behind_its_successor_spoils_nothing_and_waits_in_its_turn: mariadb, postgres, mysql);
-fn an_instance_that_wakes_up_behind_its_successor_spoils_nothing_and_waits_in_its_turn(db: Db) {
+over_each!(an_instance_that_wakes_after_a_take_over_does_no_harm_and_stands_by: mariadb, postgres, mysql);
+fn an_instance_that_wakes_after_a_take_over_does_no_harm_and_stands_by(db: Db) {
     takes_over_from_one_that_stood_still(db, Mode::AtLeastOnce);
 }
 

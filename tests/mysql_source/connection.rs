@@ -268,7 +268,7 @@ fn each_log_in_that_a_server_asks_for_is_taken(db: Db) {
 over_each!(each_log_in_that_a_server_asks_for_is_taken: mysql + mariadb);
 
 #[test]
-fn a_password_that_the_server_does_not_remember_is_told_under_tls_or_under_its_key() {
+fn an_uncached_password_is_sent_over_tls_or_with_the_public_key() {
     let door = Door::open(Db::Mysql, "");
     let at = "@127.0.0.1:<port>/";
     // An account's first log-in sends the password, encrypted with TLS or the server's key. Later log-ins send only a

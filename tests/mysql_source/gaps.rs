@@ -117,7 +117,7 @@ fn another_server_with_the_same_transactions_is_gone_on_with() {
 }
 
 #[test]
-fn by_file_another_server_halts_and_names_both() {
+fn a_file_position_of_another_server_halts_and_names_both_servers() {
     let (bed, mut relay, server) = stopped(Binlog::Files);
     let saved = relay.saved_mysql().unwrap().server.to_string();
     change_identity(Binlog::Files, &bed, &server);
@@ -167,7 +167,7 @@ fn a_checkpoint_of_another_kind_of_server_halts_and_is_set_aside_at_the_operator
 }
 
 #[test]
-fn from_slot_sets_the_checkpoint_aside_and_begins_as_start_says() {
+fn from_slot_ignores_the_checkpoint_and_continues_at_the_slot() {
     let (bed, mut relay, _server) = stopped(Binlog::Gtids);
     insert(&bed, 2);
     goes_on_by(&bed, &mut relay, "--from-slot", &["1", "1", "2", "9"]);

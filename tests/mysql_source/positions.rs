@@ -388,7 +388,7 @@ fn domains_of_mariadb_go_on_each_by_itself() {
 
 /// gtid_mode is turned on step by step, and the pipeline is killed right after the last step.
 #[test]
-fn a_position_by_file_goes_on_while_gtids_are_turned_on() {
+fn a_position_by_file_continues_while_gtids_are_turned_on() {
     let (bed, _server) = Binlog::Files.own();
     let mut relay = starting(&bed, "latest", "events");
     relay.start();

@@ -128,8 +128,8 @@ fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
     Some(packet)
 }
 
-over_each!(a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes: mariadb, mysql);
-fn a_log_that_grows_while_only_heartbeats_come_is_connected_to_anew_and_not_ready_until_something_comes(db: Db) {
+over_each!(a_stream_of_only_heartbeats_reconnects_and_is_not_ready_while_the_log_grows: mariadb, mysql);
+fn a_stream_of_only_heartbeats_reconnects_and_is_not_ready_while_the_log_grows(db: Db) {
     let flavor = db.flavor().expect("a binlog");
     // Use a separate server that no other test writes to: heartbeats come only when the log is idle.
     let server = OwnServer::mysql(flavor, "");

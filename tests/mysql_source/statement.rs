@@ -212,7 +212,7 @@ const UNDONE: [&str; 14] = [
      DROP TEMPORARY TABLE scratch; SET SESSION binlog_format = ROW; INSERT INTO outbox (payload) VALUES (17)",
 ];
 
-fn what_is_undone_never_comes(db: Db) {
+fn rolled_back_rows_never_arrive(db: Db) {
     // Run MySQL without GTIDs: with them, it refuses MyISAM in transactions.
     let binlog = match db.flavor() {
         Some(Flavor::Mariadb) => Binlog::Mariadb,
@@ -273,7 +273,7 @@ fn what_is_undone_never_comes(db: Db) {
     assert_eq!(again.wait_exit(DEADLINE), 0, "{}", again.log());
     bed.reader(&["again"]).exactly(18);
 }
-over_each!(what_is_undone_never_comes: mysql + mariadb);
+over_each!(rolled_back_rows_never_arrive: mysql + mariadb);
 
 /// Rows that were handed over before the rollback was seen cannot be recalled, so the relay can only report them.
 #[test]

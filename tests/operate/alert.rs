@@ -94,7 +94,7 @@ fn alerts_are_printed_sent_in_one_post_and_fail_where_asked_to(db: Db) {
 }
 
 #[test]
-fn a_process_that_does_not_answer_is_an_alert_and_a_file_sets_limits() {
+fn status_gives_a_remedy_if_the_process_does_not_answer() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("alerts.yaml");
     let http = free_address().to_string();

@@ -10,7 +10,7 @@ use crate::support::cli::tailpost;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
 
 #[test]
-fn validate_reports_every_violation_with_its_line_and_ends_with_2() {
+fn validate_reports_every_violation_with_its_line_and_exits_2() {
     let text = r#"apiVersion: tailpost/v2
 kind: Pipelin
 metadata:
@@ -116,7 +116,7 @@ spec:
 }
 
 #[test]
-fn validate_of_a_good_file_ends_with_0_and_names_it_on_stdout() {
+fn validate_of_a_good_file_exits_0_and_names_it_on_stdout() {
     let bed = TestBed::new();
     let relay = bed.relay(OUTBOX);
     let ended = tailpost(["validate".as_ref(), relay.pipeline_file().as_os_str()]);
@@ -191,7 +191,7 @@ fn a_reader_that_goes_away_changes_no_exit_code() {
 }
 
 #[test]
-fn wrong_usage_ends_with_2_and_help_of_each_command_has_an_example() {
+fn wrong_usage_exits_2_and_help_of_each_command_has_an_example() {
     for arguments in [
         &["rnu"][..],
         &["run"],
@@ -216,7 +216,7 @@ fn wrong_usage_ends_with_2_and_help_of_each_command_has_an_example() {
 }
 
 #[test]
-fn check_of_what_can_run_ends_with_0_and_of_what_cannot_with_1() {
+fn check_exits_0_for_a_working_pipeline_and_1_for_a_broken_one() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     let check = |relay: &crate::support::relay::Relay| {
@@ -289,7 +289,7 @@ fn contents(folder: &Path) -> Vec<(PathBuf, u64)> {
 }
 
 #[test]
-fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
+fn check_tests_each_output_and_leaves_nothing_behind() {
     let bed = TestBed::new();
     let folder = tempfile::tempdir().unwrap();
     let lines = folder.path().join("lines/events.jsonl");
@@ -388,7 +388,7 @@ fn check_looks_at_each_place_that_is_written_to_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn once_ends_with_0_when_it_has_caught_up() {
+fn once_exits_0_when_it_has_caught_up() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     // The first run finds no events.
@@ -406,7 +406,7 @@ fn once_ends_with_0_when_it_has_caught_up() {
 }
 
 #[test]
-fn of_two_pipelines_in_one_process_one_halts_and_the_other_goes_on() {
+fn a_halted_pipeline_does_not_stop_another_in_the_same_process() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     // The second pipeline has its own name, slot and prefix, and halts at an event without a topic.

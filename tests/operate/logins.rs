@@ -130,7 +130,7 @@ impl Cluster {
 }
 
 #[test]
-fn oauth_tokens_are_renewed_under_load_and_each_refusal_is_told() {
+fn oauth_tokens_are_renewed_under_load_and_each_refusal_is_reported() {
     let cluster = Cluster::start();
     let provider = &cluster.provider;
     // These use every kind of Kafka client that tailpost has.

@@ -20,7 +20,7 @@ fn both_say(relay: &mut Relay, remedy: &str) {
 }
 
 #[test]
-fn each_postgres_service_is_told_its_own_switch_for_logical_decoding() {
+fn the_remedy_names_the_setting_for_logical_decoding_of_each_service() {
     let server = OwnServer::start("pg17", &[("OPTS", "-c wal_level=replica")]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let setting = |name: &str| format!("ALTER DATABASE {} SET {name} = off", bed.name);
@@ -61,7 +61,7 @@ fn each_postgres_service_is_told_its_own_switch_for_logical_decoding() {
 }
 
 #[test]
-fn a_role_that_may_not_replicate_on_rds_is_told_the_services_role() {
+fn the_remedy_on_rds_names_its_replication_role() {
     let bed = TestBed::new();
     let mark = format!("ALTER DATABASE {} SET rds.logical_replication = on", bed.name);
     bed.admin().batch_execute(&mark).unwrap();
@@ -71,7 +71,7 @@ fn a_role_that_may_not_replicate_on_rds_is_told_the_services_role() {
 }
 
 #[test]
-fn mariadb_on_rds_is_told_its_parameter_group_and_its_retention() {
+fn the_remedies_for_mariadb_on_rds_name_parameter_group_and_retention() {
     let mut server = OwnServer::mysql(Flavor::Mariadb, "");
     let bed = MysqlBed::on(Flavor::Mariadb, &server);
     let home: String = bed.admin().query_first("SELECT @@basedir").unwrap().unwrap();

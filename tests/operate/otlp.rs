@@ -468,7 +468,7 @@ fn a_collector_of_logs_that_is_away_holds_back_nothing(db: Db) {
 }
 
 #[test]
-fn what_a_collector_of_logs_refuses_is_lost_and_counted() {
+fn log_records_that_the_collector_refuses_are_counted_as_lost() {
     let bed = Bed::new(Db::Postgres);
     let collector = Target::new(|_, before| Answer::Status(if before == 0 { 400 } else { 200 }));
     let mut relay = bed.relay(&with_logs_to(&collector.url()));

@@ -126,8 +126,8 @@ fn a_stop_in_a_pause_ends_cleanly_and_the_next_start_publishes_the_rest(db: Db) 
     assert_eq!(payloads, ["1", "2", "3"]);
 }
 
-over_each!(a_pause_beyond_stall_timeout_gives_the_connection_back_until_it_goes_on: postgres, mysql);
-fn a_pause_beyond_stall_timeout_gives_the_connection_back_until_it_goes_on(db: Db) {
+over_each!(a_pause_longer_than_stall_timeout_closes_the_connection_until_resume: postgres, mysql);
+fn a_pause_longer_than_stall_timeout_closes_the_connection_until_resume(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  delivery: {{stall_timeout: 1s}}\n"));
     relay.start();

@@ -100,7 +100,7 @@ fn run(command: &str, relay: &Relay) -> String {
 }
 
 #[test]
-fn each_command_of_the_runbook_does_what_it_is_for() {
+fn each_command_of_the_runbook_works() {
     let commands = commands();
     let has = |begin: &str| commands.iter().any(|command| command.starts_with(begin));
     for begin in [

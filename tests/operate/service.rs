@@ -8,7 +8,7 @@ use crate::support::cli::tailpost;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
 
 #[test]
-fn systemd_is_told_of_the_start_of_being_alive_and_of_the_stop() {
+fn systemd_gets_the_ready_watchdog_and_stopping_messages() {
     let (bed, folder) = (Bed::new(Db::Postgres), tempfile::tempdir().unwrap());
     let path = folder.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();

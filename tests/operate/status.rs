@@ -28,8 +28,8 @@ fn pipeline(relay: &Relay) -> Value {
     relay.status()["pipelines"][0].take()
 }
 
-over_each!(a_pipeline_that_streams_shows_its_events_places_and_what_the_server_keeps: postgres + mysql, mariadb);
-fn a_pipeline_that_streams_shows_its_events_places_and_what_the_server_keeps(db: Db) {
+over_each!(status_shows_events_positions_and_retained_log: postgres + mysql, mariadb);
+fn status_shows_events_positions_and_retained_log(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();
@@ -124,7 +124,7 @@ fn a_server_that_is_away_shows_the_next_retry(db: Db) {
 }
 
 #[test]
-fn a_broker_that_is_away_shows_what_waits_for_it() {
+fn status_shows_the_waiting_events_while_the_broker_is_down() {
     let broker = OwnServer::kafka("");
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -161,7 +161,7 @@ fn a_broker_that_is_away_shows_what_waits_for_it() {
 }
 
 #[test]
-fn a_process_that_does_not_answer_is_named_with_what_to_do() {
+fn status_gives_a_remedy_if_the_process_does_not_answer() {
     let address = free_address().to_string();
     for command in ["status", "pause", "resume"] {
         let ended = tailpost([command, "--http", &address]);
@@ -272,7 +272,7 @@ fn deliveries_that_are_tried_again_show_how_often_and_when(db: Db) {
 }
 
 #[test]
-fn a_delivery_may_be_tried_so_often_before_its_pipeline_is_not_ready() {
+fn a_pipeline_is_not_ready_after_too_many_attempts_of_one_delivery() {
     let bed = Bed::new(Db::Postgres);
     let (target, sink) = refusing("base_delay: 100ms, max_delay: 300ms");
     let mut relay = bed.relay(&TO_SINKS.replace("<sinks>", &sink));

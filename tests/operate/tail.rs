@@ -62,8 +62,8 @@ impl Look {
     }
 }
 
-over_each!(a_look_shows_what_comes_and_leaves_no_trace: postgres + mysql, mariadb);
-fn a_look_shows_what_comes_and_leaves_no_trace(db: Db) {
+over_each!(tail_prints_new_events_and_leaves_no_trace: postgres + mysql, mariadb);
+fn tail_prints_new_events_and_leaves_no_trace(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut relay = bed.relay(PIPELINE);
@@ -145,7 +145,7 @@ fn a_look_makes_nothing_on_the_server() {
 }
 
 #[test]
-fn a_look_ends_with_a_signal() {
+fn tail_ends_at_a_signal() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut relay = bed.relay(PIPELINE);

@@ -198,7 +198,7 @@ fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_s
 }
 
 #[test]
-fn a_slot_that_was_not_kept_in_step_halts_after_a_promotion_and_an_accepted_gap_goes_on() {
+fn an_unsynchronised_slot_halts_after_a_promotion_until_the_gap_is_accepted() {
     let pair = Pair::of(OwnServer::postgres(""), "");
     let mut relay = pair.bed.relay(
         &pair
@@ -234,7 +234,7 @@ fn a_slot_that_was_not_kept_in_step_halts_after_a_promotion_and_an_accepted_gap_
 }
 
 #[test]
-fn events_that_the_new_primary_never_had_halt_and_an_accepted_gap_goes_on_from_where_it_was_promoted() {
+fn events_that_the_new_primary_lacks_halt_until_the_gap_is_accepted() {
     let pair = Pair::in_step();
     let mut relay = pair.started();
     pair.wait_in_step();

@@ -82,7 +82,7 @@ fn a_slot_that_is_gone_halts_and_names_the_saved_position() {
 }
 
 #[test]
-fn from_slot_sets_the_checkpoint_aside_and_goes_on_where_the_slot_stands() {
+fn from_slot_ignores_the_checkpoint_and_continues_at_the_slot() {
     let (bed, mut relay) = stopped();
     drop_slot(&bed);
     make_slot(&bed);
@@ -150,7 +150,7 @@ fn a_damaged_or_foreign_checkpoint_is_refused_by_its_name() {
 }
 
 #[test]
-fn a_second_process_with_the_same_state_folder_is_refused_while_the_first_goes_on() {
+fn a_second_process_with_the_same_state_folder_is_refused_while_the_first_continues() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     relay.start();
@@ -175,7 +175,7 @@ fn a_second_process_with_the_same_state_folder_is_refused_while_the_first_goes_o
 }
 
 #[test]
-fn rows_older_than_their_publication_halt_with_what_happened_and_the_way_out() {
+fn rows_older_than_their_publication_halt_with_cause_and_remedy() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE o (id serial PRIMARY KEY, payload text)")
@@ -204,7 +204,7 @@ fn rows_older_than_their_publication_halt_with_what_happened_and_the_way_out() {
 }
 
 #[test]
-fn started_at_latest_with_accept_gap_it_leaves_out_what_the_slot_still_has() {
+fn a_start_at_latest_with_accept_gap_skips_the_backlog_of_the_slot() {
     let bed = TestBed::new();
     make_slot(&bed);
     let mut app = bed.app();
@@ -230,7 +230,7 @@ fn started_at_latest_with_accept_gap_it_leaves_out_what_the_slot_still_has() {
 }
 
 #[test]
-fn started_at_an_lsn_it_leaves_out_what_is_before_it() {
+fn a_start_at_an_lsn_skips_earlier_events() {
     let bed = TestBed::new();
     make_slot(&bed);
     let mut app = bed.app();
@@ -254,7 +254,7 @@ fn a_start_beyond_the_end_of_the_log_halts() {
 }
 
 #[test]
-fn a_start_before_what_the_slot_has_halts_and_names_both() {
+fn a_start_before_the_slot_halts_and_names_both_positions() {
     let bed = TestBed::new();
     let mut app = bed.app();
     let start = app.emit("outbox", r#"{"payload": "gone"}"#);

@@ -186,7 +186,7 @@ fn the_slot_is_held_for_as_long_as_the_answer_takes_and_others_do_not_ask() {
 }
 
 #[test]
-fn from_wherever_it_is_told_to_begin_exactly_the_rest_comes_though_the_server_begins_earlier() {
+fn only_events_after_the_checkpoint_arrive_though_the_slot_is_earlier() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     make_slot(&bed);

@@ -125,7 +125,7 @@ fn the_statements_for_a_partitioned_table_mend_each_publication_that_lacks_it() 
 }
 
 #[test]
-fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
+fn a_table_that_is_not_there_is_refused_at_the_first_start_and_reported_later() {
     for tables in ["public.missing, public.there", "missing, there", "'*_outbox'"] {
         let bed = TestBed::new();
         let mut app = bed.app();
@@ -167,7 +167,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_told_later() {
 }
 
 #[test]
-fn tables_to_come_are_awaited_where_the_publication_will_have_them() {
+fn missing_tables_are_awaited_if_the_publication_will_include_them() {
     let bed = TestBed::new();
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
     bed.admin().batch_execute(&publish).unwrap();
@@ -183,7 +183,7 @@ fn tables_to_come_are_awaited_where_the_publication_will_have_them() {
 }
 
 #[test]
-fn what_is_never_in_the_log_is_no_outbox() {
+fn a_relation_that_is_never_logged_is_refused_as_an_outbox() {
     for (made, what, remedy) in [
         (
             "CREATE UNLOGGED TABLE o (payload TEXT)",
@@ -206,7 +206,7 @@ fn what_is_never_in_the_log_is_no_outbox() {
 }
 
 #[test]
-fn a_publication_that_no_first_start_could_make_is_told_by_check() {
+fn a_publication_that_no_first_start_could_make_is_reported_by_check() {
     let bed = TestBed::new();
     bed.admin()
         .batch_execute("CREATE TABLE public.foreign_o (payload TEXT)")
@@ -225,7 +225,7 @@ fn a_publication_that_no_first_start_could_make_is_told_by_check() {
 }
 
 #[test]
-fn operations_that_a_publication_leaves_out_are_told_with_the_statement_that_mends_it() {
+fn operations_that_a_publication_leaves_out_are_reported_with_the_statement_that_mends_it() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (id INT PRIMARY KEY)").unwrap();
@@ -258,7 +258,7 @@ fn operations_that_a_publication_leaves_out_are_told_with_the_statement_that_men
 }
 
 #[test]
-fn rows_and_columns_that_a_publication_leaves_out_are_told() {
+fn rows_and_columns_that_a_publication_leaves_out_are_reported() {
     let bed = TestBed::new();
     let mut app = bed.app();
     if version_of(&mut app) < 150_000 {

@@ -56,7 +56,7 @@ fn a_slot_that_cannot_be_read_ends_the_pipeline() {
 }
 
 #[test]
-fn what_may_not_be_made_and_is_missing_ends_the_pipeline() {
+fn a_missing_object_that_may_not_be_created_ends_the_pipeline() {
     let bed = TestBed::new();
     let pipeline = OUTBOX.replace("slot: <slot>", "slot: <slot>, create: false");
     refused(

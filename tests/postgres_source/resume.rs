@@ -103,22 +103,22 @@ fn stopped_between(number: usize, stop: impl FnOnce(&mut Relay)) {
 }
 
 #[test]
-fn killed_before_a_transaction_of_rows_and_a_message_each_comes_once() {
+fn a_kill_before_a_transaction_of_rows_and_a_message_delivers_each_event_once() {
     stopped_between(0, Relay::sigkill);
 }
 
 #[test]
-fn killed_between_a_row_and_a_message_of_one_transaction_each_comes_once() {
+fn a_kill_between_a_row_and_a_message_of_one_transaction_delivers_each_event_once() {
     stopped_between(1, Relay::sigkill);
 }
 
 #[test]
-fn killed_between_a_message_and_a_row_of_one_transaction_each_comes_once() {
+fn a_kill_between_a_message_and_a_row_of_one_transaction_delivers_each_event_once() {
     stopped_between(2, Relay::sigkill);
 }
 
 #[test]
-fn stopped_inside_a_transaction_the_drain_saves_the_place_and_each_comes_once() {
+fn a_stop_inside_a_transaction_saves_the_position_and_repeats_nothing() {
     for number in [1, 2] {
         stopped_between(number, |relay| {
             relay.sigterm();
@@ -129,7 +129,7 @@ fn stopped_inside_a_transaction_the_drain_saves_the_place_and_each_comes_once() 
 }
 
 #[test]
-fn of_two_transactions_back_to_back_the_second_comes_after_a_crash_behind_the_first() {
+fn a_crash_between_two_adjacent_transactions_keeps_the_second() {
     let row = |gate: &str, size: usize| {
         format!("INSERT INTO gated_outbox (gate, pad) VALUES ('{gate}', repeat('x', {size}))")
     };
@@ -183,7 +183,7 @@ fn place(record: &Record) -> (Lsn, Lsn, u32) {
 }
 
 #[test]
-fn of_rows_that_share_one_lsn_the_others_come_after_a_crash_behind_the_first() {
+fn a_crash_among_rows_with_one_lsn_keeps_the_later_rows() {
     let (bed, mut relay) = gated_bed();
     // The second row has no topic, so the pipeline halts, and the saved position lies between two rows with the same
     // LSN.
@@ -245,7 +245,7 @@ fn killed_inside(count: usize, write: impl FnOnce(&TestBed)) {
 }
 
 #[test]
-fn killed_inside_a_transaction_of_200_000_messages_it_repeats_only_what_was_not_saved() {
+fn a_kill_inside_a_transaction_of_200_000_messages_repeats_only_unsaved_events() {
     const COUNT: usize = 200_000;
     killed_inside(COUNT, |bed| {
         let emit = |gate, numbers: Range<usize>| {
@@ -267,7 +267,7 @@ fn killed_inside_a_transaction_of_200_000_messages_it_repeats_only_what_was_not_
 }
 
 #[test]
-fn killed_inside_a_copy_of_100_000_rows_it_repeats_only_what_was_not_saved() {
+fn a_kill_inside_a_copy_of_100_000_rows_repeats_only_unsaved_events() {
     const COUNT: usize = 100_000;
     killed_inside(COUNT, |bed| {
         let mut app = bed.app();
@@ -322,7 +322,7 @@ fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit()
 }
 
 #[test]
-fn without_a_checkpoint_it_goes_on_at_the_slots_confirmed_position() {
+fn without_a_checkpoint_it_continues_at_the_slots_confirmed_position() {
     let bed = TestBed::new();
     let mut relay = bed.relay(crate::support::OUTBOX);
     relay.start();

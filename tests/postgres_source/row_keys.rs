@@ -129,7 +129,7 @@ fn a_table_with_whole_old_rows_that_is_made_later_has_its_key_too() {
 
 /// The catalog knows a table only as it is now.
 #[test]
-fn a_key_that_the_catalog_does_not_know_any_more_is_told_once() {
+fn a_key_that_the_catalog_does_not_know_any_more_is_reported_once() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(
@@ -166,7 +166,7 @@ fn a_key_that_the_catalog_does_not_know_any_more_is_told_once() {
 
 /// Debezium has all columns in the old row.
 #[test]
-fn in_debezium_s_envelope_the_old_row_has_null_for_what_is_outside_of_its_identity() {
+fn the_old_row_in_a_debezium_envelope_is_null_outside_the_replica_identity() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (id int PRIMARY KEY, note text)")

@@ -38,7 +38,7 @@ pub(crate) fn lose_slot(bed: &TestBed) {
 }
 
 #[test]
-fn an_invalidated_slot_ends_the_pipeline_and_an_accepted_gap_goes_on() {
+fn an_invalidated_slot_ends_the_pipeline_until_the_gap_is_accepted() {
     let server = short_of_space();
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let mut relay = bed.relay(OUTBOX);

@@ -40,7 +40,7 @@ fn a_server_that_lacks_resources_is_waited_for() {
 }
 
 #[test]
-fn a_row_filter_that_turns_an_update_into_an_event_is_told_with_a_remedy_that_works() {
+fn a_row_filter_that_turns_an_update_into_an_event_is_reported_with_a_remedy_that_works() {
     let server = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     bed.run("CREATE TABLE o (aggregate_id TEXT, payload TEXT, due BOOL); ALTER TABLE o REPLICA IDENTITY FULL");

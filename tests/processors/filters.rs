@@ -107,7 +107,7 @@ fn changes_that_do_not_meet_the_conditions_are_counted_and_not_sent(db: Db) {
 
 /// If a column's value is not in the log, it might match the filter, so the change is kept.
 #[test]
-fn what_postgresql_does_not_log_is_kept() {
+fn a_filter_keeps_a_change_whose_value_postgresql_does_not_log() {
     let bed = Bed::Postgres(TestBed::new());
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut app = bed.app();

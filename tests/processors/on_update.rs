@@ -163,7 +163,7 @@ fn an_update_over_the_source_s_limit_and_one_in_statement_form_halt_too() {
 }
 
 #[test]
-fn a_publication_that_was_made_for_inserts_is_told_of_and_sees_no_updates() {
+fn a_publication_that_was_made_for_inserts_is_reported_and_sees_no_updates() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay("skip");
     relay.start();

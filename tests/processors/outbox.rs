@@ -465,7 +465,7 @@ fn a_column_that_is_null_or_empty_has_the_outcome_of_such_a_member() {
 }
 
 #[test]
-fn a_row_inserted_and_deleted_in_one_transaction_arrives_and_what_is_no_insert_is_counted() {
+fn a_row_deleted_in_its_own_transaction_arrives_and_other_changes_are_counted() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE o (id int PRIMARY KEY, payload text, seen bool)")

@@ -159,7 +159,7 @@ fn an_event_waits_for_a_registry_that_is_away_and_is_not_called_invalid() {
 }
 
 #[test]
-fn a_version_that_was_registered_since_takes_what_the_former_one_refuses() {
+fn a_newly_registered_schema_accepts_an_event_that_the_old_one_refuses() {
     let bed = Bed::new(Db::Postgres);
     let registered = with_paid();
     let registry = registry(&registered);

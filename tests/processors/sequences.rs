@@ -104,7 +104,7 @@ fn a_restart_takes_what_comes_again_for_no_repeat(db: Db) {
 }
 
 #[test]
-fn a_restart_of_exactly_once_takes_what_comes_again_for_no_repeat() {
+fn a_restart_with_exactly_once_reports_no_false_repeat() {
     let bed = Bed::new(Db::Postgres);
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     let pipeline = PIPELINE.replace("id: k1", "id: k1, exactly_once: true") + checkpoint;
@@ -169,7 +169,7 @@ fn an_idempotency_key_with_another_payload_is_refused_also_after_a_restart(db: D
 }
 
 #[test]
-fn an_idempotency_key_with_another_payload_is_told_or_halts() {
+fn an_idempotency_key_with_another_payload_is_reported_or_halts() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&unique("warn"));
     relay.start_ready();

@@ -324,8 +324,8 @@ fn exactly_once_each_event_has_one_line_through_any_kill(db: Db) {
     assert!(!prepared.exists(), "a clean end leaves nothing to look through");
 }
 
-over_each!(after_a_rewind_what_was_settled_before_is_told: mariadb, mysql);
-fn after_a_rewind_what_was_settled_before_is_told(db: Db) {
+over_each!(events_that_were_settled_before_a_rewind_are_reported: mariadb, mysql);
+fn events_that_were_settled_before_a_rewind_are_reported(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
     relay.start();

@@ -201,7 +201,7 @@ fn of_two_instances_only_one_can_save(shelf: &Shelf) {
 }
 
 #[test]
-fn a_look_at_a_checkpoint_in_kafka_shuts_nobody_out_and_makes_no_topic() {
+fn reading_a_kafka_checkpoint_fences_no_instance_and_creates_no_topic() {
     let shelf = Shelf::kafka();
     let runtime = runtime();
     assert_eq!(shelf.positions().saved("p").unwrap(), None);
@@ -246,7 +246,7 @@ fn a_position_far_from_the_end_of_a_busy_topic_is_found() {
 }
 
 #[test]
-fn behind_another_pipelines_open_transaction_the_position_is_waited_for_and_not_guessed() {
+fn reading_a_checkpoint_waits_for_the_open_transaction_of_another_pipeline() {
     let shelf = Shelf::kafka();
     let runtime = runtime();
     let mut store = shelf.open("p").unwrap();

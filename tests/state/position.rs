@@ -128,7 +128,7 @@ fn nothing_saved_is_shown_as_that_and_not_exported() {
 }
 
 #[test]
-fn what_is_imported_is_shown_and_exported_again_byte_for_byte() {
+fn an_imported_position_is_shown_and_exported_byte_for_byte() {
     let offline = Offline::new();
     let imported = offline.run(&document(0x10), "import", "a", &[]);
     assert_eq!(imported.code, 0, "{imported:?}");
@@ -216,7 +216,7 @@ fn a_position_of_another_pipeline_or_database_is_refused() {
 }
 
 #[test]
-fn what_is_no_position_is_refused_with_the_reason() {
+fn an_invalid_position_is_refused_with_the_reason() {
     let offline = Offline::new();
     for (stdin, text) in [
         ("", "stdin does not contain an exported position: EOF"),
@@ -233,7 +233,7 @@ fn what_is_no_position_is_refused_with_the_reason() {
 }
 
 #[test]
-fn setting_needs_the_operators_word_and_one_place_of_the_right_kind() {
+fn position_set_needs_accept_gap_and_one_position_of_the_right_kind() {
     let offline = Offline::new();
     refused(
         &offline.run("", "set", "state", &["--lsn", "0/10"]),
@@ -281,8 +281,8 @@ fn a_store_that_a_process_holds_is_only_looked_at() {
     assert_eq!(offline.run(&document(0x20), "import", "state", &["--replace"]).code, 0);
 }
 
-over_each!(a_position_that_was_set_is_where_the_pipeline_goes_on: postgres + mysql, mariadb);
-fn a_position_that_was_set_is_where_the_pipeline_goes_on(db: Db) {
+over_each!(the_pipeline_continues_at_a_position_that_was_set: postgres + mysql, mariadb);
+fn the_pipeline_continues_at_a_position_that_was_set(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();
@@ -324,7 +324,7 @@ fn a_position_that_was_set_is_where_the_pipeline_goes_on(db: Db) {
 }
 
 #[test]
-fn a_gap_that_was_accepted_with_a_position_is_said_and_counted_by_the_start_from_it_and_by_none_after() {
+fn a_gap_from_position_set_is_reported_only_by_the_next_start() {
     for checkpoint in [ANY_OUTBOX.to_owned(), kept_in_kafka(false), kept_in_kafka(true)] {
         let bed = Bed::new(Db::Postgres);
         let mut relay = bed.relay(&checkpoint);
@@ -420,7 +420,7 @@ fn a_position_moves_to_kafka_and_back_and_nothing_is_lost_or_repeated(db: Db) {
 }
 
 #[test]
-fn looking_at_a_position_in_kafka_shuts_nobody_out() {
+fn showing_a_position_in_kafka_fences_no_instance() {
     for exactly_once in [false, true] {
         let bed = Bed::new(Db::Postgres);
         let mut relay = bed.relay(&kept_in_kafka(exactly_once));
@@ -464,7 +464,7 @@ fn a_position_in_kafka_is_overwritten_only_on_purpose() {
 }
 
 #[test]
-fn an_instance_that_runs_is_shut_out_by_an_import_and_goes_on_from_there() {
+fn an_import_fences_a_running_instance_which_continues_at_the_new_position() {
     for exactly_once in [false, true] {
         let bed = Bed::new(Db::Mysql);
         let mut relay = bed.relay(&kept_in_kafka(exactly_once));
@@ -492,8 +492,8 @@ fn an_instance_that_runs_is_shut_out_by_an_import_and_goes_on_from_there() {
     }
 }
 
-over_each!(a_place_in_a_binlog_file_can_be_set: mariadb, mysql);
-fn a_place_in_a_binlog_file_can_be_set(db: Db) {
+over_each!(a_position_in_a_binlog_file_can_be_set: mariadb, mysql);
+fn a_position_in_a_binlog_file_can_be_set(db: Db) {
     let bed = Bed::new(db);
     let Bed::Mysql(server) = &bed else {
         panic!("a binlog's server")

@@ -79,25 +79,25 @@ impl Mode {
 
 #[test]
 #[ignore = "make test-all"]
-fn at_least_once_nothing_is_lost_and_only_what_was_not_saved_is_repeated_postgres() {
+fn at_least_once_nothing_is_lost_and_only_unsaved_events_are_repeated_postgres() {
     run(Db::Postgres, Mode::File);
 }
 
 #[test]
 #[ignore = "make test-all"]
-fn at_least_once_nothing_is_lost_and_only_what_was_not_saved_is_repeated_mysql() {
+fn at_least_once_nothing_is_lost_and_only_unsaved_events_are_repeated_mysql() {
     run(Db::Mysql, Mode::File);
 }
 
 #[test]
 #[ignore = "make test-all"]
-fn two_instances_lose_nothing_and_repeat_only_what_was_not_saved_postgres() {
+fn two_instances_lose_nothing_and_repeat_only_unsaved_events_postgres() {
     run(Db::Postgres, Mode::Topic);
 }
 
 #[test]
 #[ignore = "make test-all"]
-fn two_instances_lose_nothing_and_repeat_only_what_was_not_saved_mysql() {
+fn two_instances_lose_nothing_and_repeat_only_unsaved_events_mysql() {
     run(Db::Mysql, Mode::Topic);
 }
 

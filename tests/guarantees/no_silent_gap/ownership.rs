@@ -391,7 +391,7 @@ fn a_checkpoint_with_other_events_and_another_slot_does_not_advise_that_slot() {
 }
 
 #[test]
-fn another_default_topic_is_told() {
+fn another_default_topic_is_reported() {
     let bed = Bed::new(Db::Postgres);
     let sending_to =
         |topic: &str| crate::support::OUTBOX.replace("topic: '<topic>'", &format!("default_topic: {topic}"));

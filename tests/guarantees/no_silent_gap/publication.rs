@@ -6,7 +6,7 @@ use crate::support::{Bed, DEADLINE, Db, eventually};
 const DOUBT: &str = "so events may be missing";
 
 #[test]
-fn a_publication_that_was_changed_and_put_back_is_told_once_and_the_remedy_sends_the_rows() {
+fn a_publication_that_was_changed_and_put_back_is_reported_once_and_the_remedy_sends_the_rows() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     as_admin(
@@ -81,7 +81,7 @@ fn another_table_in_the_publication_does_not_hide_a_changed_option() {
 }
 
 #[test]
-fn a_replaced_outbox_is_told_unless_it_was_in_the_publication_from_its_creation() {
+fn a_replaced_outbox_is_reported_unless_it_was_in_the_publication_from_its_creation() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     let mut relay = bed.relay(&for_table());

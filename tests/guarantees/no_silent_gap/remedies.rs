@@ -130,8 +130,8 @@ fn loses_its_publication(pipeline: &str) {
     assert_arrived(&bed, [1, 2, 4]);
 }
 
-over_each!(a_damaged_checkpoint_file_or_a_changed_source_id_goes_on_from_the_copy: postgres + mysql, mariadb);
-fn a_damaged_checkpoint_file_or_a_changed_source_id_goes_on_from_the_copy(db: Db) {
+over_each!(a_damaged_checkpoint_file_or_a_changed_source_id_continues_from_the_copy: postgres + mysql, mariadb);
+fn a_damaged_checkpoint_file_or_a_changed_source_id_continues_from_the_copy(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX);
     let mut relay = bed.relay(&pipeline);

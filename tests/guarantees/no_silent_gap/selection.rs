@@ -13,8 +13,8 @@ fn has_alert(relay: &Relay) -> bool {
         .contains("left_out")
 }
 
-over_each!(a_narrower_file_is_told_counted_and_alerted_until_it_is_confirmed: postgres + mysql, mariadb);
-fn a_narrower_file_is_told_counted_and_alerted_until_it_is_confirmed(db: Db) {
+over_each!(a_narrower_file_is_reported_counted_and_alerted_until_it_is_confirmed: postgres + mysql, mariadb);
+fn a_narrower_file_is_reported_counted_and_alerted_until_it_is_confirmed(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
     deliver(&bed, &mut relay, 1..=1);
@@ -82,8 +82,8 @@ fn a_file_with_nothing_in_common_halts_and_its_remedy_keeps_the_position(db: Db)
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(a_checkpoint_of_an_earlier_version_goes_on_and_gains_its_owner: postgres + mysql, mariadb);
-fn a_checkpoint_of_an_earlier_version_goes_on_and_gains_its_owner(db: Db) {
+over_each!(a_checkpoint_of_an_earlier_version_continues_and_gains_its_owner: postgres + mysql, mariadb);
+fn a_checkpoint_of_an_earlier_version_continues_and_gains_its_owner(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
     deliver(&bed, &mut relay, 1..=1);

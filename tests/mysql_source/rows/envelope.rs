@@ -6,7 +6,7 @@ use super::{TABLES, after, bed, envelopes, keys, relayed, run, version};
 use crate::support::mysql::{Flavor, Script};
 use crate::support::{Db, over_each};
 
-fn each_operation_has_its_envelope_key_and_place(db: Db) {
+fn each_operation_has_its_envelope_key_and_position(db: Db) {
     let bed = bed(db);
     run(
         &bed,
@@ -73,7 +73,7 @@ fn each_operation_has_its_envelope_key_and_place(db: Db) {
     assert_eq!(gtids.len(), 7, "a transaction for each statement: {gtids:?}");
 }
 
-over_each!(each_operation_has_its_envelope_key_and_place: mysql + mariadb);
+over_each!(each_operation_has_its_envelope_key_and_position: mysql + mariadb);
 
 fn the_commits_time_is_the_servers(db: Db) {
     let bed = bed(db);

@@ -66,7 +66,7 @@ fn an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event(db: Db) {
 
 over_each!(an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event: mysql, mariadb);
 
-fn an_ordinary_row_that_the_log_holds_in_part_has_only_what_the_log_has(db: Db) {
+fn a_partial_row_of_an_ordinary_table_has_only_the_logged_columns(db: Db) {
     let bed = bed(db);
     let mut admin = bed.admin();
     admin
@@ -95,7 +95,7 @@ fn an_ordinary_row_that_the_log_holds_in_part_has_only_what_the_log_has(db: Db) 
     assert_eq!(keys(&records), [Some(r#"{"id":1}"#); 3]);
 }
 
-over_each!(an_ordinary_row_that_the_log_holds_in_part_has_only_what_the_log_has: mysql, mariadb);
+over_each!(a_partial_row_of_an_ordinary_table_has_only_the_logged_columns: mysql, mariadb);
 
 /// One connection sets `binlog_row_value_options = PARTIAL_JSON`.
 #[test]
@@ -202,7 +202,7 @@ fn only_differences_of_documents_are_unreadable_where_the_log_may_have_them() {
 }
 
 /// With `binlog_format = MIXED`, a statement is logged as rows only if it is not deterministic.
-fn what_stands_before_a_halt_is_sent_once_over_any_number_of_starts(db: Db) {
+fn events_before_a_halt_are_sent_once_despite_restarts(db: Db) {
     let bed = bed(db);
     bed.admin()
         .run(
@@ -230,4 +230,4 @@ fn what_stands_before_a_halt_is_sent_once_over_any_number_of_starts(db: Db) {
     assert_eq!(sent(&bed), ["before", "as a row", "behind"]);
 }
 
-over_each!(what_stands_before_a_halt_is_sent_once_over_any_number_of_starts: mysql, mariadb);
+over_each!(events_before_a_halt_are_sent_once_despite_restarts: mysql, mariadb);

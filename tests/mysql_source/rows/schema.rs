@@ -185,7 +185,7 @@ fn a_table_counts_by_the_name_that_it_has_when_a_row_is_written(db: Db) {
 over_each!(a_table_counts_by_the_name_that_it_has_when_a_row_is_written: mysql, mariadb);
 
 /// If the log has no column names, they come from the database and from the DDL in the log.
-fn a_log_without_names_is_read_by_what_the_database_says(db: Db) {
+fn a_binlog_without_column_names_is_read_with_the_catalog(db: Db) {
     // NO_LOG is MariaDB's default.
     let (flavor, settings) = match db {
         Db::Mariadb => (Flavor::Mariadb, &["MINIMAL", "NO_LOG"][..]),
@@ -309,7 +309,7 @@ fn a_row_from_before_an_alteration_has_its_old_columns(bed: &MysqlBed) {
     );
 }
 
-over_each!(a_log_without_names_is_read_by_what_the_database_says: mariadb, mysql);
+over_each!(a_binlog_without_column_names_is_read_with_the_catalog: mariadb, mysql);
 
 /// In MariaDB's log, UUID, INET4, INET6 and BINARY look the same, even if it names the columns.
 #[test]
@@ -373,7 +373,7 @@ const SECOND: &str = "123e4567-e89b-12d3-a456-426655440001";
 
 /// The row is read after the table was altered.
 #[test]
-fn a_column_that_is_gone_is_bytes_and_says_so_and_the_others_stay() {
+fn a_dropped_column_arrives_as_bytes_with_a_warning() {
     let bed = bed(Db::Mariadb);
     run(
         &bed,
@@ -416,7 +416,7 @@ fn a_column_that_is_gone_is_bytes_and_says_so_and_the_others_stay() {
 
 /// Another format would be another key, which goes to another partition.
 #[test]
-fn a_key_whose_form_nobody_knows_any_more_halts() {
+fn a_key_whose_type_is_no_longer_known_halts() {
     for (change, behind) in [
         ("ALTER TABLE t RENAME COLUMN id TO ident", "INSERT INTO t VALUES"),
         ("ALTER TABLE t MODIFY id VARCHAR(36)", "INSERT INTO t VALUES"),
@@ -454,7 +454,7 @@ fn a_key_whose_form_nobody_knows_any_more_halts() {
 /// The table can have no later row with another key format. A halt would not help, and no change to the database could
 /// end it.
 #[test]
-fn a_key_of_a_table_that_is_gone_is_bytes_and_says_so() {
+fn the_key_of_a_dropped_table_arrives_as_bytes_with_a_warning() {
     for change in ["DROP TABLE t", "RENAME TABLE t TO moved"] {
         let bed = bed(Db::Mariadb);
         run(
@@ -520,7 +520,7 @@ fn a_key_of_a_table_that_is_hidden_halts_until_it_is_shown() {
 
 /// In the log, the column looks unchanged.
 #[test]
-fn a_key_that_becomes_another_type_of_its_width_halts_once_and_other_columns_are_told_of() {
+fn a_new_type_of_the_same_width_halts_once_for_a_key_and_warns_for_other_columns() {
     let bed = bed(Db::Mariadb);
     run(&bed, "CREATE TABLE t (id UUID PRIMARY KEY, other UUID)");
     let mut live = bed.relay(&only("t"));
@@ -556,7 +556,7 @@ fn a_key_that_becomes_another_type_of_its_width_halts_once_and_other_columns_are
     );
 }
 
-fn a_listed_table_that_is_not_there_is_told_of(db: Db) {
+fn a_listed_table_that_is_not_there_is_reported(db: Db) {
     let bed = bed(db);
     // A system-versioned table counts as a table too, although the server lists it with another type.
     let history = if db == Db::Mariadb {
@@ -580,4 +580,4 @@ fn a_listed_table_that_is_not_there_is_told_of(db: Db) {
     );
 }
 
-over_each!(a_listed_table_that_is_not_there_is_told_of: mysql, mariadb);
+over_each!(a_listed_table_that_is_not_there_is_reported: mysql, mariadb);

@@ -163,8 +163,8 @@ fn a_backfilled_row_has_the_values_that_the_log_has(db: Db) {
     assert_eq!(read["source"]["connector"], logged["source"]["connector"]);
 }
 
-over_each!(rows_with_random_keys_come_by_their_time_and_where_limits_them: postgres + mysql, mariadb);
-fn rows_with_random_keys_come_by_their_time_and_where_limits_them(db: Db) {
+over_each!(rows_with_random_keys_arrive_in_time_order_and_obey_the_filter: postgres + mysql, mariadb);
+fn rows_with_random_keys_arrive_in_time_order_and_obey_the_filter(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut app = bed.app();

@@ -134,7 +134,7 @@ fn statements_are_added_and_a_repository_that_is_not_there_costs_none() {
 /// A blank node is a new node each time it is added. Replacing the whole graph leaves only one copy.
 #[test]
 #[ignore = "fetches RDF4J: make test-targets"]
-fn a_graph_takes_the_place_of_the_one_before() {
+fn a_new_graph_replaces_the_old_one() {
     let server = JavaServer::rdf4j();
     let bed = Bed::new(Db::Postgres);
     let changes = [

@@ -254,7 +254,7 @@ fn what_was_under_way_at_a_crash_is_sent_again(db: Db) {
 }
 
 #[test]
-fn what_is_not_there_is_waited_for_however_often_it_was_tried() {
+fn an_unavailable_target_is_waited_for_beyond_the_retry_limit() {
     let bed = Bed::new(Db::Postgres);
     let away = Target::new(|_, _| Answer::Status(200));
     let address = away.address();
@@ -273,7 +273,7 @@ fn what_is_not_there_is_waited_for_however_often_it_was_tried() {
 }
 
 #[test]
-fn a_batch_is_what_was_ready_and_one_bad_event_does_not_condemn_it() {
+fn a_batch_holds_the_waiting_events_and_only_its_bad_event_is_rejected() {
     for (status, reason, tries) in [(400, "permanent_failure", 1), (500, "max_retries_exceeded", 2)] {
         one_bad_event(status, reason, tries);
     }

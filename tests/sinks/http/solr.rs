@@ -118,13 +118,13 @@ fn a_refused_document_is_dead_lettered_and_its_record_goes_on(db: Db) {
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_refused_document_is_dead_lettered_and_its_record_goes_on_from_postgres() {
+fn a_refused_document_is_dead_lettered_and_its_record_continues_from_postgres() {
     a_refused_document_is_dead_lettered_and_its_record_goes_on(Db::Postgres);
 }
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_refused_document_is_dead_lettered_and_its_record_goes_on_from_mysql() {
+fn a_refused_document_is_dead_lettered_and_its_record_continues_from_mysql() {
     a_refused_document_is_dead_lettered_and_its_record_goes_on(Db::Mysql);
 }
 

@@ -137,7 +137,7 @@ fn an_outage_costs_no_large_event_but_a_lowered_limit_is_noticed() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_limit_that_nobody_tells_is_suspected_and_costs_no_event() {
+fn a_hidden_request_limit_is_suspected_and_loses_no_event() {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!(
         "message.max.bytes=5000000 advertised.listeners=PLAINTEXT://{}",

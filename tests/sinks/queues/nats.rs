@@ -35,7 +35,7 @@ fn an_event_that_is_sent_twice_is_stored_once() {
 }
 
 #[test]
-fn a_subject_without_the_expected_stream_is_told_and_never_acknowledged() {
+fn a_subject_without_the_expected_stream_is_reported_and_never_acknowledged() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let mut relay = relay(&bed, &nats, "orders", &format!("{QUICK}, stream: orders"), DEAD_LETTERS);
     relay.checked(1, &["has no stream for subject `orders`"]);
@@ -121,7 +121,7 @@ fn operator_and_credentials() -> (String, String) {
 }
 
 #[test]
-fn each_way_to_log_in_works_and_a_wrong_login_is_told() {
+fn each_way_to_log_in_works_and_a_wrong_login_is_reported() {
     let (bed, folder, tls) = (Bed::new(Db::Postgres), tempfile::tempdir().unwrap(), certificates());
     let (user, stranger) = (KeyPair::new_user(), KeyPair::new_user());
     let (operator, credentials) = operator_and_credentials();

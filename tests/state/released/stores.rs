@@ -118,7 +118,7 @@ fn assert_has_members(found: &Value, expected: &Value) {
 }
 
 #[test]
-fn a_table_in_postgres_opens_and_goes_on() {
+fn a_table_in_postgres_opens_and_continues() {
     let store = TestBed::new();
     let mut sample = StoreSample::of_messages("postgres", &[("STATE", &store.postgres.admin_url)]);
     let mut admin = store.admin();
@@ -136,7 +136,7 @@ fn a_table_in_postgres_opens_and_goes_on() {
 }
 
 #[test]
-fn a_table_in_mysql_opens_and_goes_on() {
+fn a_table_in_mysql_opens_and_continues() {
     let store = MysqlBed::new(Flavor::Mysql);
     let mut sample = StoreSample::of_messages("mysql", &[("STATE", &store.database.mysql.admin_url)]);
     store.run(
@@ -189,7 +189,7 @@ fn buckets_in_nats_open_and_go_on() {
 }
 
 #[test]
-fn a_backfill_opens_and_goes_on_after_its_last_row() {
+fn a_backfill_opens_and_continues_after_its_last_row() {
     const SETUP: &str = "
         CREATE TABLE outbox (id bigint PRIMARY KEY, aggregate_id text, payload text, created_at timestamptz DEFAULT now());
         INSERT INTO outbox SELECT n, 'o1', n FROM generate_series(1474, 1477) n;
