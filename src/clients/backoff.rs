@@ -31,6 +31,16 @@ impl Backoff {
         Self { restart, tries: 0 }
     }
 
+    /// Delays that double from `first` up to `longest`, without jitter.
+    pub fn doubling(first: Duration, longest: Duration) -> Self {
+        Self::new(Restart {
+            base_delay: first,
+            max_delay: longest,
+            multiplier: 2.0,
+            jitter: (1.0, 1.0),
+        })
+    }
+
     /// Counts a failed attempt and returns the delay before the next one.
     pub fn wait(&mut self) -> Duration {
         self.tries = self.tries.saturating_add(1);

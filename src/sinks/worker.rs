@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::{GivenBack, Sink, SinkError};
+use crate::clients::backoff::Backoff;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::outgoing::Outgoing;
@@ -127,7 +128,7 @@ impl WorkerThread {
 
     /// Writes the records, and retries while the target is unavailable. Returns false if the thread must end.
     fn write<T>(&self, medium: &mut impl Medium<T>, records: &[T]) -> bool {
-        let mut wait = RETRY;
+        let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
         let mut failed = false;
         while !self.stop.load(Ordering::Acquire) {
             match medium.write(records) {
@@ -143,8 +144,7 @@ impl WorkerThread {
                     if self.status.sink_trouble(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
                     }
-                    thread::park_timeout(wait);
-                    wait = (wait * 2).min(LONGEST_RETRY);
+                    thread::park_timeout(backoff.wait());
                 }
                 Err(error) => {
                     self.acks.broken(error);

@@ -16,6 +16,7 @@ use super::entry::AuditEntry;
 use super::journal::{PortState, SinkState};
 use super::log_file::AuditLogError;
 use super::prepared::PreparedFile;
+use crate::clients::backoff::Backoff;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::status::PipelineStatus;
@@ -165,7 +166,7 @@ impl AuditWriter {
     /// Retries an operation on the audit log until it succeeds. Returns `false` if the pipeline stopped first.
     fn persist(&mut self, mut attempt: impl FnMut(&Book) -> Result<(), AuditLogError>) -> bool {
         let Some(book) = &self.book else { return true };
-        let mut wait = RETRY;
+        let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
         loop {
             let Err(error) = attempt(book) else {
                 if std::mem::take(&mut self.has_trouble) {
@@ -182,8 +183,7 @@ impl AuditWriter {
             if self.stop.load(Ordering::Acquire) {
                 return false;
             }
-            thread::park_timeout(wait);
-            wait = (wait * 2).min(LONGEST_RETRY);
+            thread::park_timeout(backoff.wait());
         }
     }
 }

@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::native::token::{ClientList, HasNativeClient, KafkaToken, Listed};
 use crate::clients::aws;
+use crate::clients::backoff::Backoff;
 use crate::clients::renewal::CertificateFiles;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -209,7 +210,7 @@ impl TokenFeed {
 
 /// Fetches a new token whenever half of the last one's life is over, or a broker has refused it.
 async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
-    let (mut wait, mut encodes) = (FIRST_WAIT, false);
+    let (mut backoff, mut encodes) = (Backoff::doubling(FIRST_WAIT, LONGEST_WAIT), false);
     loop {
         let asked = SystemTime::now();
         let (fetched, extensions) = match &login {
@@ -221,12 +222,11 @@ async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
         };
         let next = match &fetched {
             Ok((_, life)) => asked + *life / 2,
-            Err(_) => SystemTime::now() + wait,
+            Err(_) => SystemTime::now() + backoff.wait(),
         };
-        wait = match fetched {
-            Ok(_) => FIRST_WAIT,
-            Err(_) => LONGEST_WAIT.min(wait * 2),
-        };
+        if fetched.is_ok() {
+            backoff.reset();
+        }
         let token = fetched.map(|(value, life)| KafkaToken {
             value,
             end: asked + life,

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::catalog::TableFacts;
 use super::journal::{AdoptionJournal, PendingTable};
 use super::survey::Survey;
+use crate::clients::backoff::Backoff;
 use crate::model::failpoint;
 use crate::model::position::Lsn;
 use crate::model::report::error_text::error_chain;
@@ -119,7 +120,7 @@ impl Adopter<'_> {
             journal.transactions.clear();
         }
         let mut waits = HashMap::new();
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             let mut obstacles = Vec::new();
             let survey = Survey::read(&control, &self.starter.config, self.selector).await?;
@@ -160,8 +161,7 @@ impl Adopter<'_> {
             if journal.pending.is_empty() {
                 return Ok(());
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(backoff.wait()).await;
         }
     }
 
