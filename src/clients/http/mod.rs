@@ -39,13 +39,27 @@ const MAX_ANSWER: usize = 1 << 20;
 pub(crate) async fn read_bounded(
     mut answer: reqwest::Response,
 ) -> Result<(reqwest::StatusCode, Bytes), reqwest::Error> {
-    let mut body = Vec::new();
-    while body.len() < MAX_ANSWER
+    let body = read_body(&mut answer, MAX_ANSWER).await?;
+    Ok((answer.status(), Bytes::from(body.bytes)))
+}
+
+/// The body of an answer, or its beginning.
+pub(crate) struct BoundedBody {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) is_cut: bool,
+}
+
+/// Reads at most `limit` bytes of an answer's body.
+pub(crate) async fn read_body(answer: &mut reqwest::Response, limit: usize) -> Result<BoundedBody, reqwest::Error> {
+    let mut bytes = Vec::new();
+    while bytes.len() <= limit
         && let Some(chunk) = answer.chunk().await?
     {
-        body.extend_from_slice(&chunk);
+        bytes.extend_from_slice(&chunk);
     }
-    Ok((answer.status(), Bytes::from(body)))
+    let is_cut = bytes.len() > limit;
+    bytes.truncate(limit);
+    Ok(BoundedBody { bytes, is_cut })
 }
 
 /// A builder for an HTTP client that trusts the system's root certificates.

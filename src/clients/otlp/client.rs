@@ -12,6 +12,7 @@ use reqwest::Url;
 use reqwest::header::HeaderMap;
 
 use super::OtlpError;
+use crate::clients::http::read_body;
 use crate::clients::{http, tls};
 use crate::config::{Ssl, SslMode};
 use crate::model::report::error_text::error_chain;
@@ -72,15 +73,8 @@ impl CollectorClient {
     }
 
     async fn read(mut response: reqwest::Response) -> Result<Response<Bytes>, reqwest::Error> {
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await? {
-            body.extend_from_slice(&chunk);
-            if body.len() > MAX_ANSWER {
-                body.clear();
-                break;
-            }
-        }
-        let mut answer = Response::new(Bytes::from(body));
+        let body = read_body(&mut response, MAX_ANSWER).await?;
+        let mut answer = Response::new(if body.is_cut { Bytes::new() } else { body.bytes.into() });
         *answer.status_mut() = response.status();
         *answer.headers_mut() = std::mem::take(response.headers_mut());
         Ok(answer)

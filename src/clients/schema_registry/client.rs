@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use super::resolve::{Assembly, Registered};
 use super::{Fetched, RegistryAnswer, RegistryError, SchemaId};
 use crate::clients::http;
+use crate::clients::http::read_body;
 use crate::config::payload_schemas::MAX_BYTES;
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{HttpAuth, Pipeline, SchemaRegistry};
@@ -164,14 +165,11 @@ impl RegistryClient {
 
     /// Reads the body of a response. Fails if the body is larger than `MAX_BYTES`.
     async fn body(&self, mut response: Response) -> Result<Vec<u8>, RegistryError> {
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.unreachable(error))? {
-            body.extend_from_slice(&chunk);
-            if body.len() as u64 > MAX_BYTES {
-                return Err(self.foreign(response.status()));
-            }
+        match read_body(&mut response, MAX_BYTES as usize).await {
+            Ok(body) if body.is_cut => Err(self.foreign(response.status())),
+            Ok(body) => Ok(body.bytes),
+            Err(error) => Err(self.unreachable(error)),
         }
-        Ok(body)
     }
 
     fn endpoint(&self, path: &[&str]) -> Url {

@@ -8,6 +8,7 @@ use reqwest::Url;
 use super::answer::{Rules, of_possible_repeat};
 use super::client::RenewedClient;
 use super::request::{NotBatchable, RequestMaker};
+use crate::clients::http::read_body;
 use crate::clients::tls;
 use crate::config::Method;
 use crate::model::delivery::RecordFault;
@@ -129,16 +130,9 @@ impl HttpTarget {
             .body(body)
             .send()
             .await?;
-        let mut said = Vec::new();
         // An incomplete response counts as a failure whatever its status, because the target may have failed while
         // processing.
-        while let Some(chunk) = answer.chunk().await? {
-            let room = MAX_ANSWER - said.len();
-            said.extend_from_slice(&chunk[..chunk.len().min(room)]);
-            if chunk.len() > room {
-                break;
-            }
-        }
+        let said = read_body(&mut answer, MAX_ANSWER).await?.bytes;
         let (status, headers) = (answer.status().as_u16(), answer.headers());
         let verdict = self.rules.verdict(host, status, headers, &said, now);
         Ok(match (status, may_still_run) {
