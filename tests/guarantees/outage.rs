@@ -268,9 +268,11 @@ fn topics_that_are_made_on_the_way_get_each_event_once() {
 
 #[test]
 fn a_batch_that_is_refused_before_one_that_is_taken_is_sent_again() {
-    let (ids, restarts) = refused_before_one_that_is_taken("");
+    let (mut ids, restarts) = refused_before_one_that_is_taken("");
+    // The next session may choose the other partition.
+    ids.sort_unstable();
     // The second event was already written, so it is repeated.
-    assert_eq!(ids, [2, 1, 2]);
+    assert_eq!(ids, [1, 2, 2]);
     assert_eq!(restarts, 1.0);
 }
 
