@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_something_else_is_quoted() {
+    fn text_that_yaml_would_misread_is_quoted() {
         for text in [
             "", "12", "1.5", "true", "No", "~", "- a", "a: b", "a #b", "a:", "{a}", "'", "é", "a\nb", "0x1f", ".inf",
         ] {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_a_line_or_is_no_character_is_read_back() {
+    fn line_ends_and_special_characters_read_back() {
         for character in [
             '\0', '\u{7f}', '\u{85}', '\u{2028}', '\u{2029}', '\u{feff}', '\u{fffe}', '\u{ffff}',
         ] {

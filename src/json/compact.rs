@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_not_compacted() {
+    fn invalid_json_is_not_compacted() {
         for text in ["", " ", "{oops", "{} {}", "{'a': 1}", "[1,]", "text", "\u{a0}1"] {
             assert_eq!(compacted(text, NOTHING), None, "{text:?}");
         }
@@ -181,7 +181,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_compacted_reads_as_before(value in any_value(), null_members: bool, empty_arrays: bool) {
+        fn compacted_json_has_the_same_value(value in any_value(), null_members: bool, empty_arrays: bool) {
             let left_out = LeftOut { null_members, empty_arrays };
             let text = serde_json::to_string_pretty(&value).unwrap();
             let compacted = compacted(&text, left_out).unwrap();

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_one_object_has_no_members() {
+    fn only_a_single_object_has_members() {
         for text in [
             "",
             " ",

@@ -295,7 +295,7 @@ mod tests {
     use crate::status::{SinkRetry, SourceView};
 
     #[test]
-    fn what_a_sink_tries_again_is_told_with_how_often_and_when() {
+    fn a_retry_is_shown_with_its_attempts_and_time() {
         let status = eventful();
         SourceView::new(Arc::clone(&status)).streaming();
         let told = |attempts, at| {

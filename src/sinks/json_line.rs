@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_or_no_text_says_so() {
+    fn a_value_that_is_not_json_or_text_is_marked() {
         let members = |record: Record| {
             let parsed: Value = serde_json::from_str(&line(&record)).unwrap();
             (

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_pending_lies_between_what_was_taken_and_the_end_of_the_log() {
+    fn pending_bytes_lie_between_the_last_batch_and_the_end_of_the_log() {
         let (mut reach, now) = (LogReach::default(), Instant::now());
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (None, None));
         reach.begin(Some(&position(100)));

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_could_be_told_of_comes_before_what_came_since() {
+    fn unsent_notices_come_before_newer_ones() {
         let notices = notices();
         add(&notices, 0..2);
         let taken = notices.take().unwrap();

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_over_a_time_is_forgotten_after_it_and_a_slot_more() {
+    fn a_count_is_forgotten_one_slot_after_its_window() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         let mut rate = Rate::over(Duration::from_secs(120), begun);

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_made_or_written_is_well_and_nothing_is_left_behind() {
+    fn a_writable_path_passes_and_nothing_is_left_behind() {
         let folder = tempfile::tempdir().unwrap();
         let at = |path: &str| folder.path().join(path);
         fs::write(at("old"), "{}\n").unwrap();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_names_what_was_found_what_was_expected_and_the_remedy() {
+    fn an_unusable_path_is_reported_with_cause_and_remedy() {
         let folder = tempfile::tempdir().unwrap();
         let at = |path: &str| folder.path().join(path);
         fs::write(at("file"), "").unwrap();

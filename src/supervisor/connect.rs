@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_another_instance_did_while_the_session_ends_is_no_loss() {
+    async fn the_progress_of_another_instance_during_a_stop_is_no_loss() {
         let ahead = PostgresError::SlotAhead {
             slot: "orders".to_owned(),
             confirmed: Lsn(12),

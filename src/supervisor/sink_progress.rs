@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_required_is_not_waited_for_whatever_it_loses() {
+    fn an_optional_sink_is_never_waited_for() {
         let mut reach = Reach::new(CommitPolicy::Required, &[true, false]);
         let number = reach.given(position(1));
         reach.lost(1, number);

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_came_is_lost() {
+    fn an_event_that_never_arrived_counts_as_lost() {
         let found = verdict(4, &[("a", 1, "1"), ("a", 1, "1"), ("a", 4, "4")]);
         let expected = CountVerdict {
             arrived: 3,

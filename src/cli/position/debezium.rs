@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_told_why() {
+    fn an_invalid_offset_is_refused_with_the_reason() {
         let cases = [
             ("", "GET /connectors"),
             ("no", "no offset"),

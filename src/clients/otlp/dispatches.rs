@@ -175,7 +175,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_counted() {
+    fn records_beyond_a_full_queue_are_counted() {
         let (queue, mut records) = queue(2);
         let of = |count: usize| (0..count).map(|id| dispatch(queue.origin(), &id.to_string()));
         queue.give(of(5));

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_tried_again_is_what_otlp_names() {
+    fn only_the_statuses_that_otlp_names_are_retried() {
         for status in [429, 502, 503, 504] {
             let ExportVerdict::Later { why, after: None } = answer(status, None, Vec::new()) else {
                 panic!("{status}");

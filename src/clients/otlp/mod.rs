@@ -202,7 +202,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_counted_and_forgotten() {
+    fn spans_beyond_a_full_queue_are_counted_and_dropped() {
         let (tracer, mut spans) = tracer(2);
         let end_one = || tracer.ended(tracer.batch(1, String::new).expect("all are recorded"));
         (0..5).for_each(|_| end_one());

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_schema_says_what_it_is() {
+    fn another_kind_of_schema_is_refused_by_name() {
         let mut avro = registered(&json!({}), &[]);
         avro.schema_type = None;
         let fault = |documents: &[(&str, Registered)]| compiled(documents).unwrap_err();

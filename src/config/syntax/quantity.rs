@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_shown_reads_back(millis in 0..10_000_000_000u64, bytes in 0..1_u64 << 40) {
+        fn a_formatted_quantity_reads_back(millis in 0..10_000_000_000u64, bytes in 0..1_u64 << 40) {
             prop_assert_eq!(parse_duration(&show_duration(Duration::from_millis(millis))), Some(Duration::from_millis(millis)));
             prop_assert_eq!(parse_size(&show_size(bytes).replace(" bytes", "")), Some(bytes));
         }

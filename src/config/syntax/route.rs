@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused() {
+    fn an_unusable_route_is_refused() {
         let unknown = |name: &str, known: &str| {
             Some(RewriteError::UnknownGroup {
                 name: name.to_owned(),

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_field_path_is_refused() {
+    fn an_invalid_field_path_is_refused() {
         for (text, message) in [
             ("${}", "empty placeholder"),
             ("${a", "without a closing"),

@@ -46,7 +46,7 @@ fn a_line_s_members_are_the_file_s_to_name() {
 }
 
 #[test]
-fn what_an_audit_log_cannot_be_is_refused() {
+fn invalid_audit_settings_are_refused() {
     for (keys, expected) in [
         ("audit: {}", "audit.path: missing key"),
         ("audit: {path: ''}", "audit.path: expected text that is not empty"),

@@ -55,7 +55,7 @@ fn keys_without_effect_are_accepted_and_noted_once() {
 }
 
 #[test]
-fn what_would_change_the_result_is_refused_by_name() {
+fn options_that_would_change_the_result_are_refused_by_name() {
     for (text, expected) in [
         (
             their_source("snapshot: initial"),

@@ -55,7 +55,7 @@ fn a_deltaforge_file_s_types_have_no_table() {
 }
 
 #[test]
-fn what_an_envelope_cannot_be_is_refused_in_its_place() {
+fn invalid_envelope_settings_are_refused_at_their_key() {
     for (line, expected) in [
         (
             "cloudevent",

@@ -157,7 +157,7 @@ fn two_files_with_one_audit_log_are_refused() {
 }
 
 #[test]
-fn what_is_no_text_is_refused() {
+fn a_file_that_is_not_text_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a.yaml");
     fs::write(&path, b"a: \xff\n").unwrap();

@@ -109,7 +109,7 @@ fn a_value_is_filled_in_and_an_expression_is_not() {
 }
 
 #[test]
-fn what_a_filter_cannot_be_is_refused_in_its_place() {
+fn invalid_filter_settings_are_refused_at_their_key() {
     for (keys, expected) in [
         (
             "id: a",
@@ -255,7 +255,7 @@ fn a_deltaforge_filter_is_read_with_its_own_keys() {
 }
 
 #[test]
-fn what_a_deltaforge_filter_cannot_be_is_refused() {
+fn an_invalid_deltaforge_filter_is_refused() {
     for (keys, expected) in [
         ("where: {a: {eq: b}}", "processors[0].where: unknown key"),
         ("tables: [a]", "processors[0].tables: expected a mapping"),

@@ -81,7 +81,7 @@ fn every_rule_is_read() {
 }
 
 #[test]
-fn what_a_rule_cannot_be_is_refused_in_its_place() {
+fn an_invalid_mask_rule_is_refused_at_its_key() {
     for (rule, expected) in [
         ("action: remove", ".path: missing key"),
         (

@@ -245,7 +245,7 @@ fn values_out_of_their_rules_are_refused() {
 }
 
 #[test]
-fn what_belongs_to_the_other_database_is_refused_by_name() {
+fn a_key_of_the_other_database_is_refused_by_name() {
     for (line, what) in [
         ("slot: s", "slot: `slot`"),
         ("publication: p", "publication: `publication`"),

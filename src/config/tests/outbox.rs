@@ -108,7 +108,7 @@ fn names_and_forms_are_read() {
 }
 
 #[test]
-fn what_debezium_s_converters_write_is_read() {
+fn the_keys_for_debezium_formats_are_read() {
     let schema = r#"{"type": "string", "optional": true}"#;
     let keys = format!(
         "key_as: json\nkey_schema: '{schema}'\nheaders_as: json\nraw_payload: true\npayload_as: json_string\npayload_schema: \
@@ -232,7 +232,7 @@ fn the_gravest_word_on_updates_is_the_source_s() {
 }
 
 #[test]
-fn what_would_have_no_effect_is_refused() {
+fn a_key_without_effect_is_refused() {
     for (keys, expected) in [
         (
             "key_schema: '{\"type\": \"string\"}'",

@@ -75,7 +75,7 @@ fn the_position_waits_for_what_the_policy_says() {
 }
 
 #[test]
-fn what_would_lose_events_or_mean_nothing_is_refused() {
+fn sink_settings_that_lose_events_or_have_no_effect_are_refused() {
     let kafka = ("kafka", "id: k, exactly_once: true");
     let letters = "  dead_letter: {type: kafka, config: {topic: dead}}\n";
     for (sinks, more, expected) in [

@@ -30,7 +30,7 @@ fn http(text: &str) -> Http {
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
+fn a_missing_key_has_its_default() {
     let sink = http(&http_with(""));
     assert_eq!((sink.concurrency, sink.batch, sink.ordering), (8, None, Ordering::Key));
     assert!(sink.success.contains(204) && !sink.success.contains(302));
@@ -164,7 +164,7 @@ fn secrets_are_in_no_message() {
 }
 
 #[test]
-fn what_only_a_cluster_has_is_refused_without_one() {
+fn settings_that_need_kafka_are_refused_without_it() {
     let stdout = "{type: stdout, config: {id: x}}";
     for sink in [stdout, "{type: http, config: {id: h, url: 'http://h/'}}"] {
         for (more, expected) in [

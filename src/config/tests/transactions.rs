@@ -98,7 +98,7 @@ fn a_checkpoint_in_kafka_takes_its_topic() {
 }
 
 #[test]
-fn what_belongs_to_transactions_is_refused_without_them() {
+fn transaction_settings_are_refused_without_transactions() {
     for key in [
         "transactional_id: x",
         "on_fenced: stop",
@@ -145,7 +145,7 @@ fn a_rule_waits_for_the_values_that_it_joins() {
 }
 
 #[test]
-fn who_is_fenced_and_under_which_id_is_set_with_the_sink() {
+fn the_sink_sets_on_fenced_and_the_transactional_id() {
     let loaded = loaded(&sink_with(
         "exactly_once: true\n        transactional_id: ${KAFKA_BROKERS}\n        on_fenced: stop",
     ));

@@ -137,7 +137,7 @@ fn every_key_of_a_registry_is_read() {
 }
 
 #[test]
-fn what_a_validate_cannot_be_is_refused_in_its_place() {
+fn invalid_validate_settings_are_refused_at_their_key() {
     for (keys, expected) in [
         (
             "id: a",

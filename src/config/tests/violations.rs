@@ -218,7 +218,7 @@ fn an_aliased_value_is_complained_about_where_it_is_written() {
 }
 
 #[test]
-fn what_is_no_single_mapping_is_refused() {
+fn a_file_that_is_not_one_mapping_is_refused() {
     for (text, expected) in [
         ("", "contains no pipeline"),
         ("\n# nothing\n", "contains no pipeline"),

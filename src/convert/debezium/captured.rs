@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pattern_has_beside_the_outbox_is_ordinary() {
+    fn other_tables_that_match_the_pattern_are_ordinary_tables() {
         let outboxes = ["public.outbox".to_owned()];
         let all = captured(&["public.outbox", "public.order_*", "public.customer"]);
         assert_eq!(all.beside(&outboxes), ["public.order_*", "public.customer"]);

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_told_so() {
+    fn an_input_that_is_no_connector_is_refused() {
         let wrong = |text| read(text).err().map(|error| error.to_string());
         assert!(wrong("{").is_some_and(|error| error.contains("JSON")));
         let list = wrong(r#"{"transforms": ["a"]}"#);

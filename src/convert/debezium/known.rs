@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_nothing_to_an_outbox_s_events_is_told_where_ordinary_tables_are() {
+    fn options_for_ordinary_tables_are_reported_if_there_are_such_tables() {
         let cases = [
             ("column.exclude.list", "public.customer.ssn", OptionFate::NotPossible),
             ("column.include.list", "public.customer.id", OptionFate::NotPossible),

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_pattern_is_none() {
+    fn an_untranslatable_expression_gives_no_pattern() {
         for expression in ["outbox", r"public\.(?!x).*", r"a\.b\.c", r"\w+\.outbox", "(", r"a\.*b"] {
             assert_eq!(tables(expression), None, "{expression}");
         }

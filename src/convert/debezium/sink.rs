@@ -383,7 +383,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_librdkafka_refuses_is_found() {
+    fn properties_that_librdkafka_refuses_are_found() {
         let refused = [
             ("sasl.mechanism", "AWS_MSK_IAM"),
             ("connections.max.idle.ms", "-1"),

@@ -163,7 +163,7 @@ fn a_path_that_cannot_go_on_says_where() {
 }
 
 #[test]
-fn what_is_no_json_is_said_wherever_the_fault_is() {
+fn invalid_json_is_reported_wherever_the_fault_is() {
     for text in [
         "",
         "x",
@@ -251,7 +251,7 @@ fn tokens(text: &str) -> String {
 
 proptest! {
     #[test]
-    fn what_is_left_is_json_and_what_another_way_leaves(document in document(), path in path()) {
+    fn an_edit_gives_the_same_json_as_a_second_method(document in document(), path in path()) {
         let edited = removed(&document, &[&path]);
         let mut value: serde_json::Value = serde_json::from_str(&document).unwrap();
         let found: serde_json::Value = serde_json::from_str(&edited).unwrap();
@@ -265,7 +265,7 @@ proptest! {
 
     /// Undoing the replacements restores the document byte for byte.
     #[test]
-    fn what_no_path_leads_to_stays_to_the_byte(document in document(), paths in prop::collection::vec(path(), 1..4)) {
+    fn values_outside_the_paths_keep_their_bytes(document in document(), paths in prop::collection::vec(path(), 1..4)) {
         const MARK: &str = "\"MARK\"";
         let parsed: Vec<EventPath> = paths.iter().map(|path| EventPath::parse(path).unwrap()).collect();
         let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();

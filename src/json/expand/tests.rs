@@ -46,7 +46,7 @@ fn objects_are_written_again() {
 }
 
 #[test]
-fn of_duplicates_the_last_value_is_at_the_first_place() {
+fn a_duplicate_member_keeps_its_first_place_and_last_value() {
     becomes_either_way(r#"{"b":1,"a":1,"\u0062":[2]}"#, r#"{"b":[2],"a":1}"#);
     becomes(r#"{"b":1,"a":1,"b":null}"#, r#"{"b":null,"a":1}"#, r#"{"a":1}"#);
 }
@@ -194,7 +194,7 @@ fn other_text_is_not_expanded() {
 }
 
 #[test]
-fn what_is_too_deep_is_not_expanded() {
+fn json_that_is_too_deep_is_not_expanded() {
     let deep = |levels: usize| format!("{}1{}", "{\"a\":".repeat(levels), "}".repeat(levels));
     becomes_either_way(&deep(MAX_DEPTH), &deep(MAX_DEPTH));
     becomes_either_way(&deep(MAX_DEPTH + 1), "");
@@ -212,7 +212,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_expanded_stays_as_it_is(
+    fn expanding_twice_changes_nothing(
         members in prop::collection::vec(("[a-c\"é😀]{1,2}", prop_oneof![
             Just("null".to_owned()),
             Just("[]".to_owned()),

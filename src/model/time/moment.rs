@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_moment_is_none() {
+    fn an_invalid_time_is_not_parsed() {
         for text in [
             "",
             "-",

@@ -75,7 +75,7 @@ fn the_sum_holds_in_every_rendering() {
 }
 
 #[test]
-fn what_is_rendered_is_what_the_table_says() {
+fn the_rendered_metrics_match_the_table() {
     let rendered = rendered();
     // The table has only the metrics of a pipeline.
     let of_group = ["ready", "members", "differing_pipelines"];

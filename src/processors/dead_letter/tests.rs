@@ -189,7 +189,7 @@ fn a_message_is_dead_lettered_whole_with_all_that_could_be_told() {
 }
 
 #[test]
-fn what_lacks_a_field_still_tells_where_it_should_have_gone() {
+fn an_event_that_lacks_a_field_still_names_its_destination() {
     let config = pipeline::Outbox {
         topic: Some(rule("orders.${event_type}")),
         ..outbox()
@@ -203,7 +203,7 @@ fn what_lacks_a_field_still_tells_where_it_should_have_gone() {
 }
 
 #[test]
-fn what_strict_asks_for_in_vain_is_a_schema_that_does_not_hold() {
+fn a_field_that_strict_misses_is_a_schema_violation() {
     let config = || pipeline::Outbox {
         strict: true,
         topic: Some(rule("orders")),
@@ -323,7 +323,7 @@ fn oversized(origin: Origin) -> ProcessError {
 }
 
 #[test]
-fn of_discarded_bytes_only_a_stub_can_be_dead_lettered() {
+fn a_discarded_event_is_dead_lettered_as_a_stub() {
     let error = oversized(Origin::Prefix("outbox".to_owned()));
     let halted = letters(OversizedDeadLetter::Halt).of_event(&error, now());
     assert_eq!(halted, Err(DeadLetterError::Discarded));
@@ -463,7 +463,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_cut_is_still_text(text in "\\PC{0,1200}") {
+    fn truncated_text_stays_valid(text in "\\PC{0,1200}") {
         let kept = cut(&Bytes::from(text.clone()));
         let kept = std::str::from_utf8(&kept).unwrap();
         prop_assert!(kept.len() <= MAX_TEXT);

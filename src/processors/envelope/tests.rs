@@ -68,7 +68,7 @@ fn an_outbox_event_s_payload_is_the_new_row() {
 }
 
 #[test]
-fn what_an_update_left_alone_is_debezium_s_placeholder() {
+fn an_unchanged_unlogged_cell_gets_the_debezium_placeholder() {
     let columns = [
         ("id", ColumnKind::Integer),
         ("a", ColumnKind::Json),
@@ -94,7 +94,7 @@ fn what_an_update_left_alone_is_debezium_s_placeholder() {
 }
 
 #[test]
-fn what_the_log_does_not_have_of_an_old_row_is_null() {
+fn unlogged_cells_of_an_old_row_are_null() {
     let columns = [("id", ColumnKind::Integer), ("note", ColumnKind::Text)];
     let old = || Some(vec![text("1"), Value::Absent]);
     for (operation, new, after) in [

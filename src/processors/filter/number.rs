@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_has_no_order() {
+    fn an_invalid_number_cannot_be_compared() {
         for text in [
             "", "-", "+", ".", "e5", "1e", "1x", "NaN", "Infinity", "1.2.3", "--1", "1 ", "0x10", "١",
         ] {

@@ -202,7 +202,7 @@ fn fields_are_found_where_templates_find_them() {
 }
 
 #[test]
-fn what_the_log_does_not_hold_is_kept() {
+fn a_change_is_kept_if_the_tested_value_is_not_logged() {
     let tests = [
         equals("x"),
         differs("x"),
@@ -416,7 +416,7 @@ fn outbox_events_pass_unless_they_are_asked_for() {
 }
 
 #[test]
-fn what_was_too_large_to_keep_is_not_the_filter_s() {
+fn the_filter_passes_an_oversized_event_on() {
     let oversized = Oversized {
         outline: None,
         origin: Origin::Table("public.orders".to_owned()),
@@ -432,7 +432,7 @@ fn what_was_too_large_to_keep_is_not_the_filter_s() {
 }
 
 #[test]
-fn what_is_filtered_out_is_counted_by_the_filter() {
+fn dropped_changes_are_counted_for_their_filter() {
     let config = pipeline::Filter {
         id: "paid".to_owned(),
         ..by("status", equals("paid"))

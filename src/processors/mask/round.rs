@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_not_rounded() {
+    fn an_invalid_number_is_not_rounded() {
         for text in [
             "",
             "NaN",
@@ -155,7 +155,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_rounded_is_a_number_that_stays_as_it_is(
+        fn rounding_twice_changes_nothing(
             text in "-?(0|[1-9][0-9]{0,30})(\\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?", digits in 0_u32..=30
         ) {
             let once = round(&text, digits).unwrap();

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_name_that_is_there_twice_the_last_member_counts() {
+    fn the_last_of_two_members_with_one_name_counts() {
         let one_and_two = Ok(pairs(&[("a", Some("2")), ("b", Some("1"))]));
         assert_eq!(members(r#"{"a": 1, "b": 1, "\u0061": 2}"#, false), one_and_two);
         for (last, keeps_null, expected) in [
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_no_headers_is_refused() {
+    fn an_invalid_headers_field_is_refused() {
         for text in [
             "[1]",
             "1",
@@ -375,7 +375,7 @@ mod tests {
         }
 
         #[test]
-        fn what_an_hstore_holds_is_found(held in prop::collection::btree_map("\\PC{1,8}", prop::option::of("\\PC{0,8}"), 0..5)) {
+        fn the_pairs_of_an_hstore_are_read(held in prop::collection::btree_map("\\PC{1,8}", prop::option::of("\\PC{0,8}"), 0..5)) {
             let quote = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
             let text: Vec<String> = held.iter()
                 .map(|(key, value)| format!("{}=>{}", quote(key), value.as_deref().map_or("NULL".to_owned(), quote)))

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_blank_can_be_a_tombstone() {
+    fn a_blank_payload_can_be_a_tombstone() {
         for form in FORMS {
             for text in ["", " ", "\t\r\n", "\x0b\0"] {
                 let value = Value::Text(Bytes::from_static(text.as_bytes()));

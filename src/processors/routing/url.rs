@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_another_path_is_refused() {
+    fn a_value_that_would_change_the_path_is_refused() {
         let field = || "type".to_owned();
         for dots in [".", ".."] {
             assert_eq!(

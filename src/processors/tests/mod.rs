@@ -112,7 +112,7 @@ fn the_processor_whose_outbox_was_updated_has_the_say() {
 }
 
 #[test]
-fn what_was_too_large_to_keep_is_rejected() {
+fn an_oversized_event_is_rejected() {
     let oversized = || Oversized {
         outline: None,
         origin: Origin::Table("public.orders".to_owned()),

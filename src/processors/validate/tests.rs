@@ -239,7 +239,7 @@ fn a_payload_of_a_column_is_read_whatever_its_type() {
 }
 
 #[test]
-fn what_is_said_of_a_payload_holds_no_value_and_has_an_end() {
+fn a_validation_message_is_bounded_and_quotes_no_value() {
     let config = with_schemas(OnMissingSchema::Reject);
     let items = vec![r#"{"qty": -4242}"#; 1000].join(",");
     let payload = format!(r#"{{"customer": {{"id": "secret-id"}}, "items": [{items}], "note": "a secret note"}}"#);

@@ -146,7 +146,7 @@ async fn nothing_counts_while_the_window_cannot_be_written() {
 }
 
 #[tokio::test]
-async fn what_was_settled_before_is_told() {
+async fn an_event_that_was_settled_before_is_marked() {
     let mut audited = Audited::start(Script::default(), |_| {});
     audited.bench.give(batch(1..=2, None)).await;
     audited.bench.sent(2).await;
@@ -260,7 +260,7 @@ async fn an_end_leaves_no_lines_beside_but_those_of_a_commit_that_nobody_knows_o
 }
 
 #[tokio::test]
-async fn what_is_committed_counts_though_its_sink_fails_before_its_lines_are_written() {
+async fn committed_events_count_if_the_sink_fails_before_their_audit_lines() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let audited = Audited::committing(full).await;
     let script = Arc::clone(&audited.bench.sink.0);

@@ -381,7 +381,7 @@ async fn hurried_with(bench: &Bench, sent: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_sent_may_wait_only_for_what_follows_at_once() {
+async fn records_linger_only_if_more_follow_at_once() {
     let follows = |numbers| LogBatch {
         more_follows: true,
         ..batch(numbers, None)

@@ -50,7 +50,7 @@ async fn among_many_events_the_culprit_is_searched_in_groups() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_refused_is_waited_for_when_the_sink_breaks_first() {
+async fn the_relay_waits_for_the_refusal_if_the_sink_breaks_first() {
     let script = Script {
         not_ready: vec!["3".to_owned()],
         ready: [Err(SinkError::Kafka(KafkaSinkError::Fatal {
@@ -100,7 +100,7 @@ async fn the_culprit_that_travels_alone_is_left_to_the_next_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_former_session_found_to_be_the_culprit_follows_the_policy_in_its_place() {
+async fn a_culprit_from_an_earlier_session_follows_the_policy_in_log_order() {
     let culprit = culprit(2, RecordFault::Refused);
     let search_state = SearchState {
         culprits: vec![culprit],

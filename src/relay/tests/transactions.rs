@@ -84,7 +84,7 @@ async fn nothing_is_sent_while_a_commit_is_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_acked_makes_room_for_more_of_its_transaction() {
+async fn acknowledged_records_make_room_in_their_transaction() {
     let bench = start("", 0, committing());
     let begun = Instant::now();
     bench.give(committed_at(i64::MAX, batch(1..=150, None))).await;
@@ -137,7 +137,7 @@ async fn a_position_without_records_is_committed_no_more_than_once_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_taken_before_a_record_that_takes_long_is_committed_first() {
+async fn earlier_records_are_committed_before_a_slow_record() {
     let mut script = committing();
     script.commit_first.push("3".to_owned());
     let mut bench = start("", 0, script);
@@ -221,7 +221,7 @@ async fn each_group_is_a_transaction_while_the_culprit_is_searched_among_many() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_searched_begins_at_the_last_commit_also_beside_other_sinks() {
+async fn a_search_begins_at_the_last_commit_also_beside_other_sinks() {
     let pipeline = pipeline("");
     let status = crate::supervisor::status_of(&pipeline);
     let bench = start_with(&pipeline, &Journal::default(), status, among(81), committing(), false);

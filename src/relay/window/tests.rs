@@ -117,7 +117,7 @@ fn a_full_window_has_a_place_for_the_position_that_is_committed_with_it() {
 }
 
 #[test]
-fn what_is_acked_makes_room_and_is_settled_by_its_commit_alone() {
+fn an_acknowledged_record_makes_room_and_only_its_commit_settles_it() {
     let mut window = committing(2, 20, 3);
     let acks = window.acks();
     let send = |window: &mut InFlightWindow| window.sent(10, 0, Instant::now(), Fate::Published);

@@ -454,7 +454,7 @@ mod tests {
     use crate::sinks::engine::tests::{Scripted, settings, window_and_status};
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_due_while_there_is_no_room_waits_without_being_looked_at() {
+    async fn a_due_retry_waits_for_room_without_polling() {
         let (window, status) = window_and_status();
         let client = Scripted::new(|_| AnswerVerdict::Accepted);
         let settings = EngineSettings {

@@ -438,7 +438,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_becomes_of_requests_each_key_keeps_its_order_and_nothing_is_left(
+        fn each_key_keeps_its_order_and_drains_for_any_answers(
             keys in prop::collection::vec((prop::option::of(0u8..3), 0u8..2), 1..40),
             events in 1usize..5,
             steps in prop::collection::vec((0u8..4, any::<usize>()), 0..200),

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_for_reports_has_them_taken_meanwhile() {
+    async fn reports_are_polled_during_a_wait() {
         let window = window();
         let (producer, reports) = settings(&window).make(1_000_000).unwrap();
         drop_one(&producer, 0);

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_lost_is_told_once_a_minute() {
+    fn lost_records_are_reported_once_a_minute() {
         let origin = DispatchOrigin::new("orders");
         let start = Instant::now();
         let add = |count, seconds| origin.add(count, "full", start + Duration::from_secs(seconds));

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_recorded_or_no_context_has_no_span() {
+    fn an_unsampled_or_invalid_context_has_no_span() {
         for text in [
             "",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00",

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_again_says_by_which_sink() {
+    fn a_repeated_dispatch_names_its_sink() {
         let folder = tempfile::tempdir().unwrap();
         let place = config::Dispatches::File("d.jsonl".into());
         let mut log = DispatchLog {

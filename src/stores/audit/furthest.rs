@@ -66,7 +66,7 @@ mod tests {
     use crate::model::position::{Lsn, PostgresPosition};
 
     #[test]
-    fn what_was_written_is_read() {
+    fn a_written_value_reads_back() {
         let folder = tempfile::tempdir().unwrap();
         let file = FurthestFile::new(folder.path(), "orders", "k/1");
         assert_eq!(file.read(), None);

@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_in_order(bodies in bodies()) {
+        fn an_untouched_log_verifies(bodies in bodies()) {
             let lines = chain(&bodies);
             let verifier = verified(&lines);
             prop_assert_eq!(verifier.fault(), None);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_told() {
+    fn a_truncated_log_is_reported() {
         let mut lines = chain(&["a", "b"].map(str::to_owned));
         lines[1].pop();
         assert_eq!(fault(&lines), Some((1, "torn")));

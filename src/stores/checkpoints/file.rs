@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_saved_is_loaded_again() {
+    async fn a_saved_position_is_loaded_again() {
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
         assert_eq!(FileStore::peek(&state, "orders", "pg1").unwrap(), None);

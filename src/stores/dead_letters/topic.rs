@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_letter_nor_marker_is_foreign() {
+    fn a_record_that_is_neither_dead_letter_nor_marker_is_foreign() {
         let replayed = [(names::REPLAYED, "t"), (names::OUTCOME, "published")];
         for foreign in [
             record(None, &[]),

@@ -45,7 +45,7 @@ fn look_at(numbers: &SharedNumbers, transactions: std::ops::RangeInclusive<u64>)
 }
 
 #[test]
-fn what_comes_again_behind_either_checkpoint_is_not_judged_again() {
+fn repeats_after_either_checkpoint_are_not_judged_again() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     let kept = numbers(&first, None);

@@ -180,7 +180,7 @@ fn a_mode_that_cannot_do_what_is_asked_is_refused() {
 }
 
 #[test]
-fn what_is_wrong_is_said_by_option() {
+fn an_error_names_the_wrong_option() {
     for (text, expected) in [
         ("", "expected a URL (`mysql://user:password@host:3306/database`)"),
         ("just words", "expected a URL"),
@@ -355,7 +355,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_encoded_reads_back(user in "[^\\x00]{1,20}", secret in "[^\\x00]{1,20}", database in "[^\\x00]{1,20}") {
+    fn an_encoded_dsn_reads_back(user in "[^\\x00]{1,20}", secret in "[^\\x00]{1,20}", database in "[^\\x00]{1,20}") {
         let [u, p, d] = [&user, &secret, &database].map(|part| percent_encode(part));
         let dsn = parse(&format!("mysql://{u}:{p}@h/{d}"));
         prop_assert_eq!(password(&dsn), Some(secret.as_str()));

@@ -47,7 +47,7 @@ fn both_spellings_give_the_same_config() {
 }
 
 #[test]
-fn what_this_parser_reads_tokio_postgres_reads_the_same() {
+fn this_parser_agrees_with_tokio_postgres() {
     for text in [
         "postgres://u:p@h:5433/d",
         "postgres://u@h1:1,h2:2/d?sslmode=disable&keepalives=0&keepalives_retries=3&tcp_user_timeout=5",
@@ -126,7 +126,7 @@ fn sslmode_and_its_files_are_kept_apart() {
 }
 
 #[test]
-fn what_is_wrong_is_said_by_option() {
+fn an_error_names_the_wrong_option() {
     for (text, expected) in [
         ("", "expected a URL"),
         ("mysql://u:p@h/db?ssl-mode=x", "expected a URL"),

@@ -168,7 +168,7 @@ fn one_event_that_the_file_leaves_out_is_an_alert_and_a_foreign_prefix_is_not() 
 }
 
 #[test]
-fn what_is_off_is_never_reached() {
+fn a_limit_that_is_off_raises_no_alert() {
     let overrides = Overrides {
         dead_letters: Some(Limit::Off),
         ..Overrides::default()

@@ -303,7 +303,7 @@ fn tables_say_whose_events_are_masked() {
 }
 
 #[test]
-fn what_is_no_event_passes() {
+fn a_change_that_is_no_event_passes() {
     let config = mask(vec![rule("payload.a", MaskAction::Remove)]);
     let table = table("orders_outbox", &[("payload", ColumnKind::Text)]);
     let no_json = || Some(vec![text("no json")]);
@@ -398,7 +398,7 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
 }
 
 #[test]
-fn what_is_no_json_rejects_its_event_whatever_on_mismatch_says() {
+fn invalid_json_rejects_its_event_despite_on_mismatch() {
     for on_mismatch in [OnMismatch::Reject, OnMismatch::Ignore] {
         let config = pipeline::Mask {
             on_mismatch,
@@ -463,7 +463,7 @@ fn chain_of(config: pipeline::Mask, outbox: pipeline::Outbox) -> Chain {
 }
 
 #[test]
-fn what_comes_behind_sees_the_masked_event_alone() {
+fn later_processors_see_only_the_masked_event() {
     let config = mask(vec![
         rule("aggregate_id", replaced_by("m")),
         rule("payload.email", MaskAction::Remove),

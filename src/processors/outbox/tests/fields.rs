@@ -147,7 +147,7 @@ fn timestamps_round_down() {
 }
 
 #[test]
-fn whatever_the_file_places_can_be_demanded() {
+fn each_field_that_the_file_uses_can_be_required() {
     let time = TimestampColumn {
         name: "at".to_owned(),
         unit: None,

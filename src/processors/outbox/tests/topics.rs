@@ -249,7 +249,7 @@ fn a_route_is_the_first_step_and_takes_empty_text() {
 }
 
 #[test]
-fn what_a_route_does_not_match_has_a_topic_only_where_the_processor_names_one() {
+fn an_event_outside_the_route_has_a_topic_only_if_the_processor_names_one() {
     let topic = |change: fn(&mut Config), event_type: &str| {
         let mut config = with_route("x", "y");
         change(&mut config);

@@ -117,7 +117,7 @@ fn the_latest_is_asked_for_again_when_it_is_old_and_before_it_refuses() {
 }
 
 #[test]
-fn what_is_missing_is_refused_or_let_pass_and_can_come() {
+fn a_missing_schema_follows_its_policy_and_can_be_registered_later() {
     let missing = |known| ("paid/1", known, RegistryAnswer::Missing);
     let mut reject = validate(None, OnMissingSchema::Reject);
     let refused = process(&mut reject, "1", 7, vec![missing(Known::Nothing)]).unwrap_err();
@@ -134,7 +134,7 @@ fn what_is_missing_is_refused_or_let_pass_and_can_come() {
 }
 
 #[test]
-fn what_no_registry_has_is_not_asked_for() {
+fn an_impossible_schema_is_not_requested() {
     let mut validate = validate(None, OnMissingSchema::Reject);
     for version in ["\"1.0.0\"", "0", "-1", "\"newest\""] {
         let refused = process(&mut validate, version, 7, Vec::new()).unwrap_err();

@@ -107,7 +107,7 @@ fn a_long_name_of_an_aggregate_is_still_its_own() {
 }
 
 #[test]
-fn what_is_refused_for_something_else_leaves_no_gap() {
+fn an_event_refused_for_another_reason_leaves_no_gap() {
     let mut validate = validate([OnFault::Halt; 3], &["label"]);
     let event = |number: i64, label: &str| format!(r#"{{"kind": "order", "id": 1, "no": {number}, "label": {label}}}"#);
     assert_eq!(refusal(&mut validate, &event(1, "1")), None);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_flags_announce_stands_behind_them() {
+    fn optional_fields_are_read_as_the_flags_announce() {
         let plain = gtid(0x0C, &[0; 6]).unwrap();
         assert_eq!(
             (plain.gtid.to_string().as_str(), plain.commit_id, plain.xid),

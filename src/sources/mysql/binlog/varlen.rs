@@ -86,7 +86,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(value: u64) {
+        fn a_written_value_reads_back(value: u64) {
             prop_assert_eq!(read(&write(value), unsigned), Some(value));
             let zigzag = (value << 1) ^ (value.cast_signed() >> 63).cast_unsigned();
             prop_assert_eq!(read(&write(zigzag), signed), Some(value.cast_signed()));

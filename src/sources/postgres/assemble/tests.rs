@@ -366,7 +366,7 @@ fn a_changed_selection_does_not_shift_the_count() {
 }
 
 #[test]
-fn what_is_none_of_ours_is_counted_by_its_reason() {
+fn unselected_changes_are_counted_by_reason() {
     let kinds = [
         Kind::ForeignMessage,
         Kind::OutboxUpdate,

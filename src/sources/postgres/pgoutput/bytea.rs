@@ -164,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_is_read_back(bytes: Vec<u8>) {
+        fn a_printed_bytea_reads_back(bytes: Vec<u8>) {
             prop_assert_eq!(parse(Bytes::from(hex(&bytes))).unwrap(), bytes.clone());
             prop_assert_eq!(parse(Bytes::from(escaped(&bytes))).unwrap(), bytes);
         }

@@ -339,7 +339,7 @@ async fn a_claimed_length_is_no_reason_to_allocate_or_to_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_the_protocol_halts_and_is_named() {
+async fn a_protocol_violation_halts_and_is_named() {
     for (bytes, expected) in [
         (frame(b'?', b""), "`?`"),
         (frame(b'd', b""), "replication message"),

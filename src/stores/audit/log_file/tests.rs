@@ -152,7 +152,7 @@ fn a_disk_that_is_full_takes_nothing_until_there_is_room() {
 }
 
 #[test]
-fn what_a_failed_sync_left_in_doubt_is_written_again() {
+fn lines_are_written_again_after_a_failed_sync() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), u64::MAX, None);
     let mut audit_log = AuditLog::new(settings.clone());

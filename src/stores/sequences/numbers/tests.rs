@@ -77,7 +77,7 @@ fn changes_that_could_not_be_written_are_written_later() {
 }
 
 #[test]
-fn what_the_log_no_longer_has_does_not_silence_the_rule() {
+fn events_lost_from_the_log_do_not_silence_the_rule() {
     // The last event was lost with a server. The next number of an aggregate shows that new events have begun.
     let kept = [("a".to_owned(), 3), ("b".to_owned(), 5)];
     let mut numbers = Numbers::of(10, kept, Some("gone".to_owned()), []);

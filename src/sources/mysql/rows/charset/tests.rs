@@ -141,7 +141,7 @@ fn unicode_is_decoded_without_a_byte_order_mark() {
 }
 
 #[test]
-fn what_is_no_character_is_an_error_with_its_place() {
+fn an_invalid_character_is_an_error_with_its_offset() {
     let cases = [
         ("utf8mb4", b"a\xED\xA0\x80".as_slice(), 1),
         ("ascii", b"ab\xFF", 2),

@@ -53,7 +53,7 @@ fn numbers_are_printed_as_the_server_prints_them() {
 }
 
 #[test]
-fn what_is_no_number_is_an_error() {
+fn an_invalid_decimal_is_an_error() {
     for (precision, scale) in [(0, 0), (82, 0), (3, 4)] {
         assert_eq!(
             decimal_len(precision, scale),

@@ -56,7 +56,7 @@ fn a_float_keeps_the_digits_that_the_server_would_round_away() {
 }
 
 #[test]
-fn what_is_no_number_is_printed_as_by_the_servers() {
+fn non_finite_values_are_printed_as_by_the_servers() {
     for value in [f32::INFINITY, f32::NEG_INFINITY, f32::NAN] {
         assert_eq!(float(value), "0");
         assert_eq!(double(f64::from(value)), "0");

@@ -481,7 +481,7 @@ fn updates_of_parts_of_json_are_refused_and_counted() {
 
 /// One event has three kinds of rows: with a whole document, with an unchanged document, and with a diff.
 #[test]
-fn of_an_event_with_differences_the_other_rows_are_read() {
+fn the_other_rows_of_an_event_with_json_diffs_are_read() {
     let updates = golden("partial-json.mysql").planned();
     let (_, plan, kind, body) = &updates[0];
     let columns = b"\x02\xff\xff".as_slice();

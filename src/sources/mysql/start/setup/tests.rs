@@ -238,7 +238,7 @@ fn mariadb_domains_are_compared_one_by_one() {
 }
 
 #[test]
-fn what_a_promoted_replica_of_mariadb_wrote_is_no_part_of_the_gap() {
+fn own_writes_of_a_promoted_mariadb_replica_are_not_in_the_gap() {
     // The server replicated up to 0-1-7, was promoted, and has written since.
     let mut server = mariadb("0-1-3", "0-2-12");
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
@@ -287,7 +287,7 @@ fn another_server_of_a_domain_may_have_a_lower_sequence() {
 }
 
 #[test]
-fn what_the_server_refused_is_gone_on_from_its_oldest() {
+fn a_refused_position_continues_at_the_oldest_binlog() {
     let server = mariadb("0-1-3", "0-1-9");
     let position = saved(&server, MysqlBase::Mariadb("0-1-5".parse().unwrap()), server.end());
     let refusal = MysqlError::Client(MysqlClientError::Closed);
