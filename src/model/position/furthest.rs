@@ -308,7 +308,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "not from the same origin")]
     fn a_batch_of_another_origin_has_no_position_after_the_event() {
-        let text = r#"{"mysql": {"server": {"id": 1}, "file": "binlog.000001", "pos": 4}}"#;
+        let text = r#"{"mysql": {"server": {"id": 1}, "mariadb_gtids": "0-1-14", "file": "binlog.000001", "pos": 4}}"#;
         serde_json::from_str::<Position>(text)
             .unwrap()
             .after(&postgres_event(5, 2));
