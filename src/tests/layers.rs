@@ -44,7 +44,8 @@ fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String>
     let product = text.lines().take_while(|line| !line.ends_with("mod tests {"));
     let mut found = Vec::new();
     let one_database =
-        Regex::new(r"\bSourceConfig::(Postgres|Mysql)\b|(crate::|[^:])sources::(\{.*)?\b(postgres|mysql)\b").unwrap();
+        Regex::new(r#"\bSourceConfig::(Postgres|Mysql)\b|(crate::|[^:"])sources::(\{.*)?\b(postgres|mysql)\b"#)
+            .unwrap();
     let knows_databases = KNOW_DATABASES.iter().any(|path| file.contains(path));
     for (index, line) in product
         .enumerate()
