@@ -78,8 +78,9 @@ fn a_gigabyte_that_waits_for_a_broker_takes_little_memory() {
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();
     relay.wait_ready();
-    bed.app().emit(&Event::of("1"));
-    relay.wait_published(1);
+    // The window fills only after each partition has acknowledged its first record.
+    fill(&bed, 1_000, 1);
+    relay.wait_published(1_000);
     let frozen = broker.freeze();
     fill(&bed, 50_000, 20_000);
     wait_full(&relay, &bed);
@@ -91,7 +92,7 @@ fn a_gigabyte_that_waits_for_a_broker_takes_little_memory() {
     wait_full(&relay, &bed);
     assert_small(&relay);
     broker.up();
-    eventually(LONG, "some of it published", || relay.published() >= 10_000);
+    eventually(LONG, "some of it published", || relay.published() >= 11_000);
 }
 
 /// Waits until the in-flight window is full, and then while the server gets several status updates.
