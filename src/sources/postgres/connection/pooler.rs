@@ -12,6 +12,9 @@ use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::config::PostgresDsn;
 use crate::sources::postgres::error::PostgresError;
 
+/// One probe can miss a shared session, because a third client may take or return a process at that moment.
+const PROBES: usize = 10;
+
 /// Checks that `control` keeps its server process between transactions.
 ///
 /// A second connection opens a transaction. A pooler in transaction mode lends it the process that was used last, or moves
@@ -31,15 +34,18 @@ pub(crate) async fn check_own_session(
     }
     let before = pid(control).await?;
     let other = Control::connect(dsn, endpoint, tls).await?;
-    other.execute(ACTION, "BEGIN").await?;
-    let is_own = pid(&other).await? != before && pid(control).await? == before;
-    other.execute(ACTION, "ROLLBACK").await?;
-    match is_own {
-        true => Ok(()),
-        false => Err(PostgresError::SharedSession {
-            address: endpoint.address(),
-        }),
+    for _ in 0..PROBES {
+        other.execute(ACTION, "BEGIN").await?;
+        let is_own = pid(&other).await? != before && pid(control).await? == before;
+        other.execute(ACTION, "ROLLBACK").await?;
+        // The process of `other` is now the one that was used last.
+        if !is_own || pid(control).await? != before {
+            return Err(PostgresError::SharedSession {
+                address: endpoint.address(),
+            });
+        }
     }
+    Ok(())
 }
 
 #[cfg(test)]
