@@ -65,7 +65,7 @@ pub struct RunOptions {
     pub once: bool,
     /// The recovery flag on the command line.
     pub flag: Option<GivenFlag>,
-    /// What that flag asks of this start. A pipeline that is started again in the same process gets no word.
+    /// What that flag asks of this start. Once a pipeline has read the log, its later starts get no word.
     pub word: OperatorWord,
     /// The names of all pipelines that the process has files for.
     pub neighbours: Arc<[String]>,

@@ -67,6 +67,8 @@ struct RunningPipeline {
     task: Option<task::Id>,
     has_failed: bool,
     restart: RestartPlan,
+    /// What `--accept-gap` or `--from-slot` asks of this start.
+    word: OperatorWord,
 }
 
 impl RunningPipeline {
@@ -87,6 +89,10 @@ impl RunningPipeline {
         if self.file.digest == earlier.file.digest {
             self.status.continue_after(&earlier.status);
             self.restart = RestartPlan::new(Some(&earlier.restart));
+            // A start that failed before it read the log has not used its recovery flag.
+            if earlier.status.streams() == 0 {
+                self.word = earlier.word;
+            }
         }
     }
 }
@@ -184,6 +190,7 @@ impl RunningPipelines {
             task: None,
             has_failed: false,
             restart: RestartPlan::new(None),
+            word: self.options.word,
         }
     }
 
@@ -196,7 +203,10 @@ impl RunningPipelines {
         let running = supervisor::run(
             pipeline.file.pipeline.clone(),
             pipeline.file.path.clone(),
-            self.options.clone(),
+            RunOptions {
+                word: pipeline.word,
+                ..self.options.clone()
+            },
             status,
             stop,
         );

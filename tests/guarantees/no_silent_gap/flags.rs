@@ -72,3 +72,24 @@ fn a_start_by_hand_does_not_free_the_flag_that_was_left_in_a_unit() {
     unit.wait_halted(&["is gone"]);
     run_once_with(&mut unit, "--accept-gap");
 }
+
+#[test]
+fn under_watch_accept_gap_outlasts_a_refused_login_and_accepts_one_gap() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    deliver(&bed, &mut relay, 1..=1);
+    drop_slot(&bed);
+    bed.admin()
+        .run(&bed.fill("REVOKE CONNECT ON DATABASE <name> FROM PUBLIC, app"));
+    relay.expect_error("pipeline failed");
+    relay.start_with(&["--watch", "--accept-gap"]);
+    relay.wait_log("the failed pipeline will start again");
+    bed.admin().run(&bed.fill("GRANT CONNECT ON DATABASE <name> TO PUBLIC"));
+    relay.wait_ready();
+    write(&bed, "outbox", 2..=2);
+    relay.wait_published(1);
+    relay.stop();
+    drop_slot(&bed);
+    relay.start_with(&["--watch", "--accept-gap"]);
+    relay.wait_log("give --accept-gap=2 ");
+}
