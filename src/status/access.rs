@@ -26,19 +26,20 @@ pub(crate) enum Access {
 pub(super) struct AccessHistory {
     /// False for a run that must end by itself, such as one with `--once`.
     may_wait: bool,
-    worked: BTreeSet<Access>,
+    /// The logins and rights that have worked, or that are waited for anyway.
+    awaited: BTreeSet<Access>,
     /// The refusals that the pipeline is waiting for.
     pub(super) denied: BTreeMap<Access, String>,
 }
 
 impl AccessHistory {
     pub(super) fn works(&mut self, access: Access) {
-        self.worked.insert(access);
+        self.awaited.insert(access);
         self.denied.remove(&access);
         if access == Access::SinkWrite {
             self.works(Access::SinkLogin);
             // The first dead letter may come after years, and that is no refusal at the start.
-            self.worked.insert(Access::DeadLetters);
+            self.awaited.insert(Access::DeadLetters);
         }
     }
 }
@@ -64,11 +65,18 @@ impl PipelineStatus {
             .for_each(|sink| sink.access_works(Access::SinkWrite));
     }
 
+    /// Lets every sink wait for its right to write, although the target has taken no event yet.
+    pub(crate) fn let_refused_writes_wait(&self) {
+        for sink in self.all() {
+            sink.inner().access.awaited.insert(Access::SinkWrite);
+        }
+    }
+
     /// Takes over the counts, and what has worked, from an earlier run of the same pipeline file.
     pub(crate) fn continue_after(&self, earlier: &Self) {
         for (status, earlier) in self.all().zip(earlier.all()) {
             let (mut status, earlier) = (status.inner(), earlier.inner());
-            status.access.worked.clone_from(&earlier.access.worked);
+            status.access.awaited.clone_from(&earlier.access.awaited);
             let received = earlier.totals.settled() + earlier.totals.lost;
             status.totals = Totals {
                 received,
@@ -85,7 +93,7 @@ impl PipelineStatus {
     /// Whether the pipeline would wait if this access were refused.
     pub(crate) fn waits_for(&self, access: Access) -> bool {
         let history = &self.inner().access;
-        history.may_wait && history.worked.contains(&access)
+        history.may_wait && history.awaited.contains(&access)
     }
 
     /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.

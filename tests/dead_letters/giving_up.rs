@@ -269,3 +269,19 @@ fn a_record_that_the_kafka_client_holds_is_given_up_and_the_next_one_is_kept() {
     relay.wait_published(2);
     assert_eq!(bed.values(2), ["1", "3"]);
 }
+
+#[test]
+fn under_watch_a_first_event_that_alone_gets_403_can_be_given_up() {
+    let bed = Bed::new(Db::Mysql);
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 403 } else { 200 }));
+    let mut relay = bed.relay(&(to_http(&target, "", "base_delay: 50ms, max_delay: 200ms") + DEAD_LETTERS));
+    for (payload, id) in [("1", "11"), ("2", "12")] {
+        bed.app().emit(&Event::of(payload).id(id).key("7"));
+    }
+    relay.expect_error("pipeline failed");
+    relay.start_with(&["--watch"]);
+    relay.wait_alert("denied");
+    assert_eq!(give_up(&bed, &relay, &["11"]).code, 0);
+    relay.wait_published(1);
+    assert!(dead_letters(&relay, 1).1.contains("answers 403"));
+}

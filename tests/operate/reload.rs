@@ -18,7 +18,7 @@ metadata: {name: <name>-NAME}
 spec:
   source: {type: <type>, config: {<source>, outbox: {<outbox>}}}
   processors: [{type: outbox, raw_payload: true}]
-  sinks: [{type: http, config: {id: target, url: 'URL'}}]
+  sinks: [{type: http, config: {id: target, url: 'URL', halt_on: [404]}}]
 ";
 
 /// A process that runs a folder of pipelines. All read one MySQL outbox, and each sends to its own path of one target.
@@ -151,7 +151,7 @@ fn under_watch_a_refusal_at_the_start_is_tried_again_and_a_halt_for_an_event_wai
     let reload = |relay: &Relay| crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code;
     relay.expect_error("pipeline failed");
     relay.expect_error("its change has no effect");
-    target.behave(|_, _| Answer::Status(403));
+    target.behave(|_, _| Answer::Status(404));
     bed.app().emit(&Event::of("1"));
     relay.start_with(&["--watch"]);
     relay.wait_log("the failed pipeline will start again");

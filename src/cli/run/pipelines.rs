@@ -200,6 +200,10 @@ impl RunningPipelines {
         if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
             status.let_optional_sinks_wait();
         }
+        // The target may refuse only one event. An operator can give that event up only while the pipeline runs.
+        if pipeline.restart.follows_a_failure() {
+            status.let_refused_writes_wait();
+        }
         let running = supervisor::run(
             pipeline.file.pipeline.clone(),
             pipeline.file.path.clone(),

@@ -36,6 +36,10 @@ impl RestartPlan {
         }
     }
 
+    pub(super) fn follows_a_failure(&self) -> bool {
+        self.failures > 0
+    }
+
     pub(super) fn schedule(&mut self, status: &PipelineStatus) {
         self.failures = match self.started.elapsed() < GOOD_RUN {
             true => self.failures.saturating_add(1),
