@@ -3,7 +3,7 @@
 use crate::support::mysql::Flavor;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, Db, Event, TestBed};
+use crate::support::{ANY_OUTBOX, Bed, Db, Event, TestBed, over_each};
 
 #[test]
 fn check_misses_the_right_to_create_the_table() {
@@ -83,4 +83,23 @@ fn each_save_is_durable_although_the_session_s_setting_changes() {
             .text("SELECT (count(*) > 1 AND every(setting <> 'off'))::text FROM seen"),
         "true"
     );
+}
+
+over_each!(check_warns_if_the_user_may_not_delete_from_the_table: postgres + mysql, mariadb);
+fn check_warns_if_the_user_may_not_delete_from_the_table(db: Db) {
+    let bed = Bed::new(db);
+    bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", bed.state_table()))
+        .run_once();
+    let (kind, table, user) = match db {
+        Db::Postgres => ("postgres", "tailpost_state", "repl"),
+        Db::Mysql | Db::Mariadb => ("mysql", "<name>.tailpost_state", "tailpost"),
+    };
+    let relay = bed.relay(&format!(
+        "{ANY_OUTBOX}  checkpoint: {{type: {kind}, config: {{dsn: '<dsn>', table: {table}}}}}\n"
+    ));
+    for (rights, warns) in [("SELECT, INSERT, UPDATE", true), ("DELETE", false)] {
+        bed.admin()
+            .run(&bed.fill(&format!("GRANT {rights} ON {table} TO {user}")));
+        assert_eq!(relay.checked(0, &[]).contains("grant the user DELETE"), warns);
+    }
 }

@@ -26,6 +26,9 @@ const NO_PRIMARY: &str = "each server is read-only, expected a primary. Remedy: 
 const OTHER_TABLE: &str =
     "the table has other columns, expected a table that tailpost created. Remedy: set `table` to a new name";
 
+const NO_DELETE: &str = "the user may not delete from the table, which `tailpost dlq purge` and the clean-up's notes \
+                         need. Remedy: grant the user DELETE on it";
+
 /// A set of documents of one pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shelf {
@@ -73,7 +76,7 @@ pub(crate) fn new_owner() -> String {
 
 /// A connection to one kind of server, for one pipeline. Only `claim` and `put` create a missing table or bucket.
 trait StateServer {
-    /// The settings under which the server forgets this content.
+    /// The settings under which the server forgets this content, or keeps it for ever.
     async fn risks(&mut self, _content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         Ok(Vec::new())
     }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use super::{NO_PRIMARY, OTHER_TABLE, Shelf, StateServer};
+use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent};
 use crate::clients::mysql::client::MysqlClient;
 use crate::clients::mysql::{MysqlClientError, quote_escaped, takes_writes};
 use crate::clients::tls;
 use crate::config::{MysqlDsn, MysqlHost, StateTable};
-use crate::model::delivery::DeliveryError;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
 
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
@@ -109,9 +110,19 @@ impl MysqlState {
 }
 
 impl StateServer for MysqlState {
-    /// The server checks the rights for a statement when it prepares that statement.
+    async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+        match self
+            .query(trial(format!("DELETE FROM {} WHERE FALSE", self.table)))
+            .await
+        {
+            Err(error) if error.kind == DeliveryErrorKind::Refused => {
+                Ok(vec![Finding::warning(content.name(), NO_DELETE)])
+            }
+            result => result.map(|_| Vec::new()),
+        }
+    }
+
     async fn check_rights(&mut self) -> Result<(), DeliveryError> {
-        let trial = |sql: String| format!("PREPARE trial FROM {}", quote_escaped(&sql));
         if self
             .query(trial(self.insertion(CHECKPOINT, 0, "owner", "")))
             .await?
@@ -186,6 +197,11 @@ impl StateServer for MysqlState {
         );
         self.query(sql).await.map(drop)
     }
+}
+
+/// Makes the server check the rights for a statement, without running it.
+fn trial(sql: String) -> String {
+    format!("PREPARE trial FROM {}", quote_escaped(&sql))
 }
 
 /// Connects to one server. Returns `None` if it is read-only.

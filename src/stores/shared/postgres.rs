@@ -7,7 +7,7 @@ use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Row};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{NO_PRIMARY, OTHER_TABLE, Shelf, StateServer};
+use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::Backend;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
@@ -17,6 +17,7 @@ use crate::clients::tls;
 use crate::config::{PostgresDsn, StateTable};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
 
 const GRANT: &str =
     "grant the user CREATE on the table's schema, or create the table and grant SELECT, INSERT, UPDATE and DELETE";
@@ -104,6 +105,19 @@ impl PostgresState {
 }
 
 impl StateServer for PostgresState {
+    async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+        let sql = "SELECT WHERE NOT has_table_privilege(to_regclass($1), 'DELETE')";
+        let rows = self
+            .client
+            .query_typed(sql, &[(&self.table, Type::TEXT)])
+            .await
+            .map_err(failure)?;
+        Ok(rows
+            .iter()
+            .map(|_| Finding::warning(content.name(), NO_DELETE))
+            .collect())
+    }
+
     async fn check_rights(&mut self) -> Result<(), DeliveryError> {
         let sql = "SELECT coalesce(has_table_privilege(to_regclass($1), 'INSERT'), \
                    has_schema_privilege(coalesce($2, current_schema()), 'CREATE'), false)";
