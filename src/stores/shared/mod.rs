@@ -5,6 +5,7 @@
 
 mod mysql;
 mod nats;
+mod nats_object;
 mod postgres;
 mod redis;
 

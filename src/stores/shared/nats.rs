@@ -9,11 +9,10 @@ use async_nats::jetstream::kv::{self, Operation, UpdateErrorKind};
 use async_nats::jetstream::object_store::{self, InfoErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE;
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
+use super::nats_object::{FailedWrite, NewObject, chunk_subject, description_subject};
 use super::{Shelf, StateServer, StoreContent};
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsBucket, NatsConfig};
@@ -163,6 +162,38 @@ impl NatsState {
         self.jetstream.get_stream_no_info(name).await.map_err(failure)
     }
 
+    async fn purge(&self, subject: String) -> Result<(), DeliveryError> {
+        self.object_stream()
+            .await?
+            .purge()
+            .filter(subject)
+            .await
+            .map(drop)
+            .map_err(failure)
+    }
+
+    /// Adds or replaces one object, and removes the chunks that no object uses afterwards.
+    async fn replace(&self, objects: &ObjectStore, name: &str, document: &str) -> Result<(), DeliveryError> {
+        let (bucket, earlier) = (&self.bucket.name, objects.info(name).await.ok());
+        let object = NewObject {
+            bucket,
+            name,
+            content: document.as_bytes(),
+            chunk_bytes: CHUNK_BYTES.min(self.connection.client.server_info().max_payload),
+        };
+        if let Err(FailedWrite { error, stray_chunks }) = object.write(&self.jetstream).await {
+            if let Some(subject) = stray_chunks {
+                // The operator needs the first error.
+                let _ = self.purge(subject).await;
+            }
+            return Err(failure(error));
+        }
+        match earlier {
+            Some(earlier) => self.purge(chunk_subject(bucket, &earlier.nuid)).await,
+            None => Ok(()),
+        }
+    }
+
     /// The checkpoint and its revision, which is 0 for a key that never existed.
     async fn entry(keys: &kv::Store, key: &str) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
         Ok(match keys.entry(key).await.map_err(failure)? {
@@ -300,12 +331,8 @@ impl StateServer for NatsState {
                 .await?
                 .ok_or_else(|| failure("the object store is missing"))?;
             for (id, document) in documents {
-                let object = object_store::ObjectMetadata {
-                    name: format!("{}{id}", self.folder(shelf)),
-                    chunk_size: Some(CHUNK_BYTES.min(self.connection.client.server_info().max_payload)),
-                    ..Default::default()
-                };
-                objects.put(object, &mut document.as_bytes()).await.map_err(failure)?;
+                self.replace(&objects, &format!("{}{id}", self.folder(shelf)), document)
+                    .await?;
             }
             Ok(())
         })
@@ -325,7 +352,7 @@ impl StateServer for NatsState {
             // The library would make a consumer for each object, and an account may allow only a few.
             let (stream, subject) = (
                 self.object_stream().await?,
-                format!("$O.{}.C.{}", self.bucket.name, object.nuid),
+                chunk_subject(&self.bucket.name, &object.nuid),
             );
             let (mut document, mut next) = (Vec::new(), 1);
             for _ in 0..object.chunks {
@@ -376,7 +403,6 @@ impl StateServer for NatsState {
             let Some(objects) = self.objects(false).await? else {
                 return Ok(());
             };
-            let (bucket, stream) = (&self.bucket.name, self.object_stream().await?);
             for id in ids {
                 let name = format!("{}{id}", self.folder(shelf));
                 let object = match objects.info(&name).await {
@@ -384,13 +410,8 @@ impl StateServer for NatsState {
                     object => object.map_err(failure)?,
                 };
                 // The library's delete writes a marker. A full server refuses that, and others keep it for ever.
-                for subject in [format!("M.{}", URL_SAFE.encode(name)), format!("C.{}", object.nuid)] {
-                    stream
-                        .purge()
-                        .filter(format!("$O.{bucket}.{subject}"))
-                        .await
-                        .map_err(failure)?;
-                }
+                self.purge(description_subject(&self.bucket.name, &name)).await?;
+                self.purge(chunk_subject(&self.bucket.name, &object.nuid)).await?;
             }
             Ok(())
         })

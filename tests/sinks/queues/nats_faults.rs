@@ -1,6 +1,8 @@
 //! NATS: streams and buckets that forget, limits of streams and accounts, and a cluster that loses a server.
 
+use futures_util::StreamExt;
 use serde_json::json;
+use tokio::io::AsyncReadExt;
 
 use super::{event, values};
 use crate::support::denial::ONE_ATTEMPT;
@@ -195,4 +197,42 @@ fn a_server_without_a_way_to_the_stream_is_left_for_another() {
     relay.start_ready();
     bed.app().emit(&event("orders", "7", "1"));
     relay.wait_published(1);
+}
+
+#[test]
+fn a_dead_letter_that_does_not_fit_at_first_leaves_no_chunks_behind() {
+    let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
+    nats.create_with("orders", json!({"max_msg_size": 1000}));
+    let mut store = json!({"name": "OBJ_tailpost", "subjects": ["$O.tailpost.>"], "max_bytes": 200_000});
+    (store["discard"], store["allow_rollup_hdrs"]) = ("new".into(), true.into());
+    nats.create_with("OBJ_tailpost", store.clone());
+    let mut relay = relay(&bed, &nats, "orders", QUICK, "  dead_letter: {type: nats}\n");
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", &"1".repeat(300_000)));
+    relay.wait_not_ready("maximum bytes");
+    store["max_bytes"] = 10_000_000.into();
+    nats.ask("STREAM.UPDATE.OBJ_tailpost", &store);
+    relay.wait_settled(1);
+    // One subject has the description, and one has the chunks.
+    assert_eq!(
+        nats.ask("STREAM.INFO.OBJ_tailpost", &json!({}))["state"]["num_subjects"],
+        2
+    );
+
+    // The library's own reader checks the digest.
+    let document = crate::support::queues::wait_for(async {
+        let jetstream = async_nats::jetstream::new(nats.client().await);
+        let objects = jetstream.get_object_store("tailpost").await.unwrap();
+        let name = objects.list().await.unwrap().next().await.unwrap().unwrap().name;
+        let mut document = String::new();
+        objects
+            .get(name)
+            .await
+            .unwrap()
+            .read_to_string(&mut document)
+            .await
+            .unwrap();
+        document
+    });
+    assert!(document.len() > 300_000);
 }
