@@ -11,8 +11,9 @@ use secrecy::{ExposeSecret, SecretString};
 use tokio::time::timeout;
 
 use super::failure::RedisFailure;
-use super::sentinels::{Sentinels, replaced};
+use super::sentinels::Sentinels;
 use super::socket::RedisSocket;
+use super::uncopied::ReplicationInfo;
 use super::wire::{PackedAnswer, PackedCommands};
 use crate::config::{HostPort, RedisWait};
 use crate::model::delivery::DeliveryError;
@@ -222,19 +223,19 @@ impl RedisConnection {
     pub(crate) async fn wait(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
-            let copies = self.wait_for_connected_replicas().await?;
-            sentinels.note_replicas(copies.unwrap_or(0)).await;
-            if sentinels.successor(&self.address, copies).await?.is_some() {
-                return Err(replaced(&self.address));
-            }
+            let info = self.wait_for_connected_replicas().await?;
+            let is_on_all_replicas = sentinels.confirm_primary(&self.address, &info).await?;
+            self.wait_for_copies(wait).await?;
+            sentinels.note_write(&self.address, &info, is_on_all_replicas);
+            return Ok(());
         }
         self.wait_for_copies(wait).await
     }
 
-    /// Returns their number, if known. A user without the rights for this does not wait, and `check` warns of that.
-    async fn wait_for_connected_replicas(&mut self) -> Result<Option<usize>, RedisFailure> {
-        let info = self.info("replication").await?;
-        let connected = info.matches("state=online").count();
+    /// A user without the rights for this does not wait, and `check` warns of that.
+    async fn wait_for_connected_replicas(&mut self) -> Result<ReplicationInfo, RedisFailure> {
+        let info = ReplicationInfo(self.info("replication").await?);
+        let connected = info.connected_replicas().unwrap_or(0);
         if connected > 0
             && let Some(Value::Int(copies)) = self
                 .ask_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
@@ -247,7 +248,7 @@ impl RedisConnection {
                 self.address
             ))));
         }
-        Ok((!info.is_empty()).then_some(connected))
+        Ok(info)
     }
 
     async fn wait_for_copies(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {

@@ -8,6 +8,7 @@ mod failure;
 mod nodes;
 mod sentinels;
 mod socket;
+mod uncopied;
 mod wire;
 
 pub(crate) use connection::{RedisConnection, text_of};

@@ -65,7 +65,7 @@ impl RedisNodes {
         };
         let ((mut address, slots), _) = answer?;
         if let Some(sentinels) = &self.sentinels {
-            address = sentinels.successor(&address, None).await?.unwrap_or(address);
+            address = sentinels.successor(&address).await?.unwrap_or(address);
         }
         let mut connection = RedisConnection::connect(&address, login).await?;
         connection.sentinels = self.sentinels.clone();

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
 use super::nodes::node_in;
+use super::uncopied::{ReplicationInfo, UncopiedWrites};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel};
 use crate::model::delivery::DeliveryError;
@@ -33,6 +34,7 @@ pub(super) struct Sentinels {
     links: Mutex<HashMap<HostPort, SentinelLink>>,
     /// The last number of replicas, and the time until which a missing one may be promoted without our knowledge.
     replicas: Mutex<(usize, Instant)>,
+    uncopied: Mutex<Option<UncopiedWrites>>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +48,8 @@ struct SentinelView {
     epoch: u64,
     primary: HostPort,
     is_promoting: bool,
+    /// The number of all replicas, with the stopped and the hidden ones.
+    replicas: u64,
     /// The replicas with their links, if the sentinel would promote one that lacks the write.
     missed_replicas: Option<String>,
 }
@@ -59,11 +63,12 @@ impl Sentinels {
             settings: settings.clone(),
             links: Mutex::default(),
             replicas: Mutex::new((0, Instant::now())),
+            uncopied: Mutex::default(),
         })
     }
 
     /// Waits a moment if a replica has left. A sentinel that does not answer us may have promoted it.
-    pub(super) async fn note_replicas(&self, count: usize) {
+    async fn note_replicas(&self, count: usize) {
         let sure_at = {
             let (known, sure_at) = &mut *self.replicas.lock().unwrap_or_else(PoisonError::into_inner);
             if count < std::mem::replace(known, count) {
@@ -76,16 +81,56 @@ impl Sentinels {
         }
     }
 
-    /// The primary that has replaced this server; `None` if no sentinel knows of one. After a write, `copies` is the
-    /// number of replicas that have it.
+    /// The primary that has replaced this server; `None` if no sentinel knows of one.
+    pub(super) async fn successor(&self, server: &HostPort) -> Result<Option<HostPort>, RedisFailure> {
+        let mut views = self.newest_views(server, None).await?;
+        let is_named = views.iter().any(|view| view.primary == *server);
+        Ok(views.pop().filter(|_| !is_named).map(|view| view.primary))
+    }
+
+    /// Checks a write that the server's connected replicas have. Returns whether those are all its replicas.
     ///
     /// # Errors
-    /// A replica is being promoted or lacks the write, or no sentinel answers.
-    pub(super) async fn successor(
+    /// The server is being replaced, a replica that can be promoted lacks the write, or no sentinel answers.
+    pub(super) async fn confirm_primary(
         &self,
         server: &HostPort,
-        copies: Option<usize>,
-    ) -> Result<Option<HostPort>, RedisFailure> {
+        info: &ReplicationInfo,
+    ) -> Result<bool, RedisFailure> {
+        let copies = info.connected_replicas();
+        self.note_replicas(copies.unwrap_or(0)).await;
+        let views = self.newest_views(server, copies).await?;
+        if views.iter().all(|view| view.primary != *server) {
+            return Err(replaced(server));
+        }
+        let uncopied = self
+            .uncopied
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take_if(|writes| writes.server != *server);
+        if let Some(writes) = uncopied {
+            writes.report_if_missing(server, info);
+        }
+        if let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
+            return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
+                "a replica lacks the last write to Redis {server}, and the sentinels may promote it ({replicas}). \
+                 Remedy: let it catch up directly from that server, stop it, or set its `replica-priority` to 0"
+            ))));
+        }
+        Ok(views.iter().all(|view| view.replicas <= copies.unwrap_or(0) as u64))
+    }
+
+    /// Notes a write that is about to be acknowledged.
+    pub(super) fn note_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
+        let mut uncopied = self.uncopied.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = uncopied.take();
+        if !is_on_all_replicas {
+            *uncopied = UncopiedWrites::with_one_more(earlier, server, info);
+        }
+    }
+
+    /// The answers of the sentinels that know the last fail-over. After a write, `copies` replicas have it.
+    async fn newest_views(&self, server: &HostPort, copies: Option<usize>) -> Result<Vec<SentinelView>, RedisFailure> {
         let known = self.servers.known();
         self.links
             .lock()
@@ -107,14 +152,7 @@ impl Sentinels {
         if views.iter().any(|view| view.is_promoting) {
             return Err(replaced(server));
         }
-        let is_named = views.iter().any(|view| view.primary == *server);
-        if is_named && let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
-            return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
-                "a replica lacks the last write to Redis {server}, and the sentinels may promote it ({replicas}). \
-                 Remedy: let it catch up directly from that server, stop it, or set its `replica-priority` to 0"
-            ))));
-        }
-        Ok(views.pop().filter(|_| !is_named).map(|view| view.primary))
+        Ok(views)
     }
 
     fn link<T>(&self, address: &HostPort, change: impl FnOnce(&mut SentinelLink) -> T) -> T {
@@ -166,6 +204,7 @@ impl Sentinels {
         self.link(address, |link| link.idle.push(connection));
         Some(SentinelView {
             missed_replicas,
+            replicas: number(&state, "num-slaves").unwrap_or(0),
             epoch: number(&state, "config-epoch").unwrap_or(0),
             primary: node_in(&primary, address)?,
             is_promoting: state
@@ -254,7 +293,7 @@ fn may_be_promoted(replica: &Fields) -> bool {
         && number(replica, "master-link-down-time").is_none_or(|down| down <= longest)
 }
 
-pub(super) fn replaced(server: &HostPort) -> RedisFailure {
+fn replaced(server: &HostPort) -> RedisFailure {
     let text = format!("the sentinels replace Redis {server} in a fail-over; tailpost writes to the new primary again");
     DeliveryError::unavailable(text).into()
 }

@@ -195,3 +195,42 @@ fn a_certificate_that_is_no_longer_trusted_raises_the_alert() {
     trust("ca");
     relay.wait_published(2);
 }
+
+/// Publishes an event while the only replica is stopped. Then promotes that replica, and publishes another event.
+fn fail_over_to_a_returned_replica(has_caught_up: bool) {
+    const LOSS: &str = "was promoted before it had caught up";
+    let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
+    let mut relay = started_through(&sentinel, &bed);
+    relay.expect_error(LOSS);
+    new.crash();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    if !has_caught_up {
+        old.run::<()>(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
+    }
+    new.restart();
+    eventually(DEADLINE, "the fail-over begins", || {
+        new.info().contains("master_link_status:up") == has_caught_up
+            && sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
+    });
+    eventually(DEADLINE, "the fail-over ends", || {
+        sentinel.info().contains(&format!("address={}", new.address()))
+    });
+    old.crash();
+    bed.app().emit(&event("orders", "7", "2"));
+    relay.wait_published(2);
+    assert_eq!(values(&new.read("orders"))[0] == "1", has_caught_up);
+    assert_eq!(relay.count_log(LOSS), usize::from(!has_caught_up));
+}
+
+#[test]
+fn a_fail_over_to_a_replica_that_has_not_caught_up_is_reported() {
+    fail_over_to_a_returned_replica(false);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_fail_over_to_a_replica_that_has_caught_up_reports_no_loss() {
+    fail_over_to_a_returned_replica(true);
+}
