@@ -1,3 +1,4 @@
 //! Tests of the source tree.
 
 mod layers;
+mod remedies;
