@@ -14,17 +14,15 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::OtlpError;
+use super::batching::next_batch;
 use super::client::CollectorClient;
 use crate::status::trace::span::{Span, SpanContext, SpanKind};
 
 /// Maximum number of spans per request.
 const MAX_SPANS: usize = 512;
-/// How long a span may wait for more spans to fill a request.
-const DELAY: Duration = Duration::from_secs(1);
 
 pub(super) fn start(
     collector: &super::Collector,
@@ -82,24 +80,7 @@ impl SpanExportTask {
     /// Exports spans until `stop` is cancelled and the queue is empty.
     async fn run(mut self, mut spans: mpsc::Receiver<Span>, stop: CancellationToken) {
         let mut batch = Vec::with_capacity(MAX_SPANS);
-        loop {
-            let first = tokio::select! {
-                biased; // empty the export queue before stopping
-                count = spans.recv_many(&mut batch, MAX_SPANS) => count,
-                () = stop.cancelled() => return,
-            };
-            if first == 0 {
-                return;
-            }
-            let until = Instant::now() + DELAY;
-            while batch.len() < MAX_SPANS {
-                let room = MAX_SPANS - batch.len();
-                tokio::select! {
-                    count = spans.recv_many(&mut batch, room) => if count == 0 { break },
-                    () = sleep_until(until) => break,
-                    () = stop.cancelled() => break,
-                }
-            }
+        while next_batch(&mut spans, &mut batch, MAX_SPANS, &stop).await {
             self.export(&batch).await;
             batch.clear();
         }

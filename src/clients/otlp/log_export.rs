@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::batching::next_batch;
 use super::client::CollectorClient;
 use super::export::{resource, scope};
 use super::log_record::LogScope;
@@ -31,8 +32,6 @@ use crate::status::trace::dispatch::Dispatch;
 
 /// Maximum number of records per request.
 const MAX_RECORDS: usize = 1024;
-/// How long a record may wait for more records to fill a request.
-const DELAY: Duration = Duration::from_secs(1);
 /// How long one batch is retried. There is a limit because a proxy's error response may be specific to that batch.
 const GIVE_UP: Duration = Duration::from_secs(300);
 /// The longest `Retry-After` delay that is honoured. The queue is full by then.
@@ -182,24 +181,7 @@ impl LogExportTask {
     }
 
     async fn export_all(&mut self, stop: &CancellationToken) {
-        loop {
-            let first = tokio::select! {
-                biased; // empty the export queue before stopping
-                count = self.records.recv_many(&mut self.batch, MAX_RECORDS) => count,
-                () = stop.cancelled() => return,
-            };
-            if first == 0 {
-                return;
-            }
-            let until = Instant::now() + DELAY;
-            while self.batch.len() < MAX_RECORDS {
-                let room = MAX_RECORDS - self.batch.len();
-                tokio::select! {
-                    count = self.records.recv_many(&mut self.batch, room) => if count == 0 { break },
-                    () = sleep_until(until) => break,
-                    () = stop.cancelled() => break,
-                }
-            }
+        while next_batch(&mut self.records, &mut self.batch, MAX_RECORDS, stop).await {
             self.export().await;
             self.batch.clear();
         }

@@ -6,6 +6,8 @@
 //! feature `otlp`.
 
 #[cfg(feature = "otlp")]
+mod batching;
+#[cfg(feature = "otlp")]
 mod client;
 mod dispatches;
 #[cfg(feature = "otlp")]
