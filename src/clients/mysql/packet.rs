@@ -165,12 +165,22 @@ pub(crate) fn column_name(mut description: &[u8]) -> Option<String> {
 
 /// Reads a length-encoded integer.
 pub(crate) fn length_encoded(rest: &mut &[u8]) -> Option<u64> {
-    match rest.try_get_u8().ok()? {
-        0xFC => rest.try_get_u16_le().ok().map(u64::from),
-        0xFD => rest.try_get_uint_le(3).ok(),
-        0xFE => rest.try_get_u64_le().ok(),
+    let first = rest.try_get_u8().ok()?;
+    match length_width(first)? {
+        0 => Some(u64::from(first)),
+        width => rest.try_get_uint_le(width).ok(),
+    }
+}
+
+/// The number of bytes after the first byte of a length-encoded integer. With 0, that byte is the value. `None` if no
+/// integer begins with that byte.
+pub(crate) fn length_width(first: u8) -> Option<usize> {
+    match first {
+        0..=0xFA => Some(0),
+        0xFC => Some(2),
+        0xFD => Some(3),
+        0xFE => Some(8),
         0xFB | 0xFF => None,
-        small => Some(u64::from(small)),
     }
 }
 

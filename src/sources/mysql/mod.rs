@@ -4,6 +4,7 @@ mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod binlog;
+mod byte_reader;
 mod connection;
 mod error;
 mod history;

@@ -6,19 +6,23 @@ use bytes::Bytes;
 use super::error::BinlogError;
 use super::kind::EventKind;
 use crate::sources::mysql::binlog::xid::XidError;
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, to_usize};
 
-/// A cursor over the bytes of a binlog event. Integers are little-endian. Each read takes the field's name for error
-/// messages.
+/// A [`ByteReader`] whose errors name the kind of the event, and whose slices share the event's buffer.
 #[derive(Debug, Clone)]
 pub(super) struct EventReader<'e> {
     kind: EventKind,
     data: &'e Bytes,
-    rest: &'e [u8],
+    bytes: ByteReader<'e>,
 }
 
 impl<'e> EventReader<'e> {
     pub(super) fn new(kind: EventKind, data: &'e Bytes) -> Self {
-        Self { kind, data, rest: data }
+        Self {
+            kind,
+            data,
+            bytes: ByteReader::new(data),
+        }
     }
 
     pub(super) fn kind(&self) -> EventKind {
@@ -27,12 +31,12 @@ impl<'e> EventReader<'e> {
 
     /// The number of unread bytes.
     pub(super) fn remaining(&self) -> usize {
-        self.rest.len()
+        self.bytes.rest().len()
     }
 
     /// Returns an error if the event has unread bytes left.
     pub(super) fn finish(&self) -> Result<(), BinlogError> {
-        match self.rest.len() {
+        match self.bytes.rest().len() {
             0 => Ok(()),
             found => Err(BinlogError::Trailing { kind: self.kind, found }),
         }
@@ -56,32 +60,15 @@ impl<'e> EventReader<'e> {
 
     /// Reads a little-endian integer of `N` bytes. `N` must be at most 8.
     pub(super) fn uint<const N: usize>(&mut self, field: &'static str) -> Result<u64, BinlogError> {
-        let bytes: [u8; N] = self.array(field)?;
-        Ok(little_endian(&bytes))
+        self.bytes.uint(field, N).map_err(|error| self.in_event(error))
     }
 
     pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], BinlogError> {
-        let (head, rest) = self
-            .rest
-            .split_first_chunk()
-            .ok_or_else(|| self.short(field, N as u64))?;
-        self.rest = rest;
-        Ok(*head)
+        self.bytes.array(field).map_err(|error| self.in_event(error))
     }
 
-    /// Reads MySQL's length-encoded integer. A first byte up to 250 is the value itself, and a higher one says how many
-    /// bytes follow.
-    ///
-    /// # Errors
-    /// The first byte is 251, which means NULL in a text row, or 255.
     pub(super) fn length_encoded(&mut self, field: &'static str) -> Result<u64, BinlogError> {
-        match self.u8(field)? {
-            0xFC => self.uint::<2>(field),
-            0xFD => self.uint::<3>(field),
-            0xFE => self.uint::<8>(field),
-            found @ (0xFB | 0xFF) => Err(self.unexpected(field, found, "a length-encoded integer")),
-            small => Ok(u64::from(small)),
-        }
+        self.bytes.lenenc(field).map_err(|error| self.in_event(error))
     }
 
     /// Reads `length` bytes without copying them.
@@ -104,21 +91,18 @@ impl<'e> EventReader<'e> {
 
     /// Consumes all remaining bytes without copying them.
     pub(super) fn rest(&mut self) -> Bytes {
-        self.data.slice_ref(std::mem::take(&mut self.rest))
+        self.data.slice_ref(std::mem::take(&mut self.bytes).rest())
     }
 
     /// Returns the remaining bytes without consuming them.
     pub(super) fn peek(&self) -> &'e [u8] {
-        self.rest
+        self.bytes.rest()
     }
 
     pub(super) fn take(&mut self, field: &'static str, length: u64) -> Result<&'e [u8], BinlogError> {
-        let cut = usize::try_from(length)
-            .ok()
-            .and_then(|length| self.rest.split_at_checked(length));
-        let (head, rest) = cut.ok_or_else(|| self.short(field, length))?;
-        self.rest = rest;
-        Ok(head)
+        self.bytes
+            .take(field, to_usize(length))
+            .map_err(|error| self.in_event(error))
     }
 
     /// Builds the error for a field that has an invalid value.
@@ -136,21 +120,15 @@ impl<'e> EventReader<'e> {
         BinlogError::Xid { kind, source }
     }
 
-    fn short(&self, field: &'static str, expected: u64) -> BinlogError {
-        BinlogError::Short {
-            kind: self.kind,
-            field,
-            found: self.rest.len(),
-            expected,
+    fn in_event(&self, error: ReadError) -> BinlogError {
+        match error {
+            ReadError::Short { field, found, expected } => BinlogError::Short {
+                kind: self.kind,
+                field,
+                found,
+                expected: expected as u64,
+            },
+            ReadError::NotALength { field, found } => self.unexpected(field, found, "a length-encoded integer"),
         }
     }
-}
-
-/// Decodes a little-endian integer from at most 8 bytes, and ignores any further bytes.
-pub(super) fn little_endian(bytes: &[u8]) -> u64 {
-    let mut wide = [0; 8];
-    for (to, from) in wide.iter_mut().zip(bytes) {
-        *to = *from;
-    }
-    u64::from_le_bytes(wide)
 }

@@ -5,7 +5,8 @@
 //! complemented if negative. See "Variable-length integers" in the readme of MySQL's `libs/mysql/serialization`.
 
 use super::error::BinlogError;
-use super::reader::{EventReader, little_endian};
+use super::reader::EventReader;
+use crate::sources::mysql::byte_reader::uint_le;
 
 /// The maximum number of bytes after the first byte of a variable-length integer. They then hold the whole value.
 const MOST_FOLLOWING: u32 = 8;
@@ -14,7 +15,7 @@ const MOST_FOLLOWING: u32 = 8;
 pub(super) fn unsigned(reader: &mut EventReader<'_>, field: &'static str) -> Result<u64, BinlogError> {
     let first = reader.u8(field)?;
     let following = first.trailing_ones();
-    let behind = little_endian(reader.take(field, u64::from(following))?);
+    let behind = uint_le(reader.take(field, u64::from(following))?);
     if following == MOST_FOLLOWING {
         return Ok(behind);
     }

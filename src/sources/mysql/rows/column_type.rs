@@ -7,8 +7,8 @@
 use std::fmt;
 
 use super::decimal::{self, DecimalError};
-use super::reader::{ReadError, RowReader};
 use super::table_map::MapFlavor;
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError};
 
 /// How a column's cells are laid out in a rows event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,7 +100,7 @@ const METADATA: &str = "column metadata";
 
 impl ColumnType {
     /// Parses a column's type from its type code and its entry in the table map's metadata.
-    pub(super) fn read(code: u8, metadata: &mut RowReader<'_>) -> Result<Self, TypeError> {
+    pub(super) fn read(code: u8, metadata: &mut ByteReader<'_>) -> Result<Self, TypeError> {
         Ok(match code {
             1 => Self::Integer { bytes: 1 },
             2 => Self::Integer { bytes: 2 },
@@ -221,7 +221,7 @@ impl fmt::Display for ColumnType {
     }
 }
 
-fn u16(metadata: &mut RowReader<'_>) -> Result<u16, TypeError> {
+fn u16(metadata: &mut ByteReader<'_>) -> Result<u16, TypeError> {
     let bytes = metadata.take(METADATA, 2)?;
     Ok(bytes
         .iter()
@@ -229,7 +229,7 @@ fn u16(metadata: &mut RowReader<'_>) -> Result<u16, TypeError> {
         .fold(0, |number, byte| number << 8 | u16::from(*byte)))
 }
 
-fn width(metadata: &mut RowReader<'_>, expected: u8) -> Result<u8, TypeError> {
+fn width(metadata: &mut ByteReader<'_>, expected: u8) -> Result<u8, TypeError> {
     in_width(metadata.u8(METADATA)?, expected)
 }
 
@@ -241,14 +241,14 @@ fn in_width(found: u8, expected: u8) -> Result<u8, TypeError> {
     }
 }
 
-fn digits(metadata: &mut RowReader<'_>) -> Result<u8, TypeError> {
+fn digits(metadata: &mut ByteReader<'_>) -> Result<u8, TypeError> {
     match metadata.u8(METADATA)? {
         digits @ 0..=6 => Ok(digits),
         found => Err(TypeError::FractionalDigits { found }),
     }
 }
 
-fn decimal(metadata: &mut RowReader<'_>) -> Result<ColumnType, TypeError> {
+fn decimal(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
     let (precision, scale) = (metadata.u8(METADATA)?, metadata.u8(METADATA)?);
     let bytes = decimal::decimal_len(precision, scale)?;
     Ok(ColumnType::Decimal {
@@ -260,7 +260,7 @@ fn decimal(metadata: &mut RowReader<'_>) -> Result<ColumnType, TypeError> {
 }
 
 /// Parses the metadata of a BIT column: first the number of bits beyond whole bytes, then the number of whole bytes.
-fn bit(metadata: &mut RowReader<'_>) -> Result<ColumnType, TypeError> {
+fn bit(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
     let (over, whole) = (metadata.u8(METADATA)?, metadata.u8(METADATA)?);
     match u16::from(whole) * 8 + u16::from(over) {
         bits @ 1..=64 if over < 8 => Ok(ColumnType::Bit { bits }),
@@ -271,7 +271,7 @@ fn bit(metadata: &mut RowReader<'_>) -> Result<ColumnType, TypeError> {
 /// Parses the metadata of a CHAR, ENUM or SET column. These share a type code, and the first metadata byte holds the
 /// real code. For a CHAR over 255 bytes, that byte also holds the two high bits of the length, inverted, in bits that
 /// every real code has set.
-fn string(metadata: &mut RowReader<'_>) -> Result<ColumnType, TypeError> {
+fn string(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
     let (code, low) = (metadata.u8(METADATA)?, metadata.u8(METADATA)?);
     match code | 0x30 {
         254 => Ok(ColumnType::Char {
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     fn read(code: u8, metadata: &[u8]) -> Result<ColumnType, TypeError> {
-        let mut reader = RowReader::new(metadata);
+        let mut reader = ByteReader::new(metadata);
         let found = ColumnType::read(code, &mut reader)?;
         assert!(reader.is_empty(), "type {code}");
         Ok(found)
@@ -347,7 +347,7 @@ mod tests {
             ),
         ];
         for (code, metadata, expected) in cases {
-            let error = ColumnType::read(code, &mut RowReader::new(metadata)).unwrap_err();
+            let error = ColumnType::read(code, &mut ByteReader::new(metadata)).unwrap_err();
             assert_eq!(error.to_string(), expected);
         }
     }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::cell::CellError;
-use super::reader::uint_le;
 use super::{decimal, float, jsonb, network, old_temporal, temporal};
+use crate::sources::mysql::byte_reader::uint_le;
 
 /// How to convert a cell's bytes to the text that the server would print.
 #[derive(Debug, Clone, Copy)]

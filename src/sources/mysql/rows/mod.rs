@@ -32,13 +32,13 @@ mod network;
 mod old_temporal;
 mod optional_metadata;
 mod plan;
-mod reader;
 mod table_map;
 mod temporal;
 #[cfg(test)]
 mod tests;
 mod walk;
 
+pub use super::byte_reader::ReadError;
 pub use cell::CellError;
 pub use charset::CharsetError;
 pub use column_type::TypeError;
@@ -47,7 +47,6 @@ pub use decimal::DecimalError;
 pub use jsonb::{JsonbError, OpaqueError};
 pub use optional_metadata::MetadataError;
 pub use plan::PlanError;
-pub use reader::ReadError;
 pub use table_map::TableMapError;
 pub use temporal::TemporalError;
 pub use walk::RowError;

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 
 use super::column_type::ColumnType;
-use super::reader::{ReadError, RowReader, bit};
 use super::table_map::{MapColumn, MapFlavor};
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, bit};
 
 /// Why the optional metadata of a table map is malformed or does not match the table's columns.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ const PRIMARY_KEY: &str = "PRIMARY_KEY";
 /// Applies a table map's optional metadata to `columns`, and returns whether it lists a primary key. Fields that
 /// decoding does not need are skipped.
 pub(super) fn read(
-    mut reader: RowReader<'_>,
+    mut reader: ByteReader<'_>,
     flavor: MapFlavor,
     body: &Bytes,
     columns: &mut [MapColumn],
@@ -48,7 +48,7 @@ pub(super) fn read(
     let mut has_key = false;
     while !reader.is_empty() {
         let field = reader.u8("metadata field type")?;
-        let value = RowReader::new(reader.lenenc_bytes("metadata field value")?);
+        let value = ByteReader::new(reader.lenenc_bytes("metadata field value")?);
         match field {
             1 => signedness(value, flavor, columns)?,
             2 => default_charset(value, "DEFAULT_CHARSET", columns, is_character)?,
@@ -75,7 +75,7 @@ fn is_enum(column: &MapColumn) -> bool {
 
 /// Parses the SIGNEDNESS field: one bit for each numeric column, most significant bit first, then padding. In MySQL 8 a
 /// YEAR column may or may not have a bit, so the signedness of later columns stays unknown.
-fn signedness(mut value: RowReader<'_>, flavor: MapFlavor, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
+fn signedness(mut value: ByteReader<'_>, flavor: MapFlavor, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
     let is_year = |column: &MapColumn| matches!(column.kind, ColumnType::Year);
     let all_told = flavor != MapFlavor::MySql8 || !columns.iter().any(is_year);
     let numeric: Vec<_> = columns
@@ -97,7 +97,7 @@ fn signedness(mut value: RowReader<'_>, flavor: MapFlavor, columns: &mut [MapCol
 /// Parses a default collation for the columns that `of_class` selects, followed by exceptions. Each exception is an
 /// index among those columns and a collation.
 fn default_charset(
-    mut value: RowReader<'_>,
+    mut value: ByteReader<'_>,
     field: &'static str,
     columns: &mut [MapColumn],
     of_class: impl Fn(&MapColumn) -> bool,
@@ -119,7 +119,7 @@ fn default_charset(
 
 /// Parses one collation id for each column that `of_class` selects.
 fn column_charset(
-    mut value: RowReader<'_>,
+    mut value: ByteReader<'_>,
     field: &'static str,
     columns: &mut [MapColumn],
     of_class: impl Fn(&MapColumn) -> bool,
@@ -130,7 +130,7 @@ fn column_charset(
     finish(value, field)
 }
 
-fn names(mut value: RowReader<'_>, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
+fn names(mut value: ByteReader<'_>, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
     for column in columns.iter_mut() {
         let name = str::from_utf8(value.lenenc_bytes(COLUMN_NAME)?);
         let name = name.map_err(|_| MetadataError::NotUtf8 { field: COLUMN_NAME })?;
@@ -141,7 +141,7 @@ fn names(mut value: RowReader<'_>, columns: &mut [MapColumn]) -> Result<(), Meta
 
 /// Parses the allowed values of the ENUM or SET columns: for each column, a count followed by that many strings.
 fn strings(
-    mut value: RowReader<'_>,
+    mut value: ByteReader<'_>,
     field: &'static str,
     expected: usize,
     body: &Bytes,
@@ -167,7 +167,7 @@ fn strings(
 /// Parses the column indexes of the primary key. If `with_prefixes` is set, each index is followed by a prefix length
 /// in characters (0 for the whole column).
 fn primary_key(
-    mut value: RowReader<'_>,
+    mut value: ByteReader<'_>,
     with_prefixes: bool,
     columns: &mut [MapColumn],
 ) -> Result<bool, MetadataError> {
@@ -192,7 +192,7 @@ fn primary_key(
 
 /// Fails if a metadata field has bytes left after its last column, because its entries were then matched to the wrong
 /// columns.
-fn finish(value: RowReader<'_>, field: &'static str) -> Result<(), MetadataError> {
+fn finish(value: ByteReader<'_>, field: &'static str) -> Result<(), MetadataError> {
     match value.rest().len() {
         0 => Ok(()),
         found => Err(MetadataError::Trailing { field, found }),

@@ -11,9 +11,9 @@ use super::decimal::DecimalError;
 use super::format::TextFormat;
 use super::jsonb::JsonbError;
 use super::plan::TablePlan;
-use super::reader::{ReadError, RowReader, uint_le};
 use super::temporal::TemporalError;
 use crate::model::row::{ColumnKind, Value};
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, uint_le};
 
 /// How to extract and decode the cells of one column.
 #[derive(Debug, Clone, Copy)]
@@ -118,7 +118,7 @@ impl CellPlan {
     }
 
     /// Reads the bytes of one cell from a row, without decoding them.
-    pub(super) fn take<'b>(self, reader: &mut RowReader<'b>) -> Result<&'b [u8], ReadError> {
+    pub(super) fn take<'b>(self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], ReadError> {
         match self.width {
             Width::Fixed(bytes) => reader.take("value", usize::from(bytes)),
             Width::Counted(length_bytes) => reader.counted("value", usize::from(length_bytes)),

@@ -6,7 +6,7 @@
 
 use flate2::{Decompress, FlushDecompress, Status};
 
-use super::reader::{ReadError, RowReader, uint_be};
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, uint_be};
 
 /// Why a value of a `COMPRESSED` column cannot be decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +50,7 @@ impl Inflater {
             8 => {}
             found => return Err(CompressedError::Method { found }),
         }
-        let mut reader = RowReader::new(rest);
+        let mut reader = ByteReader::new(rest);
         let length = uint_be(reader.take("uncompressed length", usize::from(header & 0x7))?);
         let stream = reader.rest();
         // Check the stated length against what the stream can expand to, because that length is allocated next.

@@ -5,8 +5,8 @@
 //! fractional digits, MariaDB packs all parts into one mixed-radix number, in as few bytes as the type's range needs.
 //! For the layouts, see MariaDB's `field.cc`.
 
-use super::reader::{uint_be, uint_le};
 use super::temporal::{DateTime, TemporalError, Time, write_unix};
+use crate::sources::mysql::byte_reader::{uint_be, uint_le};
 
 /// The size in bytes of an old-format TIME with this number of fractional digits.
 pub(super) fn time_bytes(digits: u8) -> u8 {

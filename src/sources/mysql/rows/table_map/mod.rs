@@ -12,8 +12,8 @@ use bytes::Bytes;
 use super::column_type::{ColumnType, TypeError};
 use super::described::{DescribedColumn, DescribedTable};
 use super::optional_metadata::{self, MetadataError};
-use super::reader::{ReadError, RowReader};
 use crate::model::row::Table;
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError};
 
 /// The kind of server that wrote a table map. It affects parsing, but the table map does not state it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl TableMap {
     /// # Errors
     /// The body is malformed, or has a column type that no table of MySQL 8 or MariaDB 10 can have.
     pub(crate) fn parse(body: &Bytes, flavor: MapFlavor) -> Result<Self, TableMapError> {
-        let mut reader = RowReader::new(body);
+        let mut reader = ByteReader::new(body);
         let (schema, table) = names(&mut reader)?;
         let full_name = || format!("{schema}.{table}");
         let count = reader.lenenc("column count")?;
@@ -136,7 +136,7 @@ impl TableMap {
             }
         };
         let codes = reader.take("column types", count)?;
-        let mut metadata = RowReader::new(reader.lenenc_bytes("column metadata")?);
+        let mut metadata = ByteReader::new(reader.lenenc_bytes("column metadata")?);
         let mut columns = Vec::with_capacity(count);
         for (index, code) in codes.iter().enumerate() {
             let kind = ColumnType::read(*code, &mut metadata).map_err(|source| TableMapError::Type {
@@ -171,7 +171,7 @@ impl TableMap {
     /// # Errors
     /// The names are truncated or malformed.
     pub(crate) fn name_of(body: &[u8]) -> Result<(&str, &str), TableMapError> {
-        names(&mut RowReader::new(body))
+        names(&mut ByteReader::new(body))
     }
 
     pub(crate) fn has_names(&self) -> bool {
@@ -339,7 +339,7 @@ impl MapColumn {
 pub(super) const BINARY: u64 = 63;
 
 /// Reads the schema name and the table name. Each has a one-byte length before it and a zero byte after it.
-fn names<'b>(reader: &mut RowReader<'b>) -> Result<(&'b str, &'b str), TableMapError> {
+fn names<'b>(reader: &mut ByteReader<'b>) -> Result<(&'b str, &'b str), TableMapError> {
     let mut name = |what| {
         let bytes = reader.counted(what, 1)?;
         let ended = reader.u8(what)? == 0;

@@ -4,8 +4,8 @@
 //! Every value that a server can store is printed, including zero dates and days that do not exist. Any other value is
 //! an error. A TIMESTAMP is printed in UTC. For the layouts, see `my_time.cc` in MySQL's source.
 
-use super::reader::{uint_be, uint_le};
 use crate::model::time::calendar::Date;
+use crate::sources::mysql::byte_reader::{uint_be, uint_le};
 
 /// The error for a date or time value that no server would store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

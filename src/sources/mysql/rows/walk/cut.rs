@@ -10,9 +10,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::{RowError, Walk};
 use crate::model::row::{Row, Value};
 use crate::sources::mysql::RowsKind;
+use crate::sources::mysql::byte_reader::{ByteReader, bit, uint_le};
 use crate::sources::mysql::rows::cell::{Printer, Width};
 use crate::sources::mysql::rows::plan::TablePlan;
-use crate::sources::mysql::rows::reader::{RowReader, bit, uint_le};
 
 /// How many bytes of an oversized row are decoded.
 const HEAD_BYTES: usize = 64 << 10;
@@ -121,7 +121,7 @@ impl RowCutter {
             let Some(image) = walk.before.iter().chain(&walk.after).nth(self.images) else {
                 return Some(());
             };
-            let mut reader = RowReader::new(rest);
+            let mut reader = ByteReader::new(rest);
             if self.images == 1 {
                 walk.value_options(&mut reader).ok()?;
             }
@@ -142,7 +142,7 @@ impl RowCutter {
 
 /// Decodes the cells of an inserted row up to the first one that `head` does not have whole.
 fn first_cells(walk: &Walk<'_>, head: &Bytes) -> Option<Row> {
-    let (image, mut reader) = (walk.after.as_ref()?, RowReader::new(head));
+    let (image, mut reader) = (walk.after.as_ref()?, ByteReader::new(head));
     let mut printer = Printer::new(walk.plan, head.clone());
     let nulls = reader.take("bitmap of NULLs", image.null_bytes).ok()?;
     let cells = walk.plan.cells().iter().enumerate();

@@ -14,11 +14,11 @@ use bytes::Bytes;
 
 use super::cell::{CellError, Printer};
 use super::plan::TablePlan;
-use super::reader::{ReadError, RowReader, bit};
 use crate::model::event::Flaw;
 use crate::model::report::error_text::error_chain;
 use crate::model::row::{Row, Value};
 use crate::sources::mysql::RowsKind;
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, bit};
 
 pub(crate) use cut::{CutRow, RowCutter};
 
@@ -172,7 +172,7 @@ impl<'p> Rows<'p> {
             return Ok(1);
         }
         while skipped < count && self.at < self.body.len() {
-            let mut reader = RowReader::new(self.body.get(self.at..).unwrap_or_default());
+            let mut reader = ByteReader::new(self.body.get(self.at..).unwrap_or_default());
             let passed = self.walk.pass(&mut reader);
             self.at = match passed {
                 Ok(()) => self.body.len() - reader.rest().len(),
@@ -191,7 +191,7 @@ impl<'p> Rows<'p> {
 /// Fails like [`Rows::new`], and also if a row is truncated.
 pub(crate) fn count_rows(plan: &TablePlan, kind: RowsKind, body: &Bytes) -> Result<u64, RowError> {
     let (walk, at) = Walk::new(plan, kind, body)?;
-    let mut reader = RowReader::new(body.get(at..).unwrap_or_default());
+    let mut reader = ByteReader::new(body.get(at..).unwrap_or_default());
     let mut count = u64::from(walk.is_bare());
     while !reader.is_empty() {
         walk.pass(&mut reader)?;
@@ -204,7 +204,7 @@ impl Iterator for Rows<'_> {
     type Item = Result<RowPair, RowError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut reader = RowReader::new(self.body.get(self.at..).unwrap_or_default());
+        let mut reader = ByteReader::new(self.body.get(self.at..).unwrap_or_default());
         if reader.is_empty() && !mem::take(&mut self.bare_row) {
             return None;
         }
@@ -219,7 +219,7 @@ impl Iterator for Rows<'_> {
 
 impl<'p> Walk<'p> {
     fn new(plan: &'p TablePlan, kind: RowsKind, body: &Bytes) -> Result<(Self, usize), RowError> {
-        let mut reader = RowReader::new(body);
+        let mut reader = ByteReader::new(body);
         let in_event = |source| RowError::Event {
             table: full_name(plan),
             source,
@@ -266,7 +266,7 @@ impl<'p> Walk<'p> {
         self.before.iter().chain(&self.after).all(|image| image.null_bytes == 0)
     }
 
-    fn pair(&self, reader: &mut RowReader<'_>, printer: &mut Printer<'_>) -> Result<RowPair, RowError> {
+    fn pair(&self, reader: &mut ByteReader<'_>, printer: &mut Printer<'_>) -> Result<RowPair, RowError> {
         // Read both row images before returning a cell error from either, so that the start of the next row is known.
         let before = match &self.before {
             Some(image) => self.row(image, Differences::NONE, reader, printer)?.map(Some),
@@ -294,7 +294,7 @@ impl<'p> Walk<'p> {
         &self,
         image: &Image,
         differences: Differences<'_>,
-        reader: &mut RowReader<'_>,
+        reader: &mut ByteReader<'_>,
         printer: &mut Printer<'_>,
     ) -> Result<Result<Row, RowError>, RowError> {
         let nulls = reader
@@ -347,7 +347,7 @@ impl<'p> Walk<'p> {
     }
 
     /// Skips one row without decoding its values.
-    fn pass(&self, reader: &mut RowReader<'_>) -> Result<(), RowError> {
+    fn pass(&self, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         if let Some(before) = &self.before {
             self.skip_side(before, reader)?;
         }
@@ -360,7 +360,7 @@ impl<'p> Walk<'p> {
 
     /// Reads the value options before a new row image. Returns a bitmap of the table's JSON columns that hold diffs, or
     /// an empty slice if none does. A diff has a length prefix, just like a full document.
-    fn value_options<'b>(&self, reader: &mut RowReader<'b>) -> Result<&'b [u8], RowError> {
+    fn value_options<'b>(&self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], RowError> {
         const PARTIAL_JSON_UPDATES: u64 = 1;
         if !self.has_value_options {
             return Ok(&[]);
@@ -374,7 +374,7 @@ impl<'p> Walk<'p> {
         differences.map_err(|source| self.in_event(source))
     }
 
-    fn skip_side(&self, image: &Image, reader: &mut RowReader<'_>) -> Result<(), RowError> {
+    fn skip_side(&self, image: &Image, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         let nulls = reader
             .take("bitmap of NULLs", image.null_bytes)
             .map_err(|source| self.in_event(source))?;

@@ -1,9 +1,11 @@
-//! Reads the bytes of a TABLE_MAP or rows event without allocating, and checks every length before it is used. Numbers
-//! are little-endian.
+//! Reads the bytes of a binlog event without allocating, and checks every length before it is used. Numbers are
+//! little-endian.
+
+use crate::clients::mysql::packet::length_width;
 
 /// A cursor over the bytes of a binlog event. Each read takes the field's name for error messages.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct RowReader<'b> {
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ByteReader<'b> {
     rest: &'b [u8],
 }
 
@@ -22,7 +24,7 @@ pub enum ReadError {
     NotALength { field: &'static str, found: u8 },
 }
 
-impl<'b> RowReader<'b> {
+impl<'b> ByteReader<'b> {
     pub(super) fn new(bytes: &'b [u8]) -> Self {
         Self { rest: bytes }
     }
@@ -42,6 +44,12 @@ impl<'b> RowReader<'b> {
         Ok(*first)
     }
 
+    pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], ReadError> {
+        let (head, rest) = self.rest.split_first_chunk().ok_or_else(|| self.short(field, N))?;
+        self.rest = rest;
+        Ok(*head)
+    }
+
     pub(super) fn take(&mut self, field: &'static str, length: usize) -> Result<&'b [u8], ReadError> {
         let (head, rest) = self
             .rest
@@ -59,12 +67,11 @@ impl<'b> RowReader<'b> {
     /// Reads MySQL's `Protocol::LengthEncodedInteger`, whose first byte is either the value or says how many bytes
     /// follow.
     pub(super) fn lenenc(&mut self, field: &'static str) -> Result<u64, ReadError> {
-        match self.u8(field)? {
-            small @ 0..=0xFA => Ok(u64::from(small)),
-            0xFC => self.uint(field, 2),
-            0xFD => self.uint(field, 3),
-            0xFE => self.uint(field, 8),
-            found => Err(ReadError::NotALength { field, found }),
+        let first = self.u8(field)?;
+        match length_width(first) {
+            Some(0) => Ok(u64::from(first)),
+            Some(width) => self.uint(field, width),
+            None => Err(ReadError::NotALength { field, found: first }),
         }
     }
 
@@ -108,7 +115,7 @@ pub(super) fn bit(bitmap: &[u8], index: usize) -> bool {
 }
 
 /// Converts a length to `usize`, saturating on overflow. No event can be that long, so the read then fails.
-fn to_usize(length: u64) -> usize {
+pub(super) fn to_usize(length: u64) -> usize {
     usize::try_from(length).unwrap_or(usize::MAX)
 }
 
@@ -126,7 +133,7 @@ mod tests {
             (b"\xFE\x00\x00\x00\x00\x00\x00\x00\x80", 1 << 63),
         ];
         for (bytes, expected) in cases {
-            let mut reader = RowReader::new(bytes);
+            let mut reader = ByteReader::new(bytes);
             assert_eq!(reader.lenenc("length"), Ok(expected));
             assert!(reader.is_empty());
         }
@@ -134,13 +141,13 @@ mod tests {
 
     #[test]
     fn lengths_beyond_the_bytes_say_what_was_there() {
-        let error = RowReader::new(b"\xFE\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7Fab").lenenc_bytes("column name");
+        let error = ByteReader::new(b"\xFE\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7Fab").lenenc_bytes("column name");
         let found = error.unwrap_err().to_string();
         assert_eq!(
             found,
             "the field `column name` of a binlog event is truncated: found 2 bytes, expected 9223372036854775807"
         );
-        let error = RowReader::new(b"\xFB").lenenc("column name").unwrap_err().to_string();
+        let error = ByteReader::new(b"\xFB").lenenc("column name").unwrap_err().to_string();
         assert_eq!(
             error,
             "the field `column name` of a binlog event starts with the byte 0xfb, expected a length-encoded integer"
