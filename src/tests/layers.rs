@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use regex::Regex;
 
@@ -22,17 +23,23 @@ const LAYERS: &[&[&str]] = &[
 /// Files and folders with these names are compiled only for tests or benchmarks.
 const NOT_PRODUCT: [&str; 2] = ["tests", "bench"];
 
-/// Only these paths may choose by the kind of database, or call one source's own module. The last three handle data
-/// whose format is a database's own: a position that an operator writes, a state table, and an event's origin.
-const KNOW_DATABASES: [&str; 7] = [
-    "src/sources/",
-    "src/config/",
-    "src/convert/",
-    "src/cli/demo/",
-    "src/cli/position/",
-    "src/stores/marks/servers.rs",
-    "src/processors/dead_letter/revival/",
+/// Only these paths may choose by the kind of source, or call one source's own module.
+const KNOW_SOURCES: [&str; 4] = ["src/sources/", "src/config/", "src/convert/", "src/cli/demo/"];
+
+/// These paths may also choose by the kind of a position. They write it in a database's own format, or name a database's
+/// own setting in a remedy.
+const KNOW_POSITIONS: [&str; 4] = [
+    "src/model/position/",
+    "src/processors/dead_letter/event_position.rs",
+    "src/processors/envelope/change/",
+    "src/processors/table/",
 ];
+
+static ONE_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"\bSourceConfig::(Postgres|Mysql)\b|(crate::|[^:"])sources::(\{.*)?\b(postgres|mysql)\b"#).unwrap()
+});
+static ONE_POSITION: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"(Position|DatabaseKind)::(Postgres|Mysql|Mariadb)").unwrap());
 
 fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))
@@ -43,15 +50,13 @@ fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String>
     let from_root = Regex::new(&format!(r"(?:\bcrate::|(?:\bsuper::){{{depth}}})(\w+|\{{)")).unwrap();
     let product = text.lines().take_while(|line| !line.ends_with("mod tests {"));
     let mut found = Vec::new();
-    let one_database =
-        Regex::new(r#"\bSourceConfig::(Postgres|Mysql)\b|(crate::|[^:"])sources::(\{.*)?\b(postgres|mysql)\b"#)
-            .unwrap();
-    let knows_databases = KNOW_DATABASES.iter().any(|path| file.contains(path));
+    let [knows_sources, knows_positions] =
+        [KNOW_SOURCES, KNOW_POSITIONS].map(|paths| paths.iter().any(|path| file.contains(path)));
     for (index, line) in product
         .enumerate()
         .filter(|(_, line)| !line.trim_start().starts_with("//"))
     {
-        if !knows_databases && one_database.is_match(line) {
+        if !knows_sources && (ONE_SOURCE.is_match(line) || (!knows_positions && ONE_POSITION.is_match(line))) {
             found.push(format!(
                 "{file}:{}: names one database; call `sources::database`",
                 index + 1
@@ -116,6 +121,7 @@ fn an_import_that_goes_up_or_sideways_is_named() {
 fn a_choice_by_database_outside_the_sources_is_named() {
     for text in [
         "SourceConfig::Mysql(_) => true,",
+        "matches!(position, LogPosition::Mysql(_))",
         "use crate::sources::{LogEnd, mysql};",
         "let end = sources::postgres::log_end();",
     ] {

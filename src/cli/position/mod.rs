@@ -17,13 +17,12 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::output;
-use crate::config::{Pipeline, SourceConfig};
-use crate::model::position::{LogPosition, Position};
+use crate::config::Pipeline;
+use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::sources;
-use crate::sources::SourceError;
+use crate::sources::database::{self, GivenPosition};
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::{CheckpointError, Document};
 use checkpoint_store::{Change, CheckpointLocation, Saved, StoredPosition};
@@ -210,12 +209,11 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
 /// Converts a Debezium connector's offset to a position. This needs the database server, which supplies the missing
 /// parts.
 async fn read_offset(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Position, PositionError> {
-    let SourceConfig::Mysql(config) = &pipeline.source else {
+    if pipeline.source.keeps_position() {
         return Err(debezium::OffsetError::Postgres.into());
-    };
-    let start = debezium::read(text, &config.id, as_this)?;
-    let position = sources::mysql::position_at(config, start).await;
-    Ok(Position::Mysql(Box::new(position.map_err(SourceError::from)?)))
+    }
+    let start = debezium::read(text, pipeline.source.id(), as_this)?;
+    Ok(database::position_at(&pipeline.source, GivenPosition::Binlog(start)).await?)
 }
 
 /// Reads the position from an exported checkpoint, and checks that it fits this pipeline.
@@ -227,21 +225,8 @@ fn read_document(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Posi
     if found != expected && !as_this {
         return Err(PositionError::Foreign { found, expected });
     }
-    match (document.position.in_log(), &pipeline.source) {
-        (LogPosition::Postgres(_), SourceConfig::Postgres(_)) | (LogPosition::Mysql(_), SourceConfig::Mysql(_)) => {
-            Ok(document.position)
-        }
-        (position, source) => Err(PositionError::OtherDatabase {
-            found: match position {
-                LogPosition::Postgres(_) => show::POSTGRES,
-                LogPosition::Mysql(_) => show::MYSQL,
-            },
-            expected: match source {
-                SourceConfig::Postgres(_) => show::POSTGRES,
-                SourceConfig::Mysql(_) => show::MYSQL,
-            },
-        }),
-    }
+    database::require_same_database(&pipeline.source, &document.position)?;
+    Ok(document.position)
 }
 
 /// Reads a pipeline's checkpoint without shutting out a running instance.

@@ -235,6 +235,37 @@ impl SourceConfig {
         mysql.dsn.database.clone()
     }
 
+    /// The state table with the default name in the source's database; `None` if the DSN names no database.
+    pub(crate) fn default_state_table(&self) -> Option<SharedPlace> {
+        let table = StateTable::default();
+        match self {
+            Self::Postgres(source) => Some(SharedPlace::Postgres {
+                dsn: source.dsn.clone(),
+                table,
+            }),
+            Self::Mysql(source) => source.dsn.database.is_some().then(|| SharedPlace::Mysql {
+                dsn: source.dsn.clone(),
+                table,
+            }),
+        }
+    }
+
+    /// The database that has this schema.
+    pub(crate) fn database_of<'a>(&'a self, schema: &'a str) -> Option<&'a str> {
+        match self {
+            Self::Postgres(source) => source.dsn.config.get_dbname().or(source.dsn.config.get_user()),
+            Self::Mysql(_) => Some(schema),
+        }
+    }
+
+    /// Whether the server keeps the pipeline's position too, as a slot does.
+    pub(crate) fn keeps_position(&self) -> bool {
+        match self {
+            Self::Postgres(_) => true,
+            Self::Mysql(_) => false,
+        }
+    }
+
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
     pub fn bare_ids(&self) -> BareIds {
         let (prefix, default_schema) = match self {

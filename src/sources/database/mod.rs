@@ -1,6 +1,8 @@
 //! The operations that differ from one database to another. The layers above call these, and not a source's own module.
 
+mod given_position;
 mod maker;
+mod shown_position;
 mod visit;
 
 use std::sync::Arc;
@@ -17,7 +19,11 @@ use crate::status::{OutboxSize, PipelineStatus};
 
 pub(crate) use super::mysql::FirstStart;
 pub(crate) use super::postgres::ReplaySlot;
+pub(crate) use given_position::{
+    GivenPosition, GivenPositionError, keep_last_event, position_at, require_same_database,
+};
 pub(crate) use maker::SourceMaker;
+pub(crate) use shown_position::position_facts;
 pub(crate) use visit::{VisitStart, position_to_visit, visiting};
 
 /// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Pipeline;
-use crate::model::position::{LogPosition, Position};
+use crate::model::position::Position;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Heading, file};
 
 /// How old the copy may get while the pipeline runs.
@@ -25,6 +25,8 @@ pub(crate) struct WithCopy<S> {
     /// The last position of this session.
     latest: Option<Position>,
     has_failed: bool,
+    /// False if the database server keeps a position too.
+    is_needed: bool,
 }
 
 impl<S> WithCopy<S> {
@@ -37,6 +39,7 @@ impl<S> WithCopy<S> {
             written: None,
             latest: None,
             has_failed: false,
+            is_needed: !pipeline.source.keeps_position(),
         }
     }
 
@@ -56,9 +59,7 @@ impl<S> WithCopy<S> {
             file::write(&folder, &path, &document.to_text()?)
         });
         let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
-        // PostgreSQL's slot keeps a position too.
-        let is_needed = matches!(position.in_log(), LogPosition::Mysql(_));
-        if let (Err(error), false, true) = (&result, self.has_failed, is_needed) {
+        if let (Err(error), false, true) = (&result, self.has_failed, self.is_needed) {
             tracing::warn!(
                 file = %self.path.display(),
                 %error,

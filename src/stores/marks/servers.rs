@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::{Mark, MarkPlace, Marks};
-use crate::config::pipeline::{NatsBucket, StateTable};
+use crate::config::pipeline::NatsBucket;
 use crate::config::{
-    self, Checkpoint, CheckpointTopic, DeadLetterPlace, Pipeline, QueueTarget, SharedPlace, SinkConfig, SourceConfig,
+    self, Checkpoint, CheckpointTopic, DeadLetterPlace, Pipeline, QueueTarget, SharedPlace, SinkConfig,
 };
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::{Document, kafka};
@@ -86,23 +86,9 @@ fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
     let is_other = |place: &SharedPlace| !matches!(&pipeline.checkpoint, Checkpoint::Shared(own) if **own == *place);
     let others = shared.into_iter().filter(is_other);
     stores.extend(others.map(|place| SearchedStore::Shared(Arc::new(place))));
-    let in_source = table_of_source(&pipeline.source).filter(is_other);
+    let in_source = pipeline.source.default_state_table().filter(is_other);
     stores.extend(in_source.map(|place| SearchedStore::SourceTable(Arc::new(place))));
     stores
-}
-
-fn table_of_source(source: &SourceConfig) -> Option<SharedPlace> {
-    let table = StateTable::default();
-    match source {
-        SourceConfig::Postgres(source) => Some(SharedPlace::Postgres {
-            dsn: source.dsn.clone(),
-            table,
-        }),
-        SourceConfig::Mysql(source) => source.dsn.database.is_some().then(|| SharedPlace::Mysql {
-            dsn: source.dsn.clone(),
-            table,
-        }),
-    }
 }
 
 impl SearchedStore {

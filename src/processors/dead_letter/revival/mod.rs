@@ -108,11 +108,7 @@ impl StoredEvent<'_> {
         }
         let row = self.note(TABLE).map(|name| {
             let (schema, table) = name.split_once('.')?;
-            let database = match source {
-                SourceConfig::Postgres(source) => source.dsn.config.get_dbname().or(source.dsn.config.get_user())?,
-                SourceConfig::Mysql(_) => schema,
-            };
-            RowShape::guessed(database, schema, table, self.value)
+            RowShape::guessed(source.database_of(schema)?, schema, table, self.value)
         });
         Ok(EventContext {
             commit_time_us: self.timestamp_ms.saturating_mul(1000),
