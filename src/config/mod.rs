@@ -50,8 +50,8 @@ pub use pipeline::{
     OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs,
     Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
     RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace,
-    SinkConfig, SinkPayload, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout, TopicRule,
-    hash_tag,
+    SinkConfig, SinkPayload, SlotKind, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout,
+    TopicRule, hash_tag,
 };
 pub use reload::PipelineFiles;
 pub use schema::json_schema;

@@ -355,10 +355,7 @@ pub struct Postgres {
     pub create: bool,
     /// Whether to create the slot as a failover slot, which PostgreSQL 17 and later synchronize to standby servers.
     pub failover: bool,
-    /// Whether the replication slot is dropped when its connection closes. A pipeline file never sets this.
-    pub temporary: bool,
-    /// The slot of which the temporary slot is a copy; `None` if it begins at the end of the log.
-    pub copy_of: Option<String>,
+    pub slot_kind: SlotKind,
     /// How far a second slot stays behind for replays; `None` if there is no such slot.
     pub replay_keep: Option<Duration>,
     /// Size limit for a message or row. Larger ones are discarded while they are received, and reported as `rejected`.
@@ -382,6 +379,22 @@ impl Postgres {
     /// The name of the slot that keeps the log for replays.
     pub fn replay_slot(&self) -> String {
         format!("{}_replay", self.slot)
+    }
+}
+
+/// A pipeline file always has a lasting slot. `tail` and `replay` derive settings with a temporary one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SlotKind {
+    Lasting,
+    /// Begins at the end of the log, and is dropped when its connection closes.
+    Temporary,
+    /// A temporary copy of the slot with this name.
+    CopyOf(String),
+}
+
+impl SlotKind {
+    pub fn is_temporary(&self) -> bool {
+        *self != Self::Lasting
     }
 }
 

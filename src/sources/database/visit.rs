@@ -2,7 +2,7 @@
 //!
 //! PostgreSQL is read through a temporary slot, and MySQL with a server id that only this visit uses.
 
-use crate::config::{MysqlStart, SourceConfig, Start};
+use crate::config::{MysqlStart, SlotKind, SourceConfig, Start};
 use crate::model::position::{BinlogPlace, Position};
 
 /// Where a visit begins in the log.
@@ -21,13 +21,14 @@ pub(crate) enum VisitStart {
 pub(crate) fn visiting(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
     match &mut source {
         SourceConfig::Postgres(config) => {
-            (config.copy_of, config.start) = match start {
-                VisitStart::LogEnd => (None, Start::Latest),
-                VisitStart::ReplaySlot => (Some(config.replay_slot()), Start::Earliest),
-                VisitStart::Checkpoint | VisitStart::LogFile(_) => (Some(config.slot.clone()), Start::Earliest),
+            (config.slot_kind, config.start) = match start {
+                VisitStart::LogEnd => (SlotKind::Temporary, Start::Latest),
+                VisitStart::ReplaySlot => (SlotKind::CopyOf(config.replay_slot()), Start::Earliest),
+                VisitStart::Checkpoint | VisitStart::LogFile(_) => {
+                    (SlotKind::CopyOf(config.slot.clone()), Start::Earliest)
+                }
             };
             config.slot = format!("tailpost_{command}_{:08x}", rand::random::<u32>());
-            config.temporary = true;
             config.create = false;
             config.failover = false;
         }

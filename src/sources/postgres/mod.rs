@@ -151,7 +151,7 @@ impl PostgresSource {
             progress_timeout: self.options.progress_timeout,
             until: (self.options.once && !is_diverted).then_some(log_end),
             report: self.report.clone(),
-            starter: (!self.config.temporary).then_some(starter),
+            starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
         };
         let assembler = PgoutputAssembler::new(&database, selector.leaving_out(&left_out), position).with_facts(facts);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);

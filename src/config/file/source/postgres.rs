@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, listed_outboxes, nothing_to_publish, word_or_position};
 use crate::config::OutboxFields;
+use crate::config::SlotKind;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
     Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
@@ -33,8 +34,7 @@ keys! {
         /// their standbys, so that it survives a [promotion](delivery.md#when-a-standby-is-promoted-postgresql). Has no
         /// effect before version 17.
         failover: bool = boolean().default(true),
-        temporary: bool = fixed(false),
-        copy_of: Option<String> = fixed(None),
+        slot_kind: SlotKind = fixed(SlotKind::Lasting),
         // `spec.replay` sets this field.
         replay_keep: Option<Duration> = fixed(None),
         // The next two fields are set later, after the processors are read.

@@ -35,7 +35,7 @@ const REMINDER: Duration = Duration::from_secs(600);
 pub(crate) async fn prepare(control: &Control, config: &config::Postgres) -> bool {
     let name = config.replay_slot();
     let prepared = match config.replay_keep {
-        _ if config.temporary => return false,
+        _ if config.slot_kind.is_temporary() => return false,
         Some(_) => ensure(control, config).await,
         None => control.slot(&name).await.map(|slot| {
             slot.inspect(|_| tracing::warn!("{}", unwanted(&name)));

@@ -40,7 +40,7 @@ pub(super) async fn ensure<'a>(
     let name = &config.publication;
     let mut survey = Survey::read(control, config, selector).await?;
     // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
-    if first_start && !again && !config.temporary {
+    if first_start && !again && !config.slot_kind.is_temporary() {
         for gap in survey.gaps() {
             if let Gap::Fault(error) = gap {
                 return Err(error);

@@ -82,7 +82,8 @@ impl<'a> Survey<'a> {
     /// Whether a table must be added to our publication, or was added and its rows are not read yet.
     pub(crate) fn needs_adoption(&self) -> bool {
         let is_unfinished = |found: &PublicationFacts| found.is_ours && !found.journal.pending.is_empty();
-        !self.config.temporary && (self.publication.as_ref().is_some_and(is_unfinished) || !self.addable().is_empty())
+        !self.config.slot_kind.is_temporary()
+            && (self.publication.as_ref().is_some_and(is_unfinished) || !self.addable().is_empty())
     }
 
     /// The tables whose rows an adoption has still to copy, as `schema.table`.

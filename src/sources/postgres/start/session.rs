@@ -8,6 +8,7 @@ use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slo
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::{notice, slot_lock};
 use crate::clients::postgres::PostgresClientError;
+use crate::config::SlotKind;
 use crate::config::{self, Start};
 use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
 use crate::model::report::error_text::error_chain;
@@ -110,7 +111,7 @@ impl Opening<'_> {
         log: &mut LogChannel,
     ) -> Result<PostgresConnection, SourceError> {
         let identity = &self.source.identity;
-        if let Some(original) = &self.config.copy_of {
+        if let SlotKind::CopyOf(original) = &self.config.slot_kind {
             reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
         }
         reached.starter.badge = Some(Arc::new(identity.badge()));
@@ -221,7 +222,8 @@ impl Opening<'_> {
             .backfill
             .as_ref()
             .map(|plan| OldRows::new(plan, from.as_ref(), word, is_past_backfill));
-        let reads_rows = self.config.copy_of.is_some() && from.as_ref().and_then(Position::backfill).is_some();
+        let reads_rows = matches!(self.config.slot_kind, SlotKind::CopyOf(_))
+            && from.as_ref().and_then(Position::backfill).is_some();
         let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
         if let Some(from) = &mut from {
             from.landmark = claimant.usable_landmark(from, reached.slot.as_ref());
@@ -415,7 +417,7 @@ impl Opening<'_> {
         StartSettings {
             slot: &self.config.slot,
             database: &reached.database,
-            create: self.config.create || self.config.temporary,
+            create: self.config.create || self.config.slot_kind.is_temporary(),
             start: self.config.start,
             word,
             refused: self.source.refused.as_deref(),

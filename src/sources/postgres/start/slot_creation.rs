@@ -25,7 +25,7 @@ pub(crate) async fn create_new_slot(
     client: &mut ReplicationClient,
     config: &config::Postgres,
 ) -> Result<Lsn, PostgresError> {
-    if config.temporary {
+    if config.slot_kind.is_temporary() {
         return create_temporary_slot(client, config).await;
     }
     let is_standby = control.in_recovery().await?;
