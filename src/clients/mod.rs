@@ -5,6 +5,7 @@ pub mod backoff;
 pub(crate) mod hosting;
 pub mod http;
 pub mod kafka;
+mod known_servers;
 pub(crate) mod mysql;
 pub(crate) mod nats;
 pub mod otlp;

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use crate::model::client_memory::ClientMemory;
+
 /// The variables that a pipeline file can refer to.
 pub trait Environment {
     /// Returns the variable's value, or `None` if the variable is unset or not UTF-8.
@@ -10,6 +12,11 @@ pub trait Environment {
 
     /// Is told of each file or folder that the pipeline file refers to, before it is read.
     fn will_read(&self, _: &Path) {}
+
+    /// A new handle for the settings of one server or login.
+    fn client_memory(&self) -> ClientMemory {
+        ClientMemory::default()
+    }
 }
 
 /// The environment variables of the current process.

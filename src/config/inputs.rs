@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use super::environment::Environment;
+use crate::model::client_memory::ClientMemory;
 
 /// More than any file that a pipeline may refer to.
 const MOST_BYTES: u64 = 8 << 20;
@@ -82,11 +83,16 @@ fn hash_content(hash: &mut Sha256, path: &Path, levels: u8) {
 pub(super) struct NotingEnvironment<'a> {
     pub(super) variables: &'a dyn Environment,
     pub(super) inputs: RefCell<InputFiles>,
+    pub(super) memory: &'a ClientMemory,
 }
 
 impl Environment for NotingEnvironment<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         self.variables.variable(name)
+    }
+
+    fn client_memory(&self) -> ClientMemory {
+        self.memory.for_other_settings()
     }
 
     fn will_read(&self, path: &Path) {

@@ -59,6 +59,7 @@ pub use syntax::pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use syntax::route::{Rewrite, Route};
 pub use syntax::template::{Part as TemplatePart, Template};
 
+use crate::model::client_memory::ClientMemory;
 use reader::{FileReader, UnplacedFinding};
 
 /// Maximum number of violations reported for one file. Nobody would read more.
@@ -79,6 +80,7 @@ pub struct Loaded {
     /// A short digest of the file's text, before variables are expanded.
     pub digest: u32,
     text: secrecy::SecretString,
+    memory: ClientMemory,
     name_place: Option<FilePlace>,
 }
 
@@ -140,13 +142,14 @@ fn parse(path: &Path, text: &str) -> Result<document::Node, ConfigError> {
 /// Returns all violations of all files. A folder without pipeline files is an error. So are two files that share a
 /// `metadata.name`, a server id on one MySQL server, a transactional id on one Kafka cluster, or an audit log.
 pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec<Loaded>, ConfigErrors> {
+    let memory = ClientMemory::default();
     let mut loaded = Vec::new();
     let mut errors = Vec::new();
     for path in paths {
         match files_of(path) {
             Ok(files) => {
                 for file in files {
-                    match reload::load_noting(&file, environment).0 {
+                    match reload::load_noting(&file, environment, &memory).0 {
                         Ok(pipeline) => loaded.push(pipeline),
                         Err(err) => errors.push(err),
                     }
@@ -367,6 +370,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
                 inputs: InputFiles::default(),
                 digest: inputs::short_digest(text),
                 text: text.into(),
+                memory: environment.client_memory(),
                 name_place: places.get(&name_number).copied(),
             })
         }

@@ -9,6 +9,7 @@ use super::environment::Environment;
 use super::error::{ConfigError, FileProblem};
 use super::inputs::{InputFiles, NotingEnvironment};
 use super::{Loaded, conflicts, files_of, load, load_text};
+use crate::model::client_memory::ClientMemory;
 
 /// The files and folders that a process was started with, and the pipelines that it should run.
 #[derive(Debug)]
@@ -17,6 +18,7 @@ pub struct PipelineFiles {
     accepted: Vec<Loaded>,
     /// Everything that was read last time, also for the invalid files.
     seen: InputFiles,
+    memory: ClientMemory,
 }
 
 impl PipelineFiles {
@@ -26,6 +28,7 @@ impl PipelineFiles {
         loaded.iter().for_each(|file| seen.merge(&file.inputs));
         Self {
             paths,
+            memory: loaded.first().map(|file| file.memory.clone()).unwrap_or_default(),
             accepted: loaded,
             seen,
         }
@@ -85,6 +88,7 @@ impl PipelineFiles {
         let environment = NotingEnvironment {
             variables,
             inputs: RefCell::new(now),
+            memory: &self.memory,
         };
         let Ok(renewed) = load_text(&file.path, file.text.expose_secret(), &environment) else {
             return false;
@@ -111,7 +115,7 @@ impl PipelineFiles {
         files.dedup();
         self.seen = InputFiles::default();
         for file in files {
-            let (result, inputs) = load_noting(&file, environment);
+            let (result, inputs) = load_noting(&file, environment, &self.memory);
             self.seen.merge(&inputs);
             match result {
                 Ok(file) => loaded.push(file),
@@ -123,10 +127,15 @@ impl PipelineFiles {
 }
 
 /// Reads one pipeline file, and also returns the files that were read for it.
-pub(super) fn load_noting(path: &Path, variables: &dyn Environment) -> (Result<Loaded, ConfigError>, InputFiles) {
+pub(super) fn load_noting(
+    path: &Path,
+    variables: &dyn Environment,
+    memory: &ClientMemory,
+) -> (Result<Loaded, ConfigError>, InputFiles) {
     let environment = NotingEnvironment {
         variables,
         inputs: RefCell::default(),
+        memory,
     };
     environment.will_read(path);
     let result = load(path, &environment);

@@ -4,6 +4,7 @@
 
 pub mod acks;
 pub mod batch;
+pub mod client_memory;
 pub mod dead_letter;
 pub mod delivery;
 pub mod event;

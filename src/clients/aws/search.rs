@@ -32,6 +32,10 @@ pub(super) struct CredentialSearch {
     renewing: Semaphore,
 }
 
+/// The last credentials, and the time from which they are renewed.
+#[derive(Default)]
+struct LastCredentials(Option<(Credential, SystemTime)>);
+
 impl CredentialSearch {
     /// Fails if there is no region, the profile is unknown, or a certificate file cannot be used.
     pub(super) async fn new(
@@ -77,13 +81,12 @@ impl CredentialSearch {
             sts: &self.sts,
         };
         let profile = profile(&self.identity, &self.context).await?;
-        let last = self.identity.credentials.value().map(|(credential, _)| credential);
-        let fetched = Box::pin(sources.fetch(
-            &profile,
-            self.identity.profile.is_some(),
-            &self.identity.profile_has_worked,
-        ))
-        .await;
+        let last = self
+            .identity
+            .memory
+            .own(|LastCredentials(last)| last.clone())
+            .map(|(credential, _)| credential);
+        let fetched = Box::pin(sources.fetch(&profile, self.identity.profile.is_some(), &self.identity.memory)).await;
         let is_valid = |credential: &Credential| life(credential) != Some(Duration::ZERO);
         let fetched = fetched.and_then(|new| Some(new).filter(is_valid).ok_or_else(|| "they have expired".to_owned()));
         let credential = match (fetched, last.filter(is_valid)) {
@@ -102,26 +105,25 @@ impl CredentialSearch {
         };
         let keep = life(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
         self.identity
-            .credentials
-            .set(Some((credential.clone(), SystemTime::now() + keep)));
+            .memory
+            .own(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));
         Ok(credential)
     }
 }
 
 /// The last credentials, unless they must be renewed.
 fn kept(identity: &AwsIdentity) -> Option<Credential> {
-    let (credential, renewal) = identity.credentials.value()?;
+    let (credential, renewal) = identity.memory.own(|LastCredentials(last)| last.clone())?;
     (SystemTime::now() < renewal).then_some(credential)
 }
 
 /// Makes the next request renew the credentials, because a server has refused them.
 pub(crate) fn doubt(identity: &AwsIdentity) {
-    identity.credentials.set(
-        identity
-            .credentials
-            .value()
-            .map(|(credential, _)| (credential, UNIX_EPOCH)),
-    );
+    identity.memory.own(|LastCredentials(last)| {
+        if let Some((_, renewal)) = last {
+            *renewal = UNIX_EPOCH;
+        }
+    });
 }
 
 /// The time until the credentials end; `None` if they have no end.

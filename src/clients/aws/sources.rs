@@ -12,7 +12,7 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, ProvideCredential, Signer};
 use tokio::time::timeout;
 
-use crate::config::pipeline::Remembered;
+use crate::model::client_memory::ClientMemory;
 use crate::model::report::error_text::{error_chain, shown_text};
 
 /// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.
@@ -30,24 +30,28 @@ pub(super) struct CredentialSources<'a> {
     pub(super) sts: &'a reqwest::Url,
 }
 
+/// Whether credentials have come from the AWS configuration files.
+#[derive(Default)]
+struct ProfileHasWorked(bool);
+
 impl CredentialSources<'_> {
     /// As with `aws --profile`, a profile that the pipeline file names wins over the environment.
     pub(super) async fn fetch(
         &self,
         profile: &Profile,
         is_named: bool,
-        profile_has_worked: &Remembered<bool>,
+        memory: &ClientMemory,
     ) -> Result<Credential, String> {
         let is_set = |name: &str| self.context.env_var(name).is_some_and(|value| !value.is_empty());
         if !is_named && is_set("AWS_ACCESS_KEY_ID") {
             return self.of("the environment", EnvCredentialProvider::new()).await;
         }
         if let Some(credential) = self.of_profile(profile.clone()).await? {
-            profile_has_worked.set(true);
+            memory.own(|ProfileHasWorked(has_worked)| *has_worked = true);
             return Ok(credential);
         }
         // A file is empty for a moment while a tool rewrites it.
-        if profile_has_worked.value() {
+        if memory.own(|ProfileHasWorked(has_worked)| *has_worked) {
             return Err(format!("profile `{}` has none any more", profile.name()));
         }
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {

@@ -17,6 +17,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
+use crate::clients::kafka::brokers::Brokers;
 use crate::config;
 use crate::model::delivery::DeliveryError;
 
@@ -30,8 +31,9 @@ use super::service::KafkaService;
 /// How long the admin client is kept after its last use. Topic lookups tend to come in bursts.
 const KEPT: Duration = Duration::from_secs(10);
 
-/// The cached admin clients of all sinks in this process.
-static SHARED: Mutex<Vec<(Arc<config::Kafka>, Weak<AdminCache>)>> = Mutex::new(Vec::new());
+/// The cached admin clients of all sinks.
+#[derive(Default)]
+struct SharedAdmins(Vec<(Weak<config::Kafka>, Weak<AdminCache>)>);
 
 type AdminCache = Mutex<Option<CachedAdmin>>;
 
@@ -49,11 +51,11 @@ impl Admin {
     pub(crate) fn new(kafka: &config::Kafka) -> KafkaResult<Self> {
         Ok(Self {
             client: TokenClient::new(AdminClient::from_config(&client_config(kafka))?, kafka),
-            asking: Asking::new(&kafka.brokers),
+            asking: Asking::new(kafka),
         })
     }
 
-    pub(crate) fn brokers(&self) -> &str {
+    pub(crate) fn brokers(&self) -> &Brokers {
         self.asking.brokers()
     }
 
@@ -113,18 +115,18 @@ struct CachedAdmin {
 
 impl AdminOnDemand {
     pub(crate) fn new(config: &Arc<config::Kafka>) -> Self {
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        shared.retain(|(_, kept)| kept.strong_count() > 0);
-        let mut alike = shared.iter().filter(|(other, _)| other.connects_like(config));
-        let kept = alike.find_map(|(_, kept)| kept.upgrade()).unwrap_or_else(|| {
-            let kept = Arc::default();
-            shared.push((Arc::clone(config), Arc::downgrade(&kept)));
-            kept
-        });
-        Self {
-            config: Arc::clone(config),
-            kept,
-        }
+        config.memory.shared(|SharedAdmins(shared)| {
+            shared.retain(|(_, kept)| kept.strong_count() > 0);
+            let mut alive = shared
+                .iter()
+                .filter_map(|(config, kept)| config.upgrade().zip(kept.upgrade()));
+            let (config, kept) = alive.find(|(other, _)| other.connects_like(config)).unwrap_or_else(|| {
+                let kept = Arc::default();
+                shared.push((Arc::downgrade(config), Arc::downgrade(&kept)));
+                (Arc::clone(config), kept)
+            });
+            Self { config, kept }
+        })
     }
 
     /// Returns the admin client, and creates it if needed. Call it on a blocking thread of the runtime: dropping the

@@ -13,26 +13,27 @@ use rdkafka::error::KafkaResult;
 use rdkafka::metadata::Metadata;
 
 use super::service::KafkaService;
+use crate::clients::kafka::brokers::Brokers;
 
 /// A client's configured brokers, and how many of its metadata requests in a row have failed.
 #[derive(Debug)]
 pub(crate) struct Asking {
-    brokers: String,
+    brokers: Brokers,
     failures: AtomicU32,
     service: Mutex<KafkaService>,
 }
 
 impl Asking {
-    pub(crate) fn new(brokers: &str) -> Self {
+    pub(crate) fn new(kafka: &crate::config::Kafka) -> Self {
         Self {
-            brokers: brokers.to_owned(),
+            brokers: Brokers::of(kafka),
             failures: AtomicU32::new(0),
-            service: Mutex::new(KafkaService::of_addresses(brokers)),
+            service: Mutex::new(KafkaService::of_addresses(&kafka.brokers)),
         }
     }
 
     /// The broker addresses from the pipeline file.
-    pub(crate) fn brokers(&self) -> &str {
+    pub(crate) fn brokers(&self) -> &Brokers {
         &self.brokers
     }
 
@@ -87,7 +88,7 @@ impl Asking {
     fn add_brokers<C: ClientContext>(&self, client: &Client<C>) {
         let added = super::native::calls::add_brokers(client, &self.brokers);
         tracing::debug!(
-            brokers = self.brokers,
+            brokers = &*self.brokers,
             added,
             "metadata requests failed, so the configured brokers were added to the Kafka client again"
         );

@@ -4,6 +4,7 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use secrecy::ExposeSecret;
 
+use crate::clients::kafka::brokers::Brokers;
 use crate::clients::kafka::login;
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
@@ -59,7 +60,7 @@ pub(crate) enum Trouble {
 
 impl Trouble {
     /// Classifies an error that librdkafka reports; `None` if the error can be ignored.
-    pub(crate) fn of(error: &KafkaError, reason: &str, brokers: &str) -> Option<Self> {
+    pub(crate) fn of(error: &KafkaError, reason: &str, brokers: &Brokers) -> Option<Self> {
         // A connection that breaks during the SASL handshake is reported as an authentication failure too.
         let broke = ["Broker transport failure", "Timed out", "Host resolution"]
             .iter()
@@ -92,7 +93,7 @@ impl Trouble {
 }
 
 /// The error text that is shown while no broker answers.
-pub(crate) fn no_answer(brokers: &str) -> String {
+pub(crate) fn no_answer(brokers: &Brokers) -> String {
     // A client without a token does not connect.
     if let Some(error) = login::failure(brokers) {
         return error.text;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rdkafka::error::KafkaResult;
 use rdkafka::metadata::{Metadata, MetadataBroker};
 
+use crate::clients::kafka::brokers::Brokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 pub(crate) const REQUEST: Duration = Duration::from_secs(10);
@@ -28,7 +29,7 @@ pub(crate) fn leave_configured_address(mut ask: impl FnMut(Duration) -> KafkaRes
 ///
 /// # Errors
 /// `Unavailable` if the metadata lists no broker.
-pub(crate) fn first_broker(metadata: &Metadata, brokers: &str) -> Result<i32, DeliveryError> {
+pub(crate) fn first_broker(metadata: &Metadata, brokers: &Brokers) -> Result<i32, DeliveryError> {
     let first = metadata.brokers().first();
     first.map(MetadataBroker::id).ok_or_else(|| {
         unavailable(format!(

@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod asking;
+pub(crate) mod brokers;
 pub mod checkpoint_topic;
 pub mod connection;
 pub(crate) mod group;

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use crate::clients::kafka::brokers::Brokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 use super::connection::no_answer;
@@ -30,7 +31,7 @@ pub(crate) struct KafkaWait {
 
 impl KafkaWait {
     /// The line for the log and the status; `None` if the sink does not wait.
-    pub(crate) fn text(&self, brokers: &str) -> Option<String> {
+    pub(crate) fn text(&self, brokers: &Brokers) -> Option<String> {
         self.cause.clone().or_else(|| match self.obstacle.as_ref()? {
             Obstacle::NoAnswer | Obstacle::SlowCall(_) if self.throttled_until.is_some() => Some(throttled(brokers)),
             Obstacle::NoAnswer => Some(no_answer(brokers)),
@@ -39,7 +40,7 @@ impl KafkaWait {
     }
 }
 
-pub(crate) fn throttled(brokers: &str) -> String {
+pub(crate) fn throttled(brokers: &Brokers) -> String {
     format!(
         "Kafka at {brokers} throttles this client, because it is over its quota. Remedy: raise producer_byte_rate or \
          request_percentage for its user or client.id"
@@ -50,13 +51,13 @@ pub(crate) fn throttled(brokers: &str) -> String {
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum LookupError {
     #[error("{}", no_answer(brokers))]
-    NoAnswer { brokers: String },
+    NoAnswer { brokers: Brokers },
     #[error(transparent)]
     Answered(#[from] DeliveryError),
 }
 
 impl LookupError {
-    pub(crate) fn no_answer(brokers: &str) -> Self {
+    pub(crate) fn no_answer(brokers: &Brokers) -> Self {
         Self::NoAnswer {
             brokers: brokers.to_owned(),
         }

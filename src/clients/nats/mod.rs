@@ -124,7 +124,7 @@ fn learn(config: &NatsConfig, server: &ServerInfo) {
         })
     };
     if !server.connect_urls.is_empty() {
-        config.servers.announced.set(
+        config.servers.note_announced(
             server
                 .connect_urls
                 .iter()

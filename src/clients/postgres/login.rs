@@ -182,7 +182,7 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
                 backend.send(&mut out).await?;
             }
             Message::AuthenticationSasl(body) => {
-                return authenticate_scram(backend, &body, password()?, config.get_channel_binding()).await;
+                return authenticate_scram(backend, &body, password()?, dsn).await;
             }
             Message::AuthenticationGss | Message::AuthenticationSspi | Message::AuthenticationKerberosV5 => {
                 return Err(PostgresClientError::AuthenticationMethod {
@@ -209,9 +209,13 @@ async fn authenticate_scram(
     backend: &mut Backend,
     offer: &AuthenticationSaslBody,
     password: &[u8],
-    wanted: ChannelBinding,
+    dsn: &PostgresDsn,
 ) -> Result<(), PostgresClientError> {
-    let binding = choose_binding(offer, end_point_hash(&backend.transport), wanted)?;
+    let binding = choose_binding(
+        offer,
+        end_point_hash(&backend.transport),
+        dsn.config.get_channel_binding(),
+    )?;
     let mechanism = binding.mechanism();
     let exchange = ScramExchange::new(password, binding);
     let mut out = BytesMut::new();
@@ -221,7 +225,7 @@ async fn authenticate_scram(
     let Message::AuthenticationSaslContinue(challenge) = scram_message(backend).await? else {
         return Err(no_proof());
     };
-    let (answer, server_proof) = exchange.answer(challenge.data()).await?;
+    let (answer, server_proof) = exchange.answer(challenge.data(), &dsn.memory).await?;
     frontend::sasl_response(answer.as_bytes(), &mut out).map_err(writing)?;
     backend.send(&mut out).await?;
 

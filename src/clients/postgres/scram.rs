@@ -3,7 +3,7 @@
 //! `postgres-protocol` refuses more than 100,000 iterations and hashes on the caller's thread. Hardened servers ask for 600,000.
 
 use std::str;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,6 +19,8 @@ pub(super) use postgres_protocol::authentication::sasl::{
     SCRAM_SHA_256 as PLAIN_MECHANISM, SCRAM_SHA_256_PLUS as PLUS_MECHANISM,
 };
 
+use crate::model::client_memory::ClientMemory;
+
 /// The limit on hash iterations, which take a few seconds at this count. The server sets the count before it is
 /// authenticated, and hashing cannot be cancelled.
 const MAX_ITERATIONS: u64 = 10_000_000;
@@ -28,8 +30,13 @@ const KEPT_KEYS: usize = 256;
 
 /// The salted passwords of earlier log-ins, by a hash of password, salt and iterations. The server sends the same salt
 /// until the password changes, so all connections of a role can share one slow derivation (RFC 5802, section 5.1).
-static SALTED: LazyLock<Mutex<LruCache<[u8; 32], Arc<SaltedPassword>>>> =
-    LazyLock::new(|| Mutex::new(LruCache::new(KEPT_KEYS)));
+struct SaltedPasswords(LruCache<[u8; 32], Arc<SaltedPassword>>);
+
+impl Default for SaltedPasswords {
+    fn default() -> Self {
+        Self(LruCache::new(KEPT_KEYS))
+    }
+}
 
 /// Empty until the first of the log-ins that need it has derived it.
 type SaltedPassword = OnceCell<[u8; 32]>;
@@ -123,12 +130,16 @@ impl ScramExchange {
     }
 
     /// Returns the client's last message, and the proof that the server must send in return.
-    pub(super) async fn answer(self, challenge: &[u8]) -> Result<(String, ServerProof), ScramError> {
+    pub(super) async fn answer(
+        self,
+        challenge: &[u8],
+        memory: &ClientMemory,
+    ) -> Result<(String, ServerProof), ScramError> {
         let challenge = str::from_utf8(challenge).map_err(|_| ScramError::Challenge { field: "text" })?;
         let (nonce, salt, iterations) = parse_challenge(challenge, &self.nonce)?;
         let without_proof = format!("c={},r={nonce}", self.binding.encoded());
         let transcript = format!("{},{challenge},{without_proof}", self.bare_first_message());
-        let salted = salt_password(self.password, salt, iterations).await?;
+        let salted = salt_password(self.password, salt, iterations, memory).await?;
 
         let client_key = keyed(&salted, b"Client Key")?.finalize().into_bytes();
         let signature = keyed(&Sha256::digest(client_key), transcript.as_bytes())?;
@@ -175,15 +186,19 @@ fn parse_challenge<'c>(challenge: &'c str, our_nonce: &str) -> Result<(&'c str, 
     Ok((nonce, salt, iterations.ok_or(ScramError::TooManyIterations { found })?))
 }
 
-async fn salt_password(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
+async fn salt_password(
+    password: Vec<u8>,
+    salt: Vec<u8>,
+    iterations: usize,
+    memory: &ClientMemory,
+) -> Result<[u8; 32], ScramError> {
     let inputs = keyed(&password, &salt)?.chain_update(iterations.to_be_bytes());
-    let kept = {
-        let mut salted = SALTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let kept = memory.shared(|SaltedPasswords(salted)| {
         let inputs = inputs.finalize().into_bytes().into();
         let kept: Arc<SaltedPassword> = salted.get(&inputs).cloned().unwrap_or_default();
         salted.insert(inputs, Arc::clone(&kept));
         kept
-    };
+    });
     kept.get_or_try_init(|| derive(password, salt, iterations))
         .await
         .copied()
@@ -225,7 +240,7 @@ mod tests {
             // SASLprep removes the soft hyphen.
             ..ScramExchange::new("pen\u{ad}cil".as_bytes(), Binding::Unused)
         };
-        exchange.answer(challenge.as_bytes()).await
+        exchange.answer(challenge.as_bytes(), &ClientMemory::default()).await
     }
 
     #[tokio::test]
@@ -286,6 +301,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_kept_key_serves_only_the_same_password_salt_and_iterations() {
+        let memory = ClientMemory::default();
         let inputs = [
             ("a", "s", 2),
             ("b", "s", 2),
@@ -294,7 +310,9 @@ mod tests {
             ("a", "s", 2),
         ];
         for (password, salt, iterations) in inputs {
-            let kept = salt_password(password.into(), salt.into(), iterations).await.unwrap();
+            let kept = salt_password(password.into(), salt.into(), iterations, &memory)
+                .await
+                .unwrap();
             assert_eq!(kept, derive(password.into(), salt.into(), iterations).await.unwrap());
         }
     }

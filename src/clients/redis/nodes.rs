@@ -119,7 +119,7 @@ impl RedisNodes {
         let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
         nodes.shuffle(&mut rand::rng());
         nodes.truncate(MOST_LEARNT);
-        self.config.servers.announced.set(nodes);
+        self.config.servers.note_announced(nodes);
     }
 }
 

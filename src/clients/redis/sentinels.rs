@@ -235,8 +235,7 @@ impl Sentinels {
             })
         });
         self.servers
-            .announced
-            .set(living.take(MOST_SENTINELS).chain([address.clone()]).collect());
+            .note_announced(living.take(MOST_SENTINELS).chain([address.clone()]).collect());
         Some(connection)
     }
 

@@ -13,25 +13,24 @@ use crate::config::key::{
     list, pairs, secret, text,
 };
 use crate::config::pipeline::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource, Ssl};
+use crate::model::client_memory::ClientMemory;
 
 keys! {
-    struct AwsIdentityKeys {
+    struct AwsIdentityKeys -> AwsIdentity {
         /// The AWS region.
         region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
         /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
         profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
+        memory: ClientMemory = client_memory(),
     }
 }
 
 pub(super) fn aws_identity() -> Section<AwsIdentity> {
-    AwsIdentityKeys::section().then(|_, _, keys| {
-        Ok(AwsIdentity {
-            profile_has_worked: Default::default(),
-            region: keys.region.value?,
-            profile: keys.profile.value?,
-            credentials: Default::default(),
-        })
-    })
+    AwsIdentityKeys::section().build()
+}
+
+pub(super) fn client_memory() -> Section<ClientMemory> {
+    Section::new(Vec::new(), |reader, _| Ok(reader.environment.client_memory()))
 }
 
 fn region() -> ValueType<String> {
@@ -102,7 +101,8 @@ pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> 
         keys.auth
             .allow_if(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
         let auth = keys.auth.value?;
-        Ok(PostgresDsn { auth, ..dsn })
+        let memory = reader.environment.client_memory();
+        Ok(PostgresDsn { auth, memory, ..dsn })
     })
 }
 

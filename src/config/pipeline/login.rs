@@ -8,16 +8,14 @@ use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::Ssl;
+use crate::model::client_memory::ClientMemory;
 
 /// Selects AWS credentials and a region. What is `None` is found as the AWS tools find it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AwsIdentity {
     pub region: Option<String>,
     pub profile: Option<String>,
-    /// The last temporary credentials, and the time from which they are renewed.
-    pub credentials: super::Remembered<Option<(reqsign_aws_v4::Credential, std::time::SystemTime)>>,
-    /// Whether the credentials have come from the AWS configuration files.
-    pub profile_has_worked: super::Remembered<bool>,
+    pub memory: ClientMemory,
 }
 
 /// Where a database's password comes from. It is fetched again for each connection.

@@ -13,7 +13,6 @@ mod mask;
 mod outbox;
 mod past;
 mod queue;
-mod remembered;
 mod shared;
 mod sink;
 mod validate;
@@ -42,7 +41,6 @@ pub use queue::{
     AwsConfig, AwsService, HostPort, NatsConfig, NatsLogin, QueueConfig, QueueSending, QueueServers, QueueTarget,
     RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag,
 };
-pub use remembered::Remembered;
 pub use shared::{NatsBucket, SharedPlace, StateTable};
 pub use sink::{
     BatchForm, Body, CommitPolicy, CreateTopics, File, FurtherSink, Http, HttpAuth, HttpBatch, Kafka, Method, OnFenced,

@@ -4,12 +4,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rand::seq::SliceRandom;
 use reqwest::Url;
 use secrecy::SecretString;
 
 use super::{Envelope, Ordering, Retry, SinkPayload, Ssl};
 use crate::config::syntax::template::Template;
+use crate::model::client_memory::ClientMemory;
 
 /// A sink of type `nats`, `rabbitmq`, `sqs`, `sns` or `redis`.
 #[derive(Debug, Clone)]
@@ -64,10 +64,7 @@ impl QueueTarget {
 pub struct QueueServers {
     /// The servers to try; never empty.
     pub addresses: Vec<HostPort>,
-    /// Further servers that a cluster has named. They can be asked when the others are gone.
-    pub announced: super::Remembered<Vec<HostPort>>,
-    /// Whether the first server that answers may be unfit. Each connection then begins with a random one.
-    pub is_order_in_doubt: super::Remembered<bool>,
+    pub memory: ClientMemory,
     /// `None` for a connection without TLS.
     pub tls: Option<Ssl>,
     pub username: Option<String>,
@@ -75,22 +72,6 @@ pub struct QueueServers {
     /// The URL's path without its first slash, decoded: RabbitMQ's virtual host, or the number of a Redis database.
     pub path: String,
     pub connect_timeout: Duration,
-}
-
-impl QueueServers {
-    /// The servers of the pipeline file, and then the announced ones.
-    pub(crate) fn known(&self) -> Vec<HostPort> {
-        let further = self
-            .announced
-            .value()
-            .into_iter()
-            .filter(|server| !self.addresses.contains(server));
-        let mut all: Vec<HostPort> = self.addresses.iter().cloned().chain(further).collect();
-        if self.is_order_in_doubt.value() {
-            all.shuffle(&mut rand::rng());
-        }
-        all
-    }
 }
 
 /// Lists the addresses, and nothing secret.

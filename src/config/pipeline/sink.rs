@@ -7,6 +7,7 @@ use secrecy::{ExposeSecret, SecretString};
 
 use super::{Envelope, QueueConfig, QueueTarget, RedisConfig, Restart, Ssl};
 use crate::config::syntax::template::Template;
+use crate::model::client_memory::ClientMemory;
 
 /// A sink other than the leading sink, [`Pipeline::sink`](super::Pipeline::sink).
 #[derive(Debug, Clone)]
@@ -176,6 +177,7 @@ pub struct Kafka {
     /// Extra librdkafka properties, in the order of the file. No property overlaps with a tailpost option. Values can
     /// be secrets.
     pub client_conf: Vec<(String, SecretString)>,
+    pub memory: ClientMemory,
 }
 
 impl Kafka {

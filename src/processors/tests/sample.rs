@@ -64,6 +64,7 @@ pub(crate) fn outbox() -> pipeline::Outbox {
 
 pub(crate) fn sink(topic: Option<&str>, key: Option<&str>) -> pipeline::Kafka {
     pipeline::Kafka {
+        memory: Default::default(),
         id: "k1".to_owned(),
         brokers: "localhost:9092".to_owned(),
         topic: topic.map(template),

@@ -50,7 +50,7 @@ fn look(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Resu
     let admin = Admin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
     let metadata = admin.cluster(None).map_err(|error| error.to_string())?;
-    let broker = first_broker(&metadata, &kafka.brokers).map_err(|error| error.text)?;
+    let broker = first_broker(&metadata, admin.brokers()).map_err(|error| error.text)?;
     let service = admin.service().name().map(|name| format!(" ({name})"));
     let mut findings = vec![Finding::good(
         format!("Kafka {}", kafka.brokers),

@@ -51,7 +51,7 @@ impl ProducerSettings {
         let context = SinkContext::new(
             self.acks.clone(),
             Arc::clone(&self.status),
-            Asking::new(&self.config.brokers),
+            Asking::new(&self.config),
             self.transactional,
             self.names_partitions,
         );

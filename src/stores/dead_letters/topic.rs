@@ -17,6 +17,7 @@ use rdkafka::message::{Headers, Message};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DeadLetterId, ListedDeadLetter, Replay, StoredDeadLetter};
+use crate::clients::kafka::brokers::Brokers;
 use crate::clients::kafka::connection::{client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::client_reason;
@@ -344,7 +345,7 @@ fn failed(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> DeadLetterT
     match error.rdkafka_error_code().unwrap_or(Code::Unknown) {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => {
             DeadLetterTopicError::Unavailable {
-                reason: no_answer(&kafka.brokers),
+                reason: no_answer(&Brokers::of(kafka)),
             }
         }
         code => DeadLetterTopicError::Refused {

@@ -35,6 +35,7 @@ impl<'a> Positions<'a> {
     /// Like `store`; `create` says whether the store may create the topic.
     pub fn store_by(&self, pipeline: &str, writer: WrittenBy, create: bool) -> KafkaStore {
         let kafka = config::Kafka {
+            memory: Default::default(),
             id: "k1".to_owned(),
             brokers: self.kafka.brokers.clone(),
             topic: None,

@@ -67,7 +67,7 @@ impl MemberTasks {
         let (member, stop) = (link.view.borrow().member.clone(), CancellationToken::new());
         let context = MemberContext {
             group: place.name.clone(),
-            asking: Asking::new(&place.kafka.brokers),
+            asking: Asking::new(&place.kafka),
             share: Mutex::default(),
             told: link.told,
             running: link.running,

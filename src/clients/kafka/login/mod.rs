@@ -16,6 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::native::token::{ClientList, HasNativeClient, KafkaToken, Listed};
 use crate::clients::aws;
 use crate::clients::backoff::Backoff;
+use crate::clients::kafka::brokers::Brokers;
 use crate::clients::renewal::CertificateFiles;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -27,7 +28,9 @@ const LOOK: Duration = Duration::from_secs(5);
 /// For how long after an expired token was replaced a broker's refusal may still be about that token.
 const LATE_REFUSAL: Duration = Duration::from_secs(30);
 
-static FEEDS: Mutex<Vec<Weak<TokenFeed>>> = Mutex::new(Vec::new());
+/// The feeds of all logins.
+#[derive(Default)]
+struct TokenFeeds(Vec<Weak<TokenFeed>>);
 
 /// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`.
 pub(crate) struct TokenClient<T> {
@@ -39,7 +42,10 @@ pub(crate) struct TokenClient<T> {
 
 impl<T: HasNativeClient> TokenClient<T> {
     pub(crate) fn new(client: T, kafka: &config::Kafka) -> Self {
-        let feed = kafka.auth.as_ref().map(|login| TokenFeed::of(&kafka.brokers, login));
+        let feed = kafka
+            .auth
+            .as_ref()
+            .map(|login| kafka.memory.shared(|feeds| TokenFeed::of(feeds, &kafka.brokers, login)));
         let client = match feed.as_deref().map(TokenFeed::state) {
             Some(state) => {
                 let client = state.clients.add(client);
@@ -67,7 +73,7 @@ impl<T> Deref for TokenClient<T> {
 }
 
 /// Why the clients of these brokers have no valid token, if a failure to fetch one is the cause.
-pub(crate) fn failure(brokers: &str) -> Option<DeliveryError> {
+pub(crate) fn failure(brokers: &Brokers) -> Option<DeliveryError> {
     feeds_of(brokers).iter().find_map(|feed| {
         let state = feed.state();
         state.failure.clone().filter(|_| state.valid_token().is_none())
@@ -75,12 +81,12 @@ pub(crate) fn failure(brokers: &str) -> Option<DeliveryError> {
 }
 
 /// Whether a broker's refusal may be about a token that has expired, which the next token mends.
-pub(crate) fn may_have_expired(brokers: &str) -> bool {
+pub(crate) fn may_have_expired(brokers: &Brokers) -> bool {
     feeds_of(brokers).iter().any(|feed| feed.state().may_have_expired())
 }
 
 /// Asks for new tokens, because these brokers have refused a login.
-pub(crate) fn refused(brokers: &str) {
+pub(crate) fn refused(brokers: &Brokers) {
     for feed in feeds_of(brokers) {
         feed.state().is_refused = true;
         if let KafkaLogin::AwsIam(identity) = &feed.login {
@@ -90,14 +96,14 @@ pub(crate) fn refused(brokers: &str) {
 }
 
 /// Whether a client logs in to these brokers with tokens.
-pub(crate) fn is_used_for(brokers: &str) -> bool {
+pub(crate) fn is_used_for(brokers: &Brokers) -> bool {
     !feeds_of(brokers).is_empty()
 }
 
-fn feeds_of(brokers: &str) -> Vec<Arc<TokenFeed>> {
-    let feeds = FEEDS.lock().unwrap_or_else(PoisonError::into_inner);
+fn feeds_of(brokers: &Brokers) -> Vec<Arc<TokenFeed>> {
+    let feeds = brokers.memory.shared(|TokenFeeds(feeds)| feeds.clone());
     let alive = feeds.iter().filter_map(Weak::upgrade);
-    alive.filter(|feed| feed.brokers == brokers).collect()
+    alive.filter(|feed| feed.brokers == **brokers).collect()
 }
 
 /// The tokens of one login. Its thread ends when the last client is gone.
@@ -169,8 +175,7 @@ impl FeedState {
 }
 
 impl TokenFeed {
-    fn of(brokers: &str, login: &KafkaLogin) -> Arc<Self> {
-        let mut feeds = FEEDS.lock().unwrap_or_else(PoisonError::into_inner);
+    fn of(TokenFeeds(feeds): &mut TokenFeeds, brokers: &str, login: &KafkaLogin) -> Arc<Self> {
         feeds.retain(|feed| feed.strong_count() > 0);
         let mut alive = feeds.iter().filter_map(Weak::upgrade);
         if let Some(feed) = alive.find(|feed| feed.brokers == brokers && feed.login == *login) {

@@ -11,6 +11,7 @@ use super::syntax::{Setting, bracketed, pair_settings, percent_encode, url_setti
 use super::{DsnError, filled, readable, word};
 use crate::config::pipeline::{Ssl, SslMode};
 use crate::config::suggest::nearest;
+use crate::model::client_memory::ClientMemory;
 
 const SHAPE: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
 
@@ -26,6 +27,7 @@ pub struct PostgresDsn {
     pub prefers_standby: bool,
     /// The key `auth` beside the DSN.
     pub auth: Option<crate::config::PasswordSource>,
+    pub memory: ClientMemory,
 }
 
 const OPTIONS: [&str; 24] = [
@@ -431,6 +433,7 @@ impl PostgresDsnBuilder {
             client_key: self.client_key,
         };
         Ok(PostgresDsn {
+            memory: ClientMemory::default(),
             config: self.config,
             ssl,
             prefers_standby: self.prefers_standby,

@@ -5,12 +5,14 @@ use secrecy::{ExposeSecret, SecretString};
 use super::client_conf::client_conf;
 use crate::config::error::FileProblem;
 use crate::config::file::ignored;
+use crate::config::file::login::client_memory;
 use crate::config::file::login::kafka_login;
 use crate::config::file::template::{change_topic, record_topic};
 use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
 use crate::config::pipeline::{CreateTopics, Envelope, Kafka, KafkaLogin, OnFenced, SinkConfig, SinkPayload};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::syntax::template::Template;
+use crate::model::client_memory::ClientMemory;
 
 keys! {
     struct KafkaKeys -> Kafka {
@@ -40,6 +42,7 @@ keys! {
         /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
         /// long intervals. `stop` stops the pipeline.
         on_fenced: OnFenced = words([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
+        memory: ClientMemory = client_memory(),
     }
 }
 

@@ -141,8 +141,7 @@ pub(super) fn servers(form: UrlForm) -> Section<QueueServers> {
         keys.tls.allow_if(url.is_secure, reader, &unused);
         Ok(QueueServers {
             addresses: url.addresses,
-            announced: Default::default(),
-            is_order_in_doubt: Default::default(),
+            memory: reader.environment.client_memory(),
             tls: Some(keys.tls.value?).filter(|_| url.is_secure),
             username: keys.username.value?.or(url.username),
             password: keys.password.value?.or(url.password.map(SecretString::from)),

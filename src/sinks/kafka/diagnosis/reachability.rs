@@ -11,6 +11,7 @@ use rdkafka::metadata::Metadata;
 use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerContext};
 use rdkafka::{ClientContext, Statistics};
 
+use crate::clients::kafka::brokers::Brokers;
 use crate::clients::kafka::connection::{Trouble, client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::native::queue::Queue;
@@ -37,7 +38,7 @@ pub(crate) enum Unreached {
 
 /// Keeps what the client reports.
 struct ReportWatch {
-    brokers: String,
+    brokers: Brokers,
     /// The first refusal.
     refusal: OnceLock<String>,
     /// The advertised addresses that the client learned by its own requests, as `host:port`.
@@ -71,7 +72,7 @@ impl ProducerContext for ReportWatch {
 /// Asks the configured brokers for the cluster's metadata, and tries the advertised addresses. This call blocks.
 pub(crate) fn metadata(kafka: &config::Kafka, patience: Duration) -> Result<Metadata, Unreached> {
     let watch = ReportWatch {
-        brokers: kafka.brokers.clone(),
+        brokers: Brokers::of(kafka),
         refusal: OnceLock::new(),
         learned: Mutex::default(),
     };
@@ -100,7 +101,7 @@ pub(crate) fn metadata(kafka: &config::Kafka, patience: Duration) -> Result<Meta
         try_advertised(learned, &kafka.brokers)?;
         limit = deadline.saturating_duration_since(Instant::now());
     }
-    Err(Unreached::NoAnswer(no_answer(&kafka.brokers)))
+    Err(Unreached::NoAnswer(no_answer(&Brokers::of(kafka))))
 }
 
 /// Fails if there are advertised addresses, and none accepts a connection.

@@ -64,7 +64,7 @@ impl TargetClient for JetstreamClient {
             .iter()
             .all(|answer| matches!(answer, None | Some(StreamAnswer::NoStream)))
             && lookups.values().all(Result::is_err);
-        self.config.servers.is_order_in_doubt.set(may_be_cut_off);
+        self.config.servers.doubt_order(may_be_cut_off);
         // The library would remember an unanswered request for as long as its connection lives.
         if !may_be_cut_off && answers.iter().all(Option::is_some) {
             connection.keep();

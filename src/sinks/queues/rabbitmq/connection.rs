@@ -35,7 +35,7 @@ impl AmqpConnection {
         let mut failure = DeliveryError::unavailable(String::new());
         for address in &servers.known() {
             // Silent servers can use up the whole attempt, which is then cancelled.
-            servers.is_order_in_doubt.set(true);
+            servers.doubt_order(true);
             let opening = Box::pin(open(uri(servers, address), tls.clone()));
             let timed_out =
                 |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within `connect_timeout`").into());
@@ -44,7 +44,7 @@ impl AmqpConnection {
                 .unwrap_or_else(timed_out)
             {
                 Ok(connection) => {
-                    servers.is_order_in_doubt.set(false);
+                    servers.doubt_order(false);
                     return Ok(Self::new(connection));
                 }
                 Err(error) => failure = connect_failure(address, &error),

@@ -21,6 +21,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaRespErr;
 
+use crate::clients::kafka::brokers::Brokers;
 use crate::clients::kafka::connection::{client_config, no_answer};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::leave_configured_address;
@@ -296,7 +297,7 @@ fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaS
     use RDKafkaErrorCode as Code;
     match code {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => KafkaStoreError::Unavailable {
-            reason: no_answer(&kafka.brokers),
+            reason: no_answer(&Brokers::of(kafka)),
         },
         // librdkafka also reports a partition as unknown when the partition has no leader.
         Code::UnknownTopicOrPartition

@@ -86,7 +86,7 @@ impl PositionWriter {
     /// When no broker answers in time, or the brokers refuse.
     pub(super) fn claim(kafka: &config::Kafka, topic: &str, transactional_id: &str) -> Result<Self, KafkaStoreError> {
         let context = CheckpointContext {
-            asking: Asking::new(&kafka.brokers),
+            asking: Asking::new(kafka),
             refusal: Mutex::default(),
         };
         let mut settings = client_config(kafka);

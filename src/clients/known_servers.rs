@@ -1,0 +1,38 @@
+//! Which servers of a NATS, RabbitMQ or Redis installation a connection tries, and in which order.
+
+use rand::seq::SliceRandom;
+
+use crate::config::{HostPort, QueueServers};
+
+#[derive(Clone, Default)]
+struct LearntServers {
+    announced: Vec<HostPort>,
+    is_order_in_doubt: bool,
+}
+
+impl QueueServers {
+    /// The servers of the pipeline file, and then the announced ones.
+    pub(crate) fn known(&self) -> Vec<HostPort> {
+        let learnt = self.memory.own(|learnt: &mut LearntServers| learnt.clone());
+        let further = learnt
+            .announced
+            .into_iter()
+            .filter(|server| !self.addresses.contains(server));
+        let mut all: Vec<HostPort> = self.addresses.iter().cloned().chain(further).collect();
+        if learnt.is_order_in_doubt {
+            all.shuffle(&mut rand::rng());
+        }
+        all
+    }
+
+    /// Notes the further servers that a cluster has named. They can be asked when the others are gone.
+    pub(crate) fn note_announced(&self, servers: Vec<HostPort>) {
+        self.memory.own(|learnt: &mut LearntServers| learnt.announced = servers);
+    }
+
+    /// Notes whether the first server that answers may be unfit. Each connection then begins with a random one.
+    pub(crate) fn doubt_order(&self, is_in_doubt: bool) {
+        self.memory
+            .own(|learnt: &mut LearntServers| learnt.is_order_in_doubt = is_in_doubt);
+    }
+}

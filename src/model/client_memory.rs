@@ -1,0 +1,91 @@
+//! Where clients keep what outlasts one connection, such as a token or the other servers of a cluster.
+//!
+//! The settings of a server carry a handle, because they reach each of its clients. Each client defines its own private
+//! type for its facts, so no other code can read or change them.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A handle to the memory. Its clones lead to the same facts.
+#[derive(Clone, Default)]
+pub struct ClientMemory {
+    own: Arc<Facts>,
+    shared: Arc<Facts>,
+}
+
+/// At most one value of each type.
+#[derive(Default)]
+struct Facts(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
+
+impl Facts {
+    fn with<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = all.iter().find_map(|fact| Arc::clone(fact).downcast::<Mutex<T>>().ok());
+        let fact = known.unwrap_or_else(|| {
+            let new = Arc::new(Mutex::default());
+            all.push(new.clone());
+            new
+        });
+        // The work may need a fact of another type.
+        drop(all);
+        work(&mut fact.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl ClientMemory {
+    /// A handle with the same shared facts, and without own facts yet.
+    pub(crate) fn for_other_settings(&self) -> Self {
+        Self {
+            own: Arc::default(),
+            shared: Arc::clone(&self.shared),
+        }
+    }
+
+    /// Locks a fact about the servers or the login of one section of a pipeline file. It ends with these settings.
+    pub(crate) fn own<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        self.own.with(work)
+    }
+
+    /// Locks a cache of all pipelines that were loaded together.
+    pub(crate) fn shared<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        self.shared.with(work)
+    }
+}
+
+/// Settings are equal whatever their clients have learnt.
+impl PartialEq for ClientMemory {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for ClientMemory {}
+
+/// Shows nothing, because the facts include secrets.
+impl fmt::Debug for ClientMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_settings_see_only_the_shared_facts() {
+        let count = |count: &mut u32| std::mem::replace(count, *count + 1);
+        let first = ClientMemory::default();
+        let handles = [
+            first.clone(),
+            first.for_other_settings(),
+            first,
+            ClientMemory::default(),
+        ];
+        let seen = handles
+            .each_ref()
+            .map(|memory| (memory.own(count), memory.shared(count)));
+        assert_eq!(seen, [(0, 0), (0, 1), (1, 2), (0, 0)]);
+    }
+}
