@@ -1,11 +1,11 @@
 //! Loads pipeline files. The result is a typed [`Pipeline`], or a list of all violations (mistakes) in the file.
 //!
 //! Loading has three steps. `document` parses the YAML text into a tree that keeps order and duplicate keys. The
-//! sections in `file` read the tree with `reader`, which expands placeholders (`placeholder`) and records each
+//! sections in `pipeline` read the tree with `reader`, which expands placeholders (`placeholder`) and records each
 //! violation under its dotted path. Then the line and column of each violation are looked up. A file with any violation
 //! gives no pipeline.
 //!
-//! Each key is described once, in `file`, with the types in `key`. That description reads the key, and `schema` turns
+//! Each key is described once, in `pipeline`, with the types in `key`. That description reads the key, and `schema` turns
 //! it into the JSON Schema and the tables of docs/pipeline-file.md.
 //!
 //! Placeholders are expanded after parsing, so a variable's value can never become YAML or a template field. Violations
@@ -17,7 +17,6 @@ mod document;
 pub mod dsn;
 pub mod environment;
 pub mod error;
-mod file;
 mod inputs;
 mod key;
 mod outbox_fields;
@@ -38,9 +37,9 @@ pub use alerts::{AlertFile, load_alerts};
 pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::{ConfigError, ConfigErrors, FilePlace, FileProblem, Note, Violation};
-pub(crate) use file::RESERVED_HEADERS;
 pub use inputs::InputFiles;
 pub use outbox_fields::{LayoutOptions, MissingColumn, OutboxFields, OutboxTable, TableFields};
+pub(crate) use pipeline::RESERVED_HEADERS;
 pub use pipeline::{
     Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,
     CheckpointTopic, Cleanup, CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig,
@@ -335,7 +334,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
     let root = parse(path, text)?;
     let mut reader = FileReader::new(environment);
     reader.folder = path.parent().unwrap_or(Path::new(""));
-    let pipeline = file::read(&mut reader, &root);
+    let pipeline = pipeline::read(&mut reader, &root);
     let FileReader {
         violations,
         notes,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::document::{Node, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
-use super::file::FileFacts;
+use super::pipeline::FileFacts;
 use super::shown::{describe, in_words, join, kind, names_secret, quoted};
 use super::suggest::nearest;
 use super::syntax::placeholder::{self, Segment};

@@ -12,19 +12,21 @@ use crate::config::reader::{FileField, FileReader, KeyLocation, Mapping, Read};
 ///
 /// ```text
 /// keys! {
-///     struct BatchKeys -> HttpBatch {
+///     #[derive(Debug)]
+///     pub struct HttpBatch from BatchKeys {
 ///         /// The maximum number of events in one request.
 ///         max_events: usize = integer(1..=10_000).required(),
 ///     }
 /// }
 /// ```
 ///
-/// This declares the struct `BatchKeys`, with a [`KeyValue`] for each key, and `BatchKeys::section()`, which describes
-/// and reads the keys. Keys are read from top to bottom, and an invalid key does not stop the reading.
+/// This declares the settings `HttpBatch`. It also declares `BatchKeys`, with a [`KeyValue`] for each key, and
+/// `BatchKeys::section()`, which describes and reads the keys. Keys are read from top to bottom, and an invalid key does
+/// not stop the reading. [`Build`] turns the keys into the settings.
 ///
-/// - With `-> HttpBatch`, [`Build`] moves each value into the field of the same name in `HttpBatch`.
+/// - `struct BatchKeys` alone declares only the keys, for settings that have another shape, such as an enum.
 /// - The right side of a field is a [`Key`], a [`Section`] whose keys together give the value, or [`fixed`].
-/// - `struct BatchKeys(limit: i64)` declares parameters of `section()`, which the right sides can use.
+/// - `BatchKeys(limit: i64)` declares parameters of `section()`, which the right sides can use.
 macro_rules! keys {
     (
         $vis:vis struct $Keys:ident $(($($parameter:ident: $Parameter:ty),*))? {
@@ -48,10 +50,16 @@ macro_rules! keys {
         }
     };
     (
-        struct $Keys:ident $(($($parameter:ident: $Parameter:ty),*))? -> $Settings:ident {
+        $(#[$attribute:meta])*
+        $vis:vis struct $Settings:ident from $Keys:ident $(($($parameter:ident: $Parameter:ty),*))? {
             $($(#[doc = $text:literal])* $field:ident: $Type:ty = $part:expr,)*
         }
     ) => {
+        $(#[$attribute])*
+        $vis struct $Settings {
+            $($(#[doc = $text])* $vis $field: $Type,)*
+        }
+
         keys! {
             struct $Keys $(($($parameter: $Parameter),*))? { $($(#[doc = $text])* $field: $Type = $part,)* }
         }

@@ -1,54 +1,37 @@
-//! The settings for logging what happened to each event: `spec.audit` and `spec.dispatches`.
+//! The settings of `spec.audit` and `spec.dispatches`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use reqwest::Url;
 
+use super::config;
+use super::http_client::base_url;
+use super::template::change_template;
+use crate::config::error::FileProblem;
+use crate::config::key::{
+    Choice, Section, TypeKey, ValueType, file_path, filled, fixed, integer, keys, mapping, pairs, size,
+};
+use crate::config::reader::{FileField, FileReader};
+use crate::config::shown::quoted;
 use crate::config::syntax::template::Template;
 
-/// The settings of the audit log (`spec.audit`), a file that records the outcome of each event.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Audit {
-    /// The path of the audit log, relative to the state directory.
-    pub path: PathBuf,
-    /// Extra fields for each audit log line: a name, and a template that is filled from the event.
-    pub fields: Vec<(String, Template)>,
-    pub names: AuditNames,
-    /// The size in bytes at which an audit log file is rotated.
-    pub max_size: u64,
-    /// The number of rotated audit log files to keep. `None` keeps all.
-    pub keep: Option<usize>,
-}
-
-/// The JSON member names used in each line of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuditNames {
-    pub outbox_id: String,
-    pub event_name: String,
-    pub sink: String,
-    pub status: String,
-    pub reason: String,
-    pub attempt: String,
-    pub last_error: String,
-    pub position: String,
-    pub duplicate: String,
-    pub time: String,
-}
-
-impl AuditNames {
-    pub(in crate::config) fn all(&self) -> [&str; 10] {
-        [
-            &self.outbox_id,
-            &self.event_name,
-            &self.sink,
-            &self.status,
-            &self.reason,
-            &self.attempt,
-            &self.last_error,
-            &self.position,
-            &self.duplicate,
-            &self.time,
-        ]
+keys! {
+    /// The settings of the audit log (`spec.audit`), a file that records the outcome of each event.
+    #[derive(Debug, Clone, PartialEq)]
+    pub struct Audit from AuditKeys {
+        /// The file that lines are appended to. A relative path starts at the state directory. tailpost creates the
+        /// file and its folder if they are missing.
+        path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
+        /// Additional members of each line, filled from the event's columns or message members as in a processor's
+        /// templates. A member is null if its field has no text.
+        fields: Vec<(String, Template)> = pairs("`{name: template}`", change_template()).or_empty(),
+        /// Renames the standard members of each line.
+        names: AuditNames = names().or_defaults(),
+        /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
+        max_size: u64 = size(64 << 10..=1 << 40).default("64MiB"),
+        /// The number of rotated files to keep.
+        keep: Option<usize> = integer(1..=100_000).optional().default_text("all"),
     }
 }
 
@@ -71,4 +54,159 @@ pub const WITHOUT_OTLP: &str =
     "this tailpost was built without OTLP: build it with `cargo build --release --features otlp`";
 
 /// The names of the JSON fields that end each line of the audit log and link it into the hash chain.
-pub(crate) const LINK_NAMES: [&str; 3] = ["seq", "prev", "hash"];
+const LINK_NAMES: [&str; 3] = ["seq", "prev", "hash"];
+
+keys! {
+    /// The JSON member names used in each line of the audit log.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct AuditNames from AuditNameKeys {
+        /// The name of the member with the event's id.
+        outbox_id: String = member().default("outbox_id"),
+        /// The name of the member with the event's type.
+        event_name: String = member().default("event_name"),
+        /// The name of the member with the sink's id.
+        sink: String = member().default("sink"),
+        /// The name of the member with the outcome: `published`, `dead_letter` or `skipped`.
+        status: String = member().default("status"),
+        /// The name of the member that says why the event was dead-lettered or skipped.
+        reason: String = member().default("reason"),
+        /// The name of the member with the number of delivery attempts.
+        attempt: String = member().default("attempt"),
+        /// The name of the member with the error of the last failed attempt.
+        last_error: String = member().default("last_error"),
+        /// The name of the member with the event's position in the database's log.
+        position: String = member().default("position"),
+        /// The name of the member that says whether the event already had an outcome before.
+        duplicate: String = member().default("duplicate"),
+        /// The name of the member with the time of the outcome.
+        time: String = member().default("time"),
+    }
+}
+
+impl AuditNames {
+    pub(in crate::config) fn all(&self) -> [&str; 10] {
+        [
+            &self.outbox_id,
+            &self.event_name,
+            &self.sink,
+            &self.status,
+            &self.reason,
+            &self.attempt,
+            &self.last_error,
+            &self.position,
+            &self.duplicate,
+            &self.time,
+        ]
+    }
+}
+
+keys! {
+    struct DispatchFileKeys {
+        /// The file that dispatch records are appended to. A relative path starts at the state directory. tailpost
+        /// creates the file and its folder if they are missing.
+        path: PathBuf = file_path().expecting("the path of the file to append dispatch records to").required(),
+    }
+}
+
+keys! {
+    struct DispatchOtlpKeys {
+        /// The `http` or `https` URL of a collector that accepts OTLP over HTTP. tailpost appends `/v1/logs` to it.
+        endpoint: Option<Url> =
+            endpoint().optional().default_text("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
+    }
+}
+
+/// The name of the extra member that only the first line of an audit log file has. It links the file to the previous
+/// file.
+const CONTINUES: &str = "continues";
+
+pub(super) fn audit() -> ValueType<Audit> {
+    mapping(AuditKeys::section().check(check_field_names).build())
+}
+
+/// Rejects names in `fields` that each line already has.
+fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut AuditKeys) {
+    let names = keys.names.value.clone().unwrap_or_default();
+    for (name, field) in whole.child("fields").iter().flat_map(FileField::entries) {
+        if is_reserved(name) || names.all().contains(&name) {
+            let message = format!(
+                "each line of the audit log already has a member `{name}`: choose another name, or rename that member \
+                 in `names`"
+            );
+            keys.fields.value = Err(reader.refuse(&field, message));
+        }
+    }
+}
+
+/// Whether the audit log reserves this member name for its hash chain.
+fn is_reserved(name: &str) -> bool {
+    LINK_NAMES.contains(&name) || name == CONTINUES
+}
+
+fn member() -> ValueType<String> {
+    filled().then(|reader, field, name| match is_reserved(&name) {
+        true => Err(reader.refuse(
+            field,
+            format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),
+        )),
+        false => Ok(name),
+    })
+}
+
+fn names() -> ValueType<AuditNames> {
+    mapping(AuditNameKeys::section().build()).then(|reader, field, names| {
+        let mut seen = BTreeSet::new();
+        if let Some(twice) = names.all().into_iter().find(|name| !seen.insert(*name)) {
+            let message = format!("two members are called `{twice}`: give each member its own name");
+            return Err(reader.refuse(field, message));
+        }
+        Ok(names)
+    })
+}
+
+impl Default for AuditNames {
+    fn default() -> Self {
+        AuditNameKeys::section().build().defaults()
+    }
+}
+
+pub(super) fn dispatches() -> ValueType<Dispatches> {
+    let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(Dispatches::File));
+    let otlp = Section::of(mapping(DispatchOtlpKeys::section()).or_defaults().named("config"))
+        .check(|reader, whole, _| require_otlp(reader, whole))
+        .then(|_, _, keys| keys.endpoint.value.map(|endpoint| Dispatches::Otlp { endpoint }));
+    let types = TypeKey {
+        what: "type of dispatch records",
+        meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
+                  logs](operate.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs a build with \
+                  the cargo feature `otlp`.",
+        choices: vec![
+            Choice::new(&["file"], config(file, "a mapping with a path")),
+            Choice::new(&["stdout"], fixed(Dispatches::Stdout)),
+            Choice::new(&["otlp"], otlp),
+        ],
+        unsupported: &[],
+        guess: |_| Some("file"),
+    };
+    types.mapping()
+}
+
+fn endpoint() -> ValueType<Url> {
+    base_url(
+        "an http or https URL, without query",
+        "the URL contains credentials: set `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never \
+         logged",
+    )
+}
+
+/// Rejects `type: otlp` in a build without that feature.
+fn require_otlp(reader: &mut FileReader<'_>, whole: &FileField<'_>) {
+    if let Some(field) = whole.child("type").filter(|_| !cfg!(feature = "otlp")) {
+        let problem = FileProblem::Unexpected {
+            expected: "`file` or `stdout`".to_owned(),
+            found: quoted("otlp"),
+            remedy: Some(WITHOUT_OTLP.to_owned()),
+        };
+        reader.report(&field, problem);
+    }
+}

@@ -1,4 +1,13 @@
-//! Envelope formats. An envelope wraps a change of an ordinary table, or an outbox payload that is not sent raw.
+//! The settings of a sink's `envelope`, which is either a type name or a mapping with a `type` key.
+
+use serde_json::Value;
+
+use crate::config::document::NodeValue;
+use crate::config::key::{
+    Choice, Section, Takes, TypeKey, ValueType, checked, fixed, is_mapping, is_text, keys, text, words,
+};
+use crate::config::reader::{FileReader, KeyLocation};
+use crate::config::shown::describe;
 
 /// The default prefix of a CloudEvent's `type` attribute.
 pub const DEFAULT_TYPE_PREFIX: &str = "tailpost";
@@ -19,18 +28,6 @@ pub enum DebeziumSchema {
     Omit,
 }
 
-/// An envelope of type `cloudevents`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CloudEvents {
-    pub mode: CloudEventsMode,
-    /// The prefix of each CloudEvent's `type`. If `None`, outbox events keep the application's type without a prefix,
-    /// and table changes use [`DEFAULT_TYPE_PREFIX`].
-    pub type_prefix: Option<String>,
-    /// The CloudEvent's `source` attribute, a URI reference. If `None`, it is built from the source's id and the table.
-    pub source: Option<String>,
-    pub change_types: ChangeTypes,
-}
-
 /// Where a record carries the attributes of a CloudEvent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloudEventsMode {
@@ -47,4 +44,140 @@ pub enum ChangeTypes {
     TableAndOperation,
     /// Only the operation, such as `created`, as in DeltaForge.
     Operation,
+}
+
+keys! {
+    struct DebeziumKeys {
+        /// `omit` leaves out the wrapper with `schema` and `payload`, so that the value is only the payload.
+        schema: DebeziumSchema = debezium_schema().default(Value::Null),
+    }
+}
+
+keys! {
+    /// An envelope of type `cloudevents`.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct CloudEvents from CloudEventsKeys {
+        /// In the `structured` mode, the record's value is the whole CloudEvent as a JSON object. In the `binary` mode,
+        /// the attributes are headers, and the value is unchanged.
+        mode: CloudEventsMode =
+            words([("structured", CloudEventsMode::Structured), ("binary", CloudEventsMode::Binary)])
+                .default("structured"),
+        /// The prefix of the `type` attribute, such as `com.example`.
+        type_prefix: Option<String> =
+            checked(text().takes, TYPE_PREFIX, is_type_prefix).optional().default_text(BY_EVENT),
+        /// The `source` attribute of all events, a URI reference.
+        source: Option<String> = checked(text().takes, SOURCE, is_uri_reference).optional().default_text(BY_EVENT),
+        change_types: ChangeTypes = change_types(),
+    }
+}
+
+const BY_EVENT: &str = "[depends on the event](#envelopes)";
+
+pub(super) fn envelope() -> ValueType<Envelope> {
+    types().word().or(types().mapping(), is_mapping)
+}
+
+fn types() -> TypeKey<Envelope> {
+    let debezium =
+        DebeziumKeys::section().then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
+    TypeKey {
+        what: "envelope",
+        meaning: "The [envelope format](#envelopes). If you need no other key, write just `envelope: NAME`.",
+        choices: vec![
+            Choice::new(&["native"], fixed(Envelope::Native)),
+            Choice::new(&["debezium"], debezium),
+            Choice::new(
+                &["cloudevents"],
+                CloudEventsKeys::section().build().map(Envelope::CloudEvents),
+            ),
+        ],
+        unsupported: &[],
+        guess: |_| None,
+    }
+}
+
+fn change_types() -> Section<ChangeTypes> {
+    Section::new(Vec::new(), |reader, _| match reader.is_deltaforge() {
+        true => Ok(ChangeTypes::Operation),
+        false => Ok(ChangeTypes::TableAndOperation),
+    })
+}
+
+fn debezium_schema() -> ValueType<DebeziumSchema> {
+    let null = ValueType::new(Takes::Null, |reader, field| match &field.node.value {
+        NodeValue::Null => Ok(DebeziumSchema::Null),
+        value => Err(reader.unexpected(field, "`omit`, or null", describe(value))),
+    });
+    words([("omit", DebeziumSchema::Omit)]).or(null, |value| !is_text(value))
+}
+
+const TYPE_PREFIX: &str =
+    "a text such as com.example.orders, without whitespace, control characters, or a dot at either end";
+
+fn is_type_prefix(prefix: &str) -> bool {
+    !prefix.is_empty()
+        && !prefix.starts_with('.')
+        && !prefix.ends_with('.')
+        && !prefix.contains(|character: char| character.is_control() || character.is_whitespace())
+}
+
+const SOURCE: &str =
+    "a URI reference such as /orders or https://example.com/orders, with special characters percent-encoded (%20)";
+
+/// Checks only the characters of a URI reference: each must be allowed by RFC 3986, and two hex digits must follow each
+/// `%`.
+fn is_uri_reference(text: &str) -> bool {
+    let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:/?#[]@!$&'()*+,;=%".contains(&byte);
+    let is_escape = |rest: &str| {
+        let digits = rest.as_bytes().get(..2);
+        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    !text.is_empty() && text.bytes().all(legal) && text.split('%').skip(1).all(is_escape)
+}
+
+/// Rejects an outbox processor's header if the envelope sets a header of the same name, because a consumer would get
+/// both.
+pub(super) fn check_headers(reader: &mut FileReader<'_>, envelope: &Envelope, headers: &[(String, KeyLocation)]) {
+    let Envelope::CloudEvents(CloudEvents { mode, .. }) = envelope else {
+        return;
+    };
+    const ATTRIBUTES: [&str; 6] = [
+        "ce_specversion",
+        "ce_id",
+        "ce_source",
+        "ce_type",
+        "ce_subject",
+        "ce_time",
+    ];
+    for (name, at) in headers {
+        let is_attribute = *mode == CloudEventsMode::Binary && ATTRIBUTES.contains(&name.as_str());
+        if is_attribute || name == "content-type" {
+            reader.refuse(
+                at,
+                format!("the sink's envelope sets the header `{name}` itself: expected another name"),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uri_references_are_told_by_their_characters() {
+        for text in [
+            "/orders",
+            "orders",
+            "https://example.com/a?b#c",
+            "urn:uuid:6e8bc430",
+            "a%20b",
+            "//h",
+        ] {
+            assert!(is_uri_reference(text), "{text}");
+        }
+        for text in ["", "a b", "ä", "a%2", "%zz", "a%", "\"", "<a>", "a\n", "{a}"] {
+            assert!(!is_uri_reference(text), "{text:?}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Logins whose secret is not in the pipeline file, but is fetched when it is needed.
+//! The key `auth` of a database and of a Kafka sink, and the keys that select AWS credentials.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,15 +7,26 @@ use std::time::Duration;
 use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 
-use super::Ssl;
+use super::http_client::base_url;
+use super::tls::tls;
+use crate::config::dsn::{MysqlDsn, PostgresDsn};
+use crate::config::key::{
+    Choice, HOUR, Key, SECOND, Section, TypeKey, ValueType, checked, duration, entries, file_path, filled, keys, like,
+    list, pairs, secret, text,
+};
+use crate::config::pipeline::Ssl;
 use crate::model::client_memory::ClientMemory;
 
-/// Selects AWS credentials and a region. What is `None` is found as the AWS tools find it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AwsIdentity {
-    pub region: Option<String>,
-    pub profile: Option<String>,
-    pub memory: ClientMemory,
+keys! {
+    /// Selects AWS credentials and a region. What is `None` is found as the AWS tools find it.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct AwsIdentity from AwsIdentityKeys {
+        /// The AWS region.
+        region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
+        /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
+        profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
+        memory: ClientMemory = client_memory(),
+    }
 }
 
 /// Where a database's password comes from. It is fetched again for each connection.
@@ -56,18 +67,115 @@ pub enum KafkaLogin {
     AwsIam(AwsIdentity),
 }
 
-/// The settings for OAuth's grant type `client_credentials`.
-#[derive(Debug, Clone)]
-pub struct OauthClient {
-    pub token_url: Url,
-    pub client_id: String,
-    pub client_secret: SecretString,
-    pub scope: Option<String>,
-    /// More parameters of the request for a token.
-    pub parameters: Vec<(String, String)>,
-    /// SASL extensions, which go to the brokers with the token.
-    pub extensions: Vec<(String, String)>,
-    pub tls: Ssl,
+pub(super) fn aws_identity() -> Section<AwsIdentity> {
+    AwsIdentityKeys::section().build()
+}
+
+pub(super) fn client_memory() -> Section<ClientMemory> {
+    Section::new(Vec::new(), |reader, _| Ok(reader.environment.client_memory()))
+}
+
+fn region() -> ValueType<String> {
+    checked(like("text", "^[a-z0-9-]+$"), "a region such as `eu-west-1`", |name| {
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        !name.is_empty() && name.bytes().all(is_allowed)
+    })
+}
+
+keys! {
+    struct PasswordFileKeys {
+        /// The file with the password. A line break at its end is not a part of the password.
+        path: PathBuf = file_path().required(),
+    }
+}
+
+keys! {
+    struct PasswordCommandKeys {
+        /// The program that prints the password, and its arguments. No shell is used.
+        run: Vec<String> = list("list of texts", secret("text")).not_empty("a program and its arguments").required(),
+        /// How long the program may take.
+        timeout: Duration = duration(SECOND..=HOUR).default("30s"),
+    }
+}
+
+fn password_source() -> Key<Option<PasswordSource>> {
+    let file = PasswordFileKeys::section().then(|_, _, keys| keys.path.value.map(PasswordSource::File));
+    let command = PasswordCommandKeys::section().then(|_, _, keys| {
+        let (run, timeout) = (keys.run.value?, keys.timeout.value?);
+        Ok(PasswordSource::Command { run, timeout })
+    });
+    let types = TypeKey {
+        what: "authentication",
+        meaning: "Where the password comes from.",
+        choices: vec![
+            Choice::new(&["file"], file),
+            Choice::new(&["command"], command),
+            Choice::new(&["aws-iam"], aws_identity().map(PasswordSource::AwsIam)),
+        ],
+        unsupported: &[],
+        guess: |_| None,
+    };
+    let meaning =
+        "Fetches the [password or token](logins.md#databases) for each connection. `dsn` then has no password.";
+    types.mapping().optional().meaning(meaning)
+}
+
+keys! {
+    struct PostgresLoginKeys(given: Key<PostgresDsn>) {
+        dsn: PostgresDsn = given,
+        auth: Option<PasswordSource> = password_source(),
+    }
+}
+
+keys! {
+    struct MysqlLoginKeys(given: Key<MysqlDsn>) {
+        dsn: MysqlDsn = given,
+        auth: Option<PasswordSource> = password_source(),
+    }
+}
+
+const TWO_PASSWORDS: &str = "clashes with the password in `dsn`: remove one of the two";
+
+/// Adds the key `auth` to the key `dsn`.
+pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> {
+    PostgresLoginKeys::section(dsn).then(|reader, _, mut keys| {
+        let dsn = keys.dsn.value?;
+        keys.auth
+            .allow_if(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
+        let auth = keys.auth.value?;
+        let memory = reader.environment.client_memory();
+        Ok(PostgresDsn { auth, memory, ..dsn })
+    })
+}
+
+/// Adds the key `auth` to the key `dsn`.
+pub(super) fn with_mysql_auth(dsn: Key<MysqlDsn>) -> Section<MysqlDsn> {
+    MysqlLoginKeys::section(dsn).then(|reader, _, mut keys| {
+        let dsn = keys.dsn.value?;
+        keys.auth.allow_if(dsn.password.is_none(), reader, TWO_PASSWORDS);
+        let auth = keys.auth.value?;
+        Ok(MysqlDsn { auth, ..dsn })
+    })
+}
+
+keys! {
+    /// The settings for OAuth's grant type `client_credentials`.
+    #[derive(Debug, Clone)]
+    pub struct OauthClient from OauthKeys {
+        /// The identity provider's token endpoint.
+        token_url: Url = base_url("an http or https URL", "the URL contains credentials: use `client_secret`").required(),
+        /// The client's id.
+        client_id: String = filled().required(),
+        /// The client's secret. Take it from the environment or a file.
+        client_secret: SecretString = secret("text").map(SecretString::from).expecting("the secret").required(),
+        /// The scopes to ask for, separated by spaces.
+        scope: Option<String> = filled().optional(),
+        /// More parameters of the request for a token, such as `audience`.
+        parameters: Vec<(String, String)> = pairs("`{name: text}`", text()).or_empty(),
+        /// SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.
+        extensions: Vec<(String, String)> = extensions().or_empty(),
+        tls: Ssl = tls().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
+    }
 }
 
 impl PartialEq for OauthClient {
@@ -77,4 +185,36 @@ impl PartialEq for OauthClient {
             && (&self.parameters, &self.extensions) == (&other.parameters, &other.extensions)
             && self.client_secret.expose_secret() == other.client_secret.expose_secret()
     }
+}
+
+/// RFC 7628 sets these rules.
+fn extensions() -> ValueType<Vec<(String, String)>> {
+    entries("`{name: text}`", filled(), |reader, field, name, values| {
+        let value = values.read(reader, field)?;
+        let is_name = !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        match is_name && value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            true => Ok((name.to_owned(), value)),
+            false => Err(reader.refuse(
+                field,
+                "expected a name of letters that is not `auth`, and a value of printable ASCII characters",
+            )),
+        }
+    })
+}
+
+pub(super) fn kafka_login() -> Key<Option<KafkaLogin>> {
+    let oauth = OauthKeys::section().build().map(Box::new).map(KafkaLogin::Oauth);
+    let types = TypeKey {
+        what: "authentication",
+        meaning: "Where the tokens come from.",
+        choices: vec![
+            Choice::new(&["oauth"], oauth),
+            Choice::new(&["aws-iam"], aws_identity().map(KafkaLogin::AwsIam)),
+        ],
+        unsupported: &[],
+        guess: |_| None,
+    };
+    let meaning = "Logs in with [tokens](logins.md#kafka), by SASL `OAUTHBEARER`. `security.protocol` is then `SASL_SSL` \
+                   by default.";
+    types.mapping().optional().meaning(meaning)
 }

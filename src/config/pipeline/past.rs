@@ -1,20 +1,14 @@
-//! The settings for events that are not new: the backfill of older rows, and the clean-up of delivered rows.
+//! The keys `start.backfill`, `spec.existing_rows`, `spec.replay` and `spec.cleanup`.
 
 use std::time::Duration;
 
+use crate::config::key::{
+    DAY, KeyValue, SECOND, ValueType, boolean, duration, filled, integer, is_mapping, keys, list, mapping, patterns,
+    size, words,
+};
+use crate::config::pipeline::{Postgres, SourceConfig, TimeUnit};
+use crate::config::reader::{FileReader, Read};
 use crate::config::syntax::pattern::NamePattern;
-use crate::model::time::moment::TimeUnit;
-
-/// Publishes the rows that the selected tables have at the first start.
-#[derive(Debug, Clone, Default)]
-pub struct Backfill {
-    /// The tables to read; empty means all that the source selects.
-    pub tables: Vec<NamePattern>,
-    /// An SQL condition that a row must meet.
-    pub condition: Option<String>,
-    /// The columns that give the order of the rows, before the primary key; empty to let tailpost choose.
-    pub order_by: Vec<String>,
-}
 
 /// Says whether a table's rows are sent when the pipeline begins to select that table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,22 +17,155 @@ pub enum ExistingRows {
     Skip,
 }
 
-/// Deletes delivered rows from the outbox tables.
-#[derive(Debug, Clone)]
-pub struct Cleanup {
-    /// How long a row is kept.
-    pub after: Duration,
-    /// The column with a row's time; `None` for the time column of the table's outbox processor.
-    pub column: Option<String>,
-    pub unit: Option<TimeUnit>,
-    pub batch_size: u32,
-    /// `None` to follow the rate of the events.
-    pub rows_per_second: Option<u32>,
-    pub drop_partitions: bool,
-    /// Whether the rows that are there at the first start with this setting may be deleted unpublished.
-    pub delete_unpublished: bool,
-    pub on_replica: bool,
-    /// Whether a foreign key may pass a DELETE on to other rows.
-    pub cascade: bool,
-    pub max_notes_bytes: u64,
+/// A hundred years.
+const LONGEST: Duration = Duration::from_secs(100 * 365 * DAY.as_secs());
+
+keys! {
+    /// Publishes the rows that the selected tables have at the first start.
+    #[derive(Debug, Clone, Default)]
+    pub struct Backfill from BackfillKeys {
+        /// The tables to backfill, among those that the source selects.
+        tables: Vec<NamePattern> = patterns(NamePattern::parse).or_empty().default_text("all"),
+        /// An SQL condition that a row must meet, such as `sent_at IS NULL`. It does not apply to the log.
+        condition: Option<String> = filled().optional().named("where"),
+        /// The columns that give the order of the rows. The primary key follows them.
+        order_by: Vec<String> = list("list of columns", filled())
+            .or_empty()
+            .default_text("[see Order](backfill.md#order)"),
+    }
+}
+
+keys! {
+    struct ReplayKeys {
+        /// How long PostgreSQL keeps published events in its log for `tailpost replay`. tailpost keeps a second slot
+        /// this far behind.
+        keep: Duration = duration(SECOND..=LONGEST).required(),
+    }
+}
+
+keys! {
+    /// Deletes delivered rows from the outbox tables.
+    #[derive(Debug, Clone)]
+    pub struct Cleanup from CleanupKeys {
+        /// How long a delivered row is kept, by its time column or else by its commit.
+        after: Duration = duration(Duration::ZERO..=LONGEST).required(),
+        /// The column with a row's time.
+        column: Option<String> = filled().optional().default_text("[the time column](cleanup.md#the-time-column)"),
+        /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
+        unit: Option<TimeUnit> = words(TimeUnit::NAMED).optional().default_text("guessed from the size of the number"),
+        /// The most rows that one statement deletes.
+        batch_size: u32 = integer(1..=10_000).default(500),
+        /// The most rows that are deleted in a second.
+        rows_per_second: Option<u32> = integer(1..=1_000_000)
+            .optional()
+            .default_text("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
+        /// With `true`, a PostgreSQL table that is partitioned by its time column loses
+        /// [whole partitions](cleanup.md#partitions) instead of rows.
+        drop_partitions: bool = boolean().default(false),
+        /// With `true`, the rows that the tables have at the first start with this key are
+        /// [deleted too](cleanup.md#rows-that-stay), although tailpost did not publish them.
+        delete_unpublished: bool = boolean().default(false),
+        /// With `true`, rows are deleted although the server replicates from another server.
+        on_replica: bool = boolean().default(false),
+        /// With `true`, rows are deleted although a foreign key then deletes or changes the rows that refer to them.
+        cascade: bool = boolean().default(false),
+        /// The most space that the [notes of delivered rows](cleanup.md#the-notes) take.
+        max_notes_bytes: u64 = size(1 << 16..=64 << 30).default("1GiB"),
+    }
+}
+
+/// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
+pub(super) fn backfill() -> ValueType<()> {
+    let whole = boolean().then(|reader, field, is_wanted| match is_wanted {
+        true => Ok(Backfill::default()),
+        false => Err(reader.refuse(field, "expected `true` or a mapping: for no backfill, remove `start`")),
+    });
+    let either = whole.or(mapping(BackfillKeys::section().build()), is_mapping);
+    either.then(|reader, field, backfill| {
+        reader.facts.backfill = Some((field.at.clone(), backfill));
+        Ok(())
+    })
+}
+
+pub(super) fn existing_rows() -> ValueType<ExistingRows> {
+    words([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
+}
+
+pub(super) fn replay() -> ValueType<Duration> {
+    mapping(ReplayKeys::section().then(|_, _, keys| keys.keep.value))
+}
+
+pub(super) fn cleanup() -> ValueType<Cleanup> {
+    mapping(CleanupKeys::section().build())
+}
+
+/// Takes the recorded backfill, and checks it against the source.
+pub(super) fn take_backfill(
+    reader: &mut FileReader<'_>,
+    source: &SourceConfig,
+    existing_rows: &KeyValue<Option<ExistingRows>>,
+) -> Read<Option<Backfill>> {
+    let has_tables = source.selects_tables() || source.selects_outbox_tables();
+    if let Some(at) = existing_rows.at().filter(|_| !has_tables) {
+        return Err(reader.refuse(at, "has no effect, because the source selects only messages: remove it"));
+    }
+    let Some((at, backfill)) = reader.facts.backfill.take() else {
+        return Ok(matches!(existing_rows.value, Ok(Some(ExistingRows::Publish))).then(Backfill::default));
+    };
+    if has_tables {
+        return Ok(Some(backfill));
+    }
+    let message =
+        "a backfill reads tables, and the source selects only messages: remove `start`, or add `outbox.tables`";
+    Err(reader.refuse(&at, message))
+}
+
+/// Passes `replay.keep` to the source.
+pub(super) fn apply_replay(
+    reader: &mut FileReader<'_>,
+    replay: KeyValue<Option<Duration>>,
+    source: &mut SourceConfig,
+) -> Read<()> {
+    let (Some(keep), Some(at)) = (replay.value?, replay.at()) else {
+        return Ok(());
+    };
+    match source {
+        SourceConfig::Postgres(postgres) if postgres.replay_slot().len() > Postgres::LONGEST_SLOT => {
+            let message = format!(
+                "the second slot `{}` would have more than {} characters: choose a shorter `slot`",
+                postgres.replay_slot(),
+                Postgres::LONGEST_SLOT
+            );
+            Err(reader.refuse(at, message))
+        }
+        SourceConfig::Postgres(postgres) => {
+            postgres.replay_keep = Some(keep);
+            Ok(())
+        }
+        SourceConfig::Mysql(_) => Err(reader.refuse(
+            at,
+            "has no effect: MySQL and MariaDB keep their binlog for binlog_expire_logs_seconds, and `tailpost replay` \
+             reads it; remove this key",
+        )),
+    }
+}
+
+/// Checks the clean-up against the source.
+pub(super) fn check_cleanup(
+    reader: &mut FileReader<'_>,
+    cleanup: KeyValue<Option<Cleanup>>,
+    source: &SourceConfig,
+) -> Read<Option<Cleanup>> {
+    let at = cleanup.at().cloned();
+    let (Some(cleanup), Some(at)) = (cleanup.value?, at) else {
+        return Ok(None);
+    };
+    let message = if !source.selects_outbox_tables() {
+        "has no effect, because the source has no `outbox.tables`: remove it"
+    } else if cleanup.drop_partitions && matches!(source, SourceConfig::Mysql(_)) {
+        "`drop_partitions` needs PostgreSQL, because MySQL and MariaDB make writers wait for a DROP PARTITION: remove it"
+    } else {
+        return Ok(Some(cleanup));
+    };
+    Err(reader.refuse(&at, message))
 }

@@ -1,9 +1,13 @@
-//! The settings of a shared store, which keeps the checkpoint or the dead letters where every machine can read them.
+//! The settings of the shared stores, which `spec.checkpoint` and `spec.dead_letter` both offer.
 
 use std::fmt;
+use std::sync::Arc;
 
-use super::{NatsConfig, RedisConfig};
+use super::source::{mysql_dsn, postgres_dsn};
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
+use crate::config::key::{Key, Section, checked, fixed, integer, keys, like, parsed};
+use crate::config::pipeline::{NatsConfig, QueueTarget, RedisConfig, SinkConfig};
+use crate::config::reader::{FileField, FileReader, Read};
 
 #[derive(Debug, Clone)]
 pub enum SharedPlace {
@@ -88,9 +92,141 @@ impl fmt::Display for StateTable {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NatsBucket {
-    pub name: String,
-    /// The number of copies of a bucket that tailpost creates.
-    pub replicas: usize,
+keys! {
+    struct PostgresTableKeys {
+        dsn: PostgresDsn = postgres_dsn(),
+        table: StateTable = table(),
+    }
+}
+
+keys! {
+    struct MysqlTableKeys {
+        dsn: MysqlDsn = mysql_dsn(),
+        table: StateTable = table(),
+    }
+}
+
+keys! {
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct NatsBucket from BucketKeys {
+        /// The bucket on the servers of the first sink of type `nats`. tailpost creates it if it is missing. Any number
+        /// of pipelines can share it.
+        name: String = checked(like("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_bucket)
+            .default("tailpost")
+            .named("bucket"),
+        /// The number of copies of a bucket that tailpost creates.
+        replicas: usize = integer(1..=5).default(1),
+    }
+}
+
+const DEFAULT_TABLE: &str = "tailpost_state";
+
+const BUCKET: &str = "a bucket's name of 1 to 200 characters from a-z, A-Z, 0-9, `_` and `-`";
+
+fn is_bucket(name: &str) -> bool {
+    (1..=200).contains(&name.len())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+}
+
+/// One type of shared store.
+pub(super) struct SharedType {
+    /// The value of `type`, and its synonyms.
+    pub(super) words: &'static [&'static str],
+    /// The keys of `config`.
+    pub(super) keys: Section<Arc<SharedPlace>>,
+    /// Whether `config` has a required key.
+    pub(super) needs_config: bool,
+}
+
+pub(super) fn types() -> [SharedType; 4] {
+    let postgres = PostgresTableKeys::section().then(|_, _, keys| {
+        let (dsn, table) = (keys.dsn.value?, keys.table.value?);
+        Ok(SharedPlace::Postgres { dsn, table })
+    });
+    let mysql = MysqlTableKeys::section().then(|reader, whole, keys| {
+        let (dsn, table) = (keys.dsn.value?, keys.table.value?);
+        if dsn.database.is_none() && table.schema.is_none() {
+            let message = "names no database: end `dsn` with `/database`, or write `table: database.tailpost_state`";
+            return Err(reader.refuse(whole, message));
+        }
+        Ok(SharedPlace::Mysql { dsn, table })
+    });
+    let redis = fixed(()).then(|reader, whole, ()| match target_of_sink(reader, whole, "redis")? {
+        QueueTarget::Redis(redis) => Ok(SharedPlace::Redis(redis)),
+        _ => unreachable!("a sink of type redis has the settings of Redis"),
+    });
+    let nats = BucketKeys::section().build();
+    let nats = nats.then(|reader, whole, bucket| match target_of_sink(reader, whole, "nats")? {
+        QueueTarget::Nats(nats) => Ok(SharedPlace::Nats { nats, bucket }),
+        _ => unreachable!("a sink of type nats has the settings of NATS"),
+    });
+    let shared = |words, keys: Section<SharedPlace>, needs_config| SharedType {
+        words,
+        keys: keys.map(Arc::new),
+        needs_config,
+    };
+    [
+        shared(&["postgres"], postgres, true),
+        shared(&["mysql", "mariadb"], mysql, true),
+        shared(&["redis"], redis, false),
+        shared(&["nats"], nats, false),
+    ]
+}
+
+/// The target of the first sink of this type. A sink with `exactly_once` comes first, because it writes the checkpoint.
+fn target_of_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &str) -> Read<QueueTarget> {
+    let sinks = reader.facts.queue_sinks.iter().filter(|(word, _)| *word == kind);
+    let first = sinks.min_by_key(|(_, sink)| !sink.as_ref().is_ok_and(SinkConfig::is_exactly_once));
+    let sink = first.map(|(_, sink)| sink.clone()).transpose()?;
+    sink.and_then(|sink| sink.queue_target().cloned()).ok_or_else(|| {
+        let message = format!(
+            "`type: {kind}` uses the servers of a sink of type `{kind}`, and the pipeline has no such sink: write \
+             `postgres` or `mysql`, which name their own database"
+        );
+        reader.refuse(whole, message)
+    })
+}
+
+fn table() -> Key<StateTable> {
+    const EXPECTED: &str = "`table` or `schema.table`, each of 1 to 63 characters from a-z, 0-9 and `_`";
+    let table = parsed(
+        like("text", r"^([a-z0-9_]{1,63}\.)?[a-z0-9_]{1,63}$"),
+        EXPECTED,
+        |text| {
+            let (schema, name) = text
+                .split_once('.')
+                .map_or((None, text), |(schema, name)| (Some(schema), name));
+            let is_plain = |name: &str| {
+                (1..=63).contains(&name.len())
+                    && name
+                        .bytes()
+                        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+            };
+            (is_plain(name) && schema.is_none_or(is_plain)).then(|| StateTable {
+                schema: schema.map(str::to_owned),
+                name: name.to_owned(),
+            })
+        },
+    );
+    table.default(DEFAULT_TABLE).meaning(
+        "The [table](shared-stores.md#a-table), which tailpost creates if it is missing. Any number of pipelines can \
+         share it.",
+    )
+}
+
+impl Default for StateTable {
+    fn default() -> Self {
+        Self {
+            schema: None,
+            name: DEFAULT_TABLE.to_owned(),
+        }
+    }
+}
+
+impl Default for NatsBucket {
+    fn default() -> Self {
+        BucketKeys::section().build().defaults()
+    }
 }

@@ -5,12 +5,12 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::config::file;
 use crate::config::key::description::{Absent, Form, KeyDescription, List, OpenMapping, Tagged, Takes, Variant};
+use crate::config::pipeline;
 
 /// Returns the JSON Schema (draft 2020-12) of a pipeline file.
 pub fn json_schema() -> Value {
-    let mut schema = mapping(&file::descriptions());
+    let mut schema = mapping(&pipeline::descriptions());
     let own = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": "urn:tailpost:pipeline-file:v1",

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::at_root;
 use super::walk::{self, Entry};
-use crate::config::file;
 use crate::config::key::description::{Absent, KeyDescription, Takes};
+use crate::config::pipeline;
 use crate::config::schema::json::WITHOUT_EFFECT;
 
 const FILE: &str = "docs/pipeline-file.md";
@@ -42,7 +42,7 @@ impl Row {
 
 /// The tables' names and texts: of the file, of each mapping in it, of each part of `spec`, and of DeltaForge's keys.
 fn sections() -> Vec<(String, String)> {
-    let file = file::descriptions();
+    let file = pipeline::descriptions();
     let mut sections = vec![("the file".to_owned(), table(&own_rows("", &file, "")))];
     for key in &file {
         let Takes::Mapping(keys) = &key.takes else { continue };
@@ -180,7 +180,7 @@ fn the_tables_of_the_documentation_are_those_of_the_description() {
         .zip(wanted.lines())
         .find(|(found, wanted)| found != wanted);
     panic!(
-        "{FILE} differs from the keys in src/config/file; run this test with TAILPOST_TEST_ACCEPT=1 to update it: {differs:#?}"
+        "{FILE} differs from the keys in src/config/pipeline; run this test with TAILPOST_TEST_ACCEPT=1 to update it: {differs:#?}"
     );
 }
 

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use crate::config::file;
 use crate::config::key::description::{Absent, Files, KeyDescription, List, OpenMapping, Takes};
+use crate::config::pipeline;
 
 /// A key of the description, or what stands for all items of a list.
 #[derive(Debug, Clone)]
@@ -81,7 +81,7 @@ pub(super) fn all() -> Vec<Entry> {
         not_in: None,
         entries: Vec::new(),
     };
-    walk.kinds(&At::default(), &Takes::Mapping(file::descriptions()), Part::All);
+    walk.kinds(&At::default(), &Takes::Mapping(pipeline::descriptions()), Part::All);
     walk.entries
 }
 
@@ -97,7 +97,7 @@ pub(super) fn of(document: &Value) -> Vec<Entry> {
     };
     walk.kinds(
         &At::default(),
-        &Takes::Mapping(file::descriptions()),
+        &Takes::Mapping(pipeline::descriptions()),
         Part::Of(document),
     );
     walk.entries

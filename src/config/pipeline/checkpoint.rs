@@ -1,0 +1,81 @@
+//! The settings of `spec.checkpoint`.
+
+use std::sync::Arc;
+
+use super::shared;
+use super::sink::replication_factor;
+use super::template::topic_name;
+use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, fixed, keys, mapping};
+use crate::config::pipeline::SharedPlace;
+use crate::config::reader::KeyLocation;
+
+keys! {
+    /// The Kafka topic that stores checkpoints. Any number of pipelines can share the topic.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct CheckpointTopic from CheckpointTopicKeys {
+        /// The topic that stores the checkpoint. Any number of pipelines can share it.
+        name: String = topic_name().default("tailpost-checkpoints").named("topic"),
+        // The topic's replication factor: at least 1, or -1 for the broker's default.
+        replication_factor: i32 = replication_factor(),
+        /// Whether tailpost creates the topic if it is missing. With `false`, the topic must exist and have
+        /// `cleanup.policy=compact`.
+        create: bool = boolean().default(true),
+    }
+}
+
+/// Where the checkpoint (the saved position) is stored, as set in `spec.checkpoint`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Checkpoint {
+    /// A file under the state directory.
+    File,
+    /// A compacted topic in the sink's Kafka cluster, so that any machine can resume the pipeline.
+    Kafka(CheckpointTopic),
+    /// Another place that any machine can read.
+    Shared(Arc<SharedPlace>),
+}
+
+/// The parsed checkpoint settings, with the location of their `type` key for error messages.
+pub(super) struct CheckpointReading {
+    pub(super) checkpoint: Checkpoint,
+    pub(super) type_at: KeyLocation,
+}
+
+pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
+    let config = mapping(CheckpointTopicKeys::section().build())
+        .or_defaults()
+        .named("config");
+    let mut choices = vec![
+        Choice::new(&["file"], fixed(Checkpoint::File)),
+        Choice::new(&["kafka"], Section::of(config).map(Checkpoint::Kafka)),
+    ];
+    choices.extend(shared::types().map(|shared| {
+        let config = match shared.needs_config {
+            true => mapping(shared.keys).expecting("a mapping with a dsn").required(),
+            false => mapping(shared.keys).or_defaults(),
+        };
+        Choice::new(
+            shared.words,
+            Section::of(config.named("config")).map(Checkpoint::Shared),
+        )
+    }));
+    let types = TypeKey {
+        what: "checkpoint type",
+        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. With the other types, any machine can \
+                  continue the pipeline: `kafka` uses a compacted topic in the sink's cluster, and the rest are [shared \
+                  stores](shared-stores.md). `exactly_once` needs the type of its sink. See [how to move a \
+                  checkpoint](delivery.md#moving-a-position).",
+        choices,
+        unsupported: &[],
+        guess: |_| Some("kafka"),
+    };
+    types.mapping().then(|_, field, checkpoint| {
+        let type_at = field.child("type").unwrap_or_else(|| field.clone()).at;
+        Ok(CheckpointReading { checkpoint, type_at })
+    })
+}
+
+impl Default for CheckpointTopic {
+    fn default() -> Self {
+        CheckpointTopicKeys::section().build().defaults()
+    }
+}

@@ -1,0 +1,98 @@
+//! The settings of `spec.delivery` and `spec.restart`.
+
+use std::time::Duration;
+
+use crate::config::key::{
+    Build, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
+};
+use crate::config::syntax::quantity::show_duration;
+
+keys! {
+    /// Limits and timeouts for delivering events from the source to the sink.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct Delivery from DeliveryKeys {
+        /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, ten times as
+        /// many events may be acknowledged and not committed yet; tailpost keeps only their positions.
+        max_in_flight_events: usize = integer(1..=10_000_000).default(20_000),
+        /// The maximum size of the events that were sent and are not acknowledged yet, including the queue's overhead.
+        /// A larger event is sent alone.
+        max_in_flight_bytes: u64 = size(64 << 10..=1 << 40).default("8MiB"),
+        /// How long a shutdown waits for outstanding acknowledgements.
+        drain_timeout: Duration = duration(Duration::ZERO..=DAY).default("30s"),
+        /// How long the connection to the database stays open while the sink is stuck.
+        stall_timeout: Duration = duration(SECOND..=DAY).default("1m"),
+        /// tailpost reconnects if the database's log advances but nothing arrives for this long, without a known
+        /// reason.
+        progress_timeout: Duration = duration(5 * SECOND..=DAY).default("1m"),
+        /// How long a Kafka transaction collects records under load. With a [backlog](delivery.md#exactly-once), it
+        /// collects for up to 1 s. If no more records are pending, it commits at once, or after 10 ms if the events are
+        /// older than this interval. Needs `exactly_once`, and must be at most half of `transaction.timeout.ms`.
+        transaction_interval: Duration = duration(MILLISECOND..=60 * SECOND).default("100ms"),
+    }
+}
+
+keys! {
+    /// The backoff between restarts of a source or sink after a recoverable failure (`spec.restart`).
+    ///
+    /// The n-th delay in a row is `base_delay * multiplier^(n-1)`, capped at `max_delay`, times a random factor from
+    /// `jitter`.
+    #[derive(Debug, Clone, Copy, PartialEq)]
+    pub struct Restart from BackoffKeys(base_delay: &str, max_delay: &str, factors: [f64; 2]) {
+        /// The first wait. It must not be longer than `max_delay`.
+        base_delay: Duration = duration(MILLISECOND..=HOUR).default(base_delay),
+        /// The longest wait, before `jitter` is applied.
+        max_delay: Duration = duration(MILLISECOND..=DAY).default(max_delay),
+        /// The factor by which each wait is longer than the previous wait.
+        multiplier: f64 = number(1.0..=100.0).default(2.0),
+        /// Each wait is multiplied by a random factor between these two numbers. Both must be above 0 and at most 10.
+        jitter: (f64, f64) = jitter().default(factors),
+    }
+}
+
+pub(super) fn delivery() -> Section<Delivery> {
+    DeliveryKeys::section()
+        .check(|reader, _, keys| reader.facts.transaction_interval = keys.transaction_interval.at().cloned())
+        .build()
+}
+
+pub(super) fn restart() -> Section<Restart> {
+    backoff("200ms", "30s", [0.5, 1.0])
+}
+
+/// The keys of an exponential backoff, with these defaults.
+pub(super) fn backoff(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<Restart> {
+    BackoffKeys::section(base_delay, max_delay, jitter).then(|reader, _, keys| {
+        let at = keys.base_delay.at().or(keys.max_delay.at()).cloned();
+        let backoff = keys.build()?;
+        if let Some(at) = at.filter(|_| backoff.base_delay > backoff.max_delay) {
+            let (base, max) = (show_duration(backoff.base_delay), show_duration(backoff.max_delay));
+            let message = format!("expected a `base_delay` of at most `max_delay`, found {base} and {max}");
+            return Err(reader.refuse(&at, message));
+        }
+        Ok(backoff)
+    })
+}
+
+fn jitter() -> ValueType<(f64, f64)> {
+    let factors = list("two numbers", number(f64::MIN_POSITIVE..=10.0)).documented_length(2..=2);
+    factors.then(|reader, field, factors| match factors[..] {
+        [least, largest] if least <= largest => Ok((least, largest)),
+        _ => {
+            let found = factors.iter().map(f64::to_string).collect::<Vec<_>>().join(", ");
+            let expected = "two factors, the smaller one first, such as [0.5, 1.0]";
+            Err(reader.unexpected(field, expected, format!("[{found}]")))
+        }
+    })
+}
+
+impl Default for Delivery {
+    fn default() -> Self {
+        delivery().defaults()
+    }
+}
+
+impl Default for Restart {
+    fn default() -> Self {
+        restart().defaults()
+    }
+}

@@ -1,0 +1,258 @@
+//! The settings of `spec.errors` and `spec.dead_letter`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use secrecy::SecretString;
+
+use super::http_client::headers;
+use super::shared;
+use super::template::fixed_topic;
+use crate::config::key::{
+    Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, mapping, secret,
+    words,
+};
+use crate::config::pipeline::SharedPlace;
+use crate::config::reader::{FileReader, Read};
+use crate::config::syntax::url::parse_url;
+
+/// The policy for each kind of event that cannot be delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ErrorPolicies {
+    pub invalid: ErrorPolicy,
+    pub unroutable: ErrorPolicy,
+    pub rejected: ErrorPolicy,
+}
+
+/// The action to take for an event that cannot be delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorPolicy {
+    /// Stop the pipeline and report the cause.
+    Halt,
+    /// Store the event as a dead letter in [`Pipeline::dead_letter`] and continue.
+    DeadLetter,
+    /// Count the event as skipped and continue.
+    Skip,
+}
+
+/// The settings for dead letters (`spec.dead_letter`).
+#[derive(Debug, Clone)]
+pub struct DeadLetterConfig {
+    pub place: DeadLetterPlace,
+    pub oversized: OversizedDeadLetter,
+    /// The webhook to notify about dead letters. `None` disables notifications.
+    pub notify: Option<Notify>,
+}
+
+/// Where dead letters are kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeadLetterPlace {
+    /// A Kafka topic in the same cluster as the sink.
+    Topic(String),
+    /// A local SQLite file.
+    File(DeadLetterFile),
+    Shared(Arc<SharedPlace>),
+}
+
+impl DeadLetterConfig {
+    /// Returns the dead letter topic, or `None` if dead letters are stored elsewhere.
+    pub fn topic(&self) -> Option<&str> {
+        match &self.place {
+            DeadLetterPlace::Topic(topic) => Some(topic),
+            DeadLetterPlace::File(_) | DeadLetterPlace::Shared(_) => None,
+        }
+    }
+}
+
+/// The action to take when a dead letter is too large for the dead letter topic, or the source had to discard its
+/// content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OversizedDeadLetter {
+    /// Stop the pipeline. The event is not lost, because the database's log still has it.
+    Halt,
+    /// Store a stub as the dead letter, with the event's size, hash and position but without its content.
+    Stub,
+}
+
+keys! {
+    pub(super) struct PolicyKeys {
+        /// The policy for an event in which a value that a processor needs is missing or malformed.
+        invalid: Option<ErrorPolicy> = policy(),
+        /// The policy for an event that has no topic or URL, whose topic name Kafka does not allow, or that no
+        /// processor takes.
+        unroutable: Option<ErrorPolicy> = policy(),
+        /// The policy for an event that exceeds a limit, or that the target refuses permanently or in all attempts.
+        rejected: Option<ErrorPolicy> = policy(),
+    }
+}
+
+keys! {
+    struct DeadLetterKeys(config: Key<DeadLetterConfigKeys>) {
+        config: DeadLetterConfigKeys = config,
+        /// A webhook that is [notified](dead-letters.md#notifications) of new dead letters.
+        notify: Option<Notify> = mapping(NotifyKeys::section().build()).optional(),
+    }
+}
+
+keys! {
+    struct DeadLetterConfigKeys(place: Section<DeadLetterPlace>) {
+        place: DeadLetterPlace = place,
+        /// This key applies when a dead letter is too large for its topic, or when the source had to discard the
+        /// event's content. `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the
+        /// value's size and, if known, its hash.
+        oversized: OversizedDeadLetter =
+            words([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).default("halt"),
+    }
+}
+
+keys! {
+    struct DeadLetterTopicKeys {
+        /// The topic for dead letters, in the sink's cluster. It must not be the checkpoint topic.
+        topic: String = fixed_topic().expecting("the topic for dead letters").required(),
+    }
+}
+
+keys! {
+    /// `spec.dead_letter` of type `sqlite`.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct DeadLetterFile from DeadLetterFileKeys {
+        /// The SQLite file for dead letters. A relative path starts at the state directory.
+        path: PathBuf = file_path().expecting("the path of the SQLite file for dead letters").required(),
+        /// Dead letters older than this are deleted. tailpost looks for them once an hour, while the pipeline is
+        /// storing dead letters.
+        retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().default_text("until you purge them"),
+    }
+}
+
+impl DeadLetterFile {
+    /// Returns a copy in which a relative path is resolved against `folder`.
+    pub fn in_folder(&self, folder: &Path) -> Self {
+        Self {
+            path: folder.join(&self.path),
+            retention: self.retention,
+        }
+    }
+}
+
+keys! {
+    /// The webhook that is notified about dead letters.
+    #[derive(Debug, Clone)]
+    pub struct Notify from NotifyKeys {
+        /// The `http` or `https` URL that receives the notifications as JSON. If it contains a secret, take it from the
+        /// environment or a file.
+        webhook: SecretString = webhook().required(),
+        /// Headers to send with each notification.
+        headers: Vec<(String, SecretString)> = headers().or_empty(),
+        /// The minimum time between two notifications.
+        interval: Duration = duration(SECOND..=HOUR).default("1m"),
+    }
+}
+
+pub(super) fn policies() -> ValueType<PolicyKeys> {
+    mapping(PolicyKeys::section())
+}
+
+fn policy() -> Key<Option<ErrorPolicy>> {
+    let policies = [
+        ("halt", ErrorPolicy::Halt),
+        ("dead_letter", ErrorPolicy::DeadLetter),
+        ("skip", ErrorPolicy::Skip),
+    ];
+    words(policies)
+        .optional()
+        .default_text("`dead_letter` if `spec.dead_letter` is set, else `halt`")
+}
+
+pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
+    // `expected` describes `config`, if that key is required.
+    let stored_in = |place, expected: Option<&str>| {
+        let config = mapping(DeadLetterConfigKeys::section(place));
+        let config = match expected {
+            Some(expected) => config.expecting(expected).required(),
+            None => config.or_defaults(),
+        };
+        DeadLetterKeys::section(config).then(|_, _, keys| {
+            let config = keys.config.value?;
+            Ok(DeadLetterConfig {
+                place: config.place.value?,
+                oversized: config.oversized.value?,
+                notify: keys.notify.value?,
+            })
+        })
+    };
+    let topic = DeadLetterTopicKeys::section().then(|_, _, keys| keys.topic.value.map(DeadLetterPlace::Topic));
+    let file = DeadLetterFileKeys::section().build().map(DeadLetterPlace::File);
+    let named = Some("a mapping with a topic or a path");
+    let mut choices = vec![
+        Choice::new(&["kafka"], stored_in(topic, named)),
+        Choice::new(&["sqlite"], stored_in(file, named)),
+    ];
+    choices.extend(shared::types().map(|shared| {
+        let expected = shared.needs_config.then_some("a mapping with a dsn");
+        Choice::new(
+            shared.words,
+            stored_in(shared.keys.map(DeadLetterPlace::Shared), expected),
+        )
+    }));
+    let types = TypeKey {
+        what: "dead letter type",
+        meaning: "Where dead letters are stored: in a Kafka topic, in a local SQLite file, or in a [shared \
+                  store](shared-stores.md).",
+        choices,
+        unsupported: &[],
+        guess: |_| Some("kafka"),
+    };
+    types.mapping()
+}
+
+fn webhook() -> ValueType<SecretString> {
+    const URL: &str = "an http or https URL";
+    secret(URL).then(|reader, field, url| match parse_url(&url) {
+        Some(_) => Ok(SecretString::from(url)),
+        // Do not show the invalid URL in the message, because it can contain a secret.
+        None => Err(reader.refuse(field, format!("the webhook URL is invalid: expected {URL}"))),
+    })
+}
+
+const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.dead_letter: {type: kafka, config: \
+                        {topic: ...}}` or `{type: sqlite, config: {path: ...}}`";
+
+/// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
+pub(super) fn resolve_policies(
+    reader: &mut FileReader<'_>,
+    keys: PolicyKeys,
+    dead_letter: &KeyValue<Option<DeadLetterConfig>>,
+) -> Read<ErrorPolicies> {
+    let default = match dead_letter.is_set() {
+        true => ErrorPolicy::DeadLetter,
+        false => ErrorPolicy::Halt,
+    };
+    let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
+        let is_possible = dead_letter.is_set() || !matches!(key.value, Ok(Some(ErrorPolicy::DeadLetter)));
+        key.allow_if(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
+        key.value.map(|policy| policy.unwrap_or(default))
+    });
+    let policies = ErrorPolicies {
+        invalid: invalid?,
+        unroutable: unroutable?,
+        rejected: rejected?,
+    };
+    let is_used = [policies.invalid, policies.unroutable, policies.rejected].contains(&ErrorPolicy::DeadLetter);
+    if let Some(at) = dead_letter.at().filter(|_| !is_used) {
+        reader.note(
+            at,
+            "no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`",
+        );
+    }
+    Ok(policies)
+}
+
+/// Rejects each `dead_letter` action of a processor if `spec.dead_letter` is not set.
+pub(super) fn check_actions(reader: &mut FileReader<'_>, dead_letter: &KeyValue<Option<DeadLetterConfig>>) {
+    if !dead_letter.is_set() {
+        for at in std::mem::take(&mut reader.facts.dead_letter_actions) {
+            reader.refuse(&at, format!("{NO_PLACE}, or write `halt` or `warn`"));
+        }
+    }
+}

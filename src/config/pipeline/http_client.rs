@@ -1,0 +1,124 @@
+//! Keys that all HTTP clients share: those of the `http` sink, of schema registries and of webhooks.
+
+use reqwest::Url;
+use reqwest::header::{HeaderName, HeaderValue};
+use secrecy::SecretString;
+
+use crate::config::key::{Choice, Key, TypeKey, ValueType, entries, filled, keys, secret};
+use crate::config::syntax::url::parse_url;
+
+/// How HTTP requests authenticate, apart from a client certificate.
+#[derive(Debug, Clone)]
+pub enum HttpAuth {
+    Basic { username: String, password: SecretString },
+    Bearer { token: SecretString },
+}
+
+keys! {
+    struct BasicAuthKeys {
+        /// The user name.
+        username: String = username().required(),
+        /// The password. Take it from the environment or a file.
+        password: SecretString = secret("text").map(SecretString::from).expecting("the password").required(),
+    }
+}
+
+keys! {
+    struct BearerAuthKeys {
+        /// The token. Take it from the environment or a file.
+        token: SecretString = token().required(),
+    }
+}
+
+pub(super) fn auth() -> Key<Option<HttpAuth>> {
+    let basic = BasicAuthKeys::section().then(|_, _, keys| {
+        let (username, password) = (keys.username.value?, keys.password.value?);
+        Ok(HttpAuth::Basic { username, password })
+    });
+    let bearer = BearerAuthKeys::section().then(|_, _, keys| keys.token.value.map(|token| HttpAuth::Bearer { token }));
+    let types = TypeKey {
+        what: "authentication",
+        meaning: "The HTTP authentication scheme.",
+        choices: vec![Choice::new(&["basic"], basic), Choice::new(&["bearer"], bearer)],
+        unsupported: &["oauth2", "digest", "ntlm"],
+        guess: |_| Some("bearer"),
+    };
+    types
+        .mapping()
+        .optional()
+        .meaning("The credentials to send with each request.")
+}
+
+fn username() -> ValueType<String> {
+    const USERNAME: &str = "text without a colon";
+    filled()
+        .expecting(USERNAME)
+        .then(|reader, field, name| match name.contains(':') {
+            true => Err(reader.unexpected(field, USERNAME, "text with a colon".to_owned())),
+            false => Ok(name),
+        })
+}
+
+fn token() -> ValueType<SecretString> {
+    secret("text")
+        .expecting("the token")
+        .then(|reader, field, token| match HeaderValue::from_str(&token) {
+            Ok(_) if !token.is_empty() => Ok(SecretString::from(token)),
+            _ => Err(reader.refuse(
+                field,
+                "the token is empty or not valid in an HTTP header: expected printable text",
+            )),
+        })
+}
+
+/// Headers that HTTP itself needs for a request, which the user may not set.
+pub(crate) const RESERVED_HEADERS: [&str; 9] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "keep-alive",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// The headers to send with each request. Their values can be secrets.
+pub(super) fn headers() -> ValueType<Vec<(String, SecretString)>> {
+    entries("`{header: text}`", secret("text"), |reader, field, name, values| {
+        let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else {
+            return Err(reader.refuse(field, "the name is not a valid HTTP header name"));
+        };
+        if RESERVED_HEADERS.contains(&name.as_str()) {
+            return Err(reader.refuse(field, "the HTTP client sets this header itself: remove it"));
+        }
+        let value = values.read(reader, field)?;
+        match HeaderValue::from_str(&value) {
+            Ok(_) => Ok((name.as_str().to_owned(), SecretString::from(value))),
+            Err(_) => Err(reader.refuse(
+                field,
+                "the value is not valid in an HTTP header: expected printable text",
+            )),
+        }
+    })
+}
+
+/// The message for credentials in the URL of a client that has the key `auth`.
+pub(super) const USE_AUTH: &str = "the URL contains credentials: use `auth` instead, which is never logged";
+
+/// A URL without credentials, query or fragment. `if_credentials` is the message for a URL that has credentials.
+pub(super) fn base_url(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {
+    filled()
+        .expecting(expected)
+        .then(move |reader, field, text| match parse_url(&text) {
+            Some(url) if !url.username().is_empty() || url.password().is_some() => {
+                Err(reader.refuse(field, if_credentials))
+            }
+            Some(url) if url.query().is_none() && url.fragment().is_none() => Ok(url),
+            _ => {
+                let found = reader.text(field)?.found();
+                Err(reader.unexpected(field, expected, found))
+            }
+        })
+}

@@ -1,0 +1,377 @@
+//! The settings of a `filter` processor.
+//!
+//! A filter in a DeltaForge file has other keys. There, `tables` lists the tables to keep, outbox events are filtered
+//! too, and the conditions are a list.
+
+use regex::Regex;
+
+use super::{check_id, id};
+use crate::config::document::NodeValue;
+use crate::config::error::FileProblem;
+use crate::config::key::{
+    Section, Takes, ValueType, as_written, boolean, entries, filled, keys, list, mapping, patterns, scalar, words,
+};
+use crate::config::pipeline::template::note_unknown_fact;
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::describe;
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::config::syntax::route;
+use crate::model::event::Operation;
+
+/// A processor that decides which changes continue through the pipeline. A change is kept unless a setting here
+/// excludes it.
+#[derive(Debug, Clone)]
+pub struct Filter {
+    /// The processor's name in metrics. The default is `filter`.
+    pub id: String,
+    /// The tables that the filter applies to; empty means all tables. Changes of other tables pass unfiltered.
+    pub tables: Vec<OutboxPattern>,
+    /// Whether the filter applies to outbox events as well as to changes of ordinary tables.
+    pub outboxes: bool,
+    pub kept_tables: KeptTables,
+    /// The operations to keep, such as inserts. `None` keeps all.
+    pub operations: Option<Vec<Operation>>,
+    pub conditions: Vec<Condition>,
+    pub demand: Demand,
+}
+
+/// Whether a change must meet all of a filter's conditions, or only one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Demand {
+    #[default]
+    All,
+    /// At least one condition must hold, unless the filter has no conditions.
+    Any,
+}
+
+#[derive(Debug, Clone)]
+pub struct Condition {
+    /// The path of the field to test, as in a sink's template. Never empty.
+    pub field: Vec<String>,
+    pub test: Test,
+}
+
+/// The test that a filter condition applies to a field.
+#[derive(Debug, Clone)]
+pub enum Test {
+    OneOf(Vec<Literal>),
+    NoneOf {
+        of: Vec<Literal>,
+        /// Whether a missing or null field passes the test.
+        or_missing: bool,
+    },
+    /// Tests whether the field has a non-null value.
+    Exists(bool),
+    Matches(Regex),
+    Compares(Comparison, Literal),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Comparison {
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+}
+
+/// A constant from the pipeline file that a filter compares a field with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Literal {
+    /// A string that is compared with the field's text.
+    Text(String),
+    /// An integer that is compared numerically, so `100` equals `100.00`.
+    Integer(i128),
+    Boolean(bool),
+}
+
+keys! {
+    struct FilterKeys {
+        id: String = id("filter"),
+        /// The tables that the filter applies to, each as `table` or `schema.table`. Changes of other tables pass.
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_tailpost(),
+        /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
+        ops: Option<Vec<Operation>> = operations().optional().default_text("all").only_tailpost(),
+        /// The [tests](#filters) that a change must pass.
+        conditions: Vec<Vec<Condition>> = conditions().or_empty().named("where").only_tailpost(),
+        /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
+        /// them. `tables` may then also name message prefixes.
+        outboxes: bool = boolean().default(false).only_tailpost(),
+        /// The tables whose changes a filter keeps.
+        kept_tables: KeptTables =
+            mapping(KeptTableKeys::section().build()).or_empty().named("tables").only_deltaforge(),
+        /// The operations that a filter keeps.
+        deltaforge_ops: Option<Vec<Operation>> =
+            deltaforge_operations().or_empty().named("ops").default_text("all").only_deltaforge(),
+        /// The tests that a change must pass, like `where`.
+        fields: Vec<Condition> =
+            list("list of tests", mapping(PredicateKeys::section().then(build_predicate))).or_empty().only_deltaforge(),
+        /// Whether a change must pass all tests in `fields`, or at least one.
+        demand: Demand =
+            words([("all", Demand::All), ("any", Demand::Any)]).default("all").named("match").only_deltaforge(),
+    }
+}
+
+keys! {
+    struct TestKeys {
+        /// Passes if the field equals the value.
+        eq: Option<Test> = literal().map(|value| Test::OneOf(vec![value])).optional(),
+        /// Passes if the field differs from the value, or is missing or null.
+        ne: Option<Test> = literal().map(|value| none_of(vec![value])).optional(),
+        /// Passes if the field equals one of the values.
+        one_of: Option<Test> = literals().map(Test::OneOf).optional().named("in"),
+        /// Passes if the field equals none of the values, or is missing or null.
+        not_in: Option<Test> = literals().map(none_of).optional(),
+        /// Passes if the field is greater than the value.
+        gt: Option<Test> = comparison(Comparison::Greater).optional(),
+        /// Passes if the field is greater than or equal to the value.
+        gte: Option<Test> = comparison(Comparison::GreaterOrEqual).optional(),
+        /// Passes if the field is less than the value.
+        lt: Option<Test> = comparison(Comparison::Less).optional(),
+        /// Passes if the field is less than or equal to the value.
+        lte: Option<Test> = comparison(Comparison::LessOrEqual).optional(),
+        /// With `true`, passes if the field has a value. With `false`, passes if the field is missing or null.
+        exists: Option<Test> = boolean().map(Test::Exists).optional(),
+        /// Passes if the regular expression matches the field's whole text.
+        regex: Option<Test> = regex(route::whole).optional(),
+    }
+}
+
+keys! {
+    /// The `include` and `exclude` table lists of a filter in DeltaForge's format.
+    #[derive(Debug, Clone, Default)]
+    pub struct KeptTables from KeptTableKeys {
+        /// The tables to keep.
+        include: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_deltaforge(),
+        /// The tables to drop.
+        exclude: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().only_deltaforge(),
+    }
+}
+
+keys! {
+    struct PredicateKeys {
+        /// The field of the new row to test.
+        path: Vec<String> = new_row_field().required().only_deltaforge(),
+        /// The test. `contains` and `changed` are refused.
+        op: FilterPredicate = words(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
+        // Its type depends on `op`, so `build_predicate` reads it.
+        /// The value that the field is compared with.
+        value: () = ValueType::new(Takes::Either(vec![literal().takes, literals().takes]), |_, _| Ok(()))
+            .or_empty()
+            .only_deltaforge(),
+    }
+}
+
+pub(crate) fn section() -> Section<Filter> {
+    FilterKeys::section().then(build)
+}
+
+fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
+    check_id(reader, &mut keys.id);
+    let is_deltaforge = reader.is_deltaforge();
+    if !is_deltaforge && !keys.ops.is_set() && keys.conditions.value.as_ref().is_ok_and(Vec::is_empty) {
+        let message = "the filter has no condition and would keep every event: expected `ops`, `where` or both";
+        return Err(reader.refuse(whole, message));
+    }
+    // The keys of the other format have their defaults here.
+    Ok(Filter {
+        id: keys.id.value?,
+        tables: keys.tables.value?,
+        outboxes: keys.outboxes.value? || is_deltaforge,
+        kept_tables: keys.kept_tables.value?,
+        operations: keys.ops.value?.or(keys.deltaforge_ops.value?),
+        conditions: [keys.conditions.value?.concat(), keys.fields.value?].concat(),
+        demand: keys.demand.value?,
+    })
+}
+
+fn operations() -> ValueType<Vec<Operation>> {
+    let operation = words([
+        ("insert", Operation::Insert),
+        ("update", Operation::Update),
+        ("delete", Operation::Delete),
+        ("truncate", Operation::Truncate),
+    ]);
+    list("list of operations", operation).not_empty("one or more of insert, update, delete, truncate")
+}
+
+/// The `where` mapping, which lists the tests that each field must pass. Gives one list for each field.
+fn conditions() -> ValueType<Vec<Vec<Condition>>> {
+    entries("`{field: {test: value}}`", tests(), |reader, field, name, tests| {
+        let (path, tests) = (read_path(reader, field, name), tests.read(reader, field));
+        let path = path?;
+        let condition = move |test| Condition {
+            field: path.clone(),
+            test,
+        };
+        Ok(tests?.into_iter().map(condition).collect())
+    })
+}
+
+/// Parses a dotted field name, such as `before.customer.id`, into a path.
+fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> Read<Vec<String>> {
+    let path: Vec<String> = name.split('.').map(str::to_owned).collect();
+    match path.iter().any(|name| name.is_empty() || name.trim() != name) {
+        false => {
+            note_unknown_fact(reader, field, &path);
+            Ok(path)
+        }
+        true => Err(reader.refuse_key(
+            field,
+            "invalid field name: expected a name such as `status` or `before.customer.id`",
+        )),
+    }
+}
+
+fn tests() -> ValueType<Vec<Test>> {
+    const TESTS: &str = "a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte)";
+    mapping(TestKeys::section()).wrap(|reader, field, tests| {
+        let keys = match &field.node.value {
+            NodeValue::Mapping(pairs) if pairs.is_empty() => {
+                Err(reader.unexpected(field, TESTS, "an empty mapping".to_owned()))
+            }
+            NodeValue::Mapping(_) => tests.read(reader, field),
+            value => Err(reader.unexpected(field, TESTS, describe(value))),
+        }?;
+        let TestKeys {
+            lt,
+            lte,
+            gt,
+            gte,
+            eq,
+            ne,
+            one_of,
+            not_in,
+            exists,
+            regex,
+        } = keys;
+        let tests = [lt, lte, gt, gte, eq, ne, one_of, not_in, exists, regex];
+        tests.into_iter().filter_map(|test| test.value.transpose()).collect()
+    })
+}
+
+fn none_of(of: Vec<Literal>) -> Test {
+    Test::NoneOf { of, or_missing: true }
+}
+
+fn comparison(order: Comparison) -> ValueType<Test> {
+    literal().map(move |value| Test::Compares(order, value))
+}
+
+fn regex(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<Test> {
+    as_written().then(move |reader, field, source| {
+        compile(&source)
+            .map(Test::Matches)
+            .map_err(|err| reader.refuse(field, err.to_string()))
+    })
+}
+
+fn literals() -> ValueType<Vec<Literal>> {
+    list("list of values", literal()).not_empty("at least one value")
+}
+
+fn literal() -> ValueType<Literal> {
+    ValueType::new(scalar(), read_literal)
+}
+
+fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Literal> {
+    let remedy = match &field.node.value {
+        NodeValue::Text(_) => return Ok(Literal::Text(reader.text(field)?.value)),
+        NodeValue::Integer(number) => return Ok(Literal::Integer(*number)),
+        NodeValue::Bool(flag) => return Ok(Literal::Boolean(*flag)),
+        NodeValue::Null => Some("write `exists: false` for fields that are null".to_owned()),
+        NodeValue::Float(_) => Some("quote it, with exactly the same digits as in the field".to_owned()),
+        NodeValue::List(_) | NodeValue::Mapping(_) | NodeValue::Tagged => None,
+    };
+    let (expected, found) = (
+        "text, a whole number, true or false".to_owned(),
+        describe(&field.node.value),
+    );
+    Err(reader.report(
+        field,
+        FileProblem::Unexpected {
+            expected,
+            found,
+            remedy,
+        },
+    ))
+}
+
+/// The `ops` of a DeltaForge filter. An empty list gives `None`, which means all operations. `read` matches nothing,
+/// because a backfilled row counts as an insert.
+fn deltaforge_operations() -> ValueType<Option<Vec<Operation>>> {
+    let operation = words([
+        ("create", Some(Operation::Insert)),
+        ("update", Some(Operation::Update)),
+        ("delete", Some(Operation::Delete)),
+        ("truncate", Some(Operation::Truncate)),
+        ("read", None),
+    ]);
+    list("list of operations", operation)
+        .map(|operations| (!operations.is_empty()).then(|| operations.into_iter().flatten().collect()))
+}
+
+#[derive(Clone, Copy)]
+enum FilterPredicate {
+    Equal,
+    NotEqual,
+    Exists(bool),
+    In,
+    NotIn,
+    Matches,
+    Compares(Comparison),
+    NotHere(&'static str),
+}
+
+const PREDICATES: [(&str, FilterPredicate); 13] = [
+    ("eq", FilterPredicate::Equal),
+    ("ne", FilterPredicate::NotEqual),
+    ("exists", FilterPredicate::Exists(true)),
+    ("not_exists", FilterPredicate::Exists(false)),
+    ("in", FilterPredicate::In),
+    ("not_in", FilterPredicate::NotIn),
+    ("regex", FilterPredicate::Matches),
+    ("gt", FilterPredicate::Compares(Comparison::Greater)),
+    ("gte", FilterPredicate::Compares(Comparison::GreaterOrEqual)),
+    ("lt", FilterPredicate::Compares(Comparison::Less)),
+    ("lte", FilterPredicate::Compares(Comparison::LessOrEqual)),
+    ("contains", FilterPredicate::NotHere("contains")),
+    ("changed", FilterPredicate::NotHere("changed")),
+];
+
+fn new_row_field() -> ValueType<Vec<String>> {
+    filled()
+        .expecting("a field of the new row")
+        .then(|reader, field, name| read_path(reader, field, &format!("after.{name}")))
+}
+
+/// Builds one DeltaForge filter condition from `{path, op, value}`.
+fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: PredicateKeys) -> Read<Condition> {
+    keys.value.value?;
+    let mut read = |test: ValueType<Test>| match whole.child("value") {
+        Some(value) => test.read(reader, &value),
+        None => Err(reader.missing(whole, "value", "the value to compare the field with")),
+    };
+    let test = match keys.op.value? {
+        // DeltaForge ignores `value` for the existence tests.
+        FilterPredicate::Exists(wanted) => Test::Exists(wanted),
+        FilterPredicate::Equal => read(literal().map(|value| Test::OneOf(vec![value])))?,
+        FilterPredicate::NotEqual => read(literal().map(|value| Test::NoneOf {
+            of: vec![value],
+            or_missing: false,
+        }))?,
+        FilterPredicate::In => read(literals().map(Test::OneOf))?,
+        FilterPredicate::NotIn => read(literals().map(none_of))?,
+        FilterPredicate::Compares(order) => read(comparison(order))?,
+        // In DeltaForge, the regular expression may match anywhere in the text.
+        FilterPredicate::Matches => read(regex(route::anywhere))?,
+        FilterPredicate::NotHere(word) => {
+            let what = format!("the test `{word}`");
+            return Err(reader.report(
+                keys.op.at().unwrap_or(whole),
+                FileProblem::NotSupported { what, remedy: None },
+            ));
+        }
+    };
+    let field = keys.path.value?;
+    Ok(Condition { field, test })
+}

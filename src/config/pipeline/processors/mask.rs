@@ -1,0 +1,229 @@
+//! The settings of a `mask` processor.
+
+use secrecy::SecretString;
+
+use super::{check_id, id};
+use crate::config::document::NodeValue;
+use crate::config::error::FileProblem;
+use crate::config::key::{
+    KeyValue, Section, Takes, ValueType, integer, keys, like, list, mapping, patterns, secret, text, words,
+};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::describe;
+use crate::config::syntax::path::EventPath;
+use crate::config::syntax::pattern::OutboxPattern;
+
+keys! {
+    /// A processor that removes or changes sensitive values in an event before later steps see them.
+    #[derive(Debug, Clone)]
+    pub struct Mask from MaskKeys {
+        id: String = id("mask"),
+        /// The outboxes (message prefixes or tables) and ordinary tables whose events are masked. Other events pass
+        /// unchanged.
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
+        // No two rules have the same path, and no rule points inside a value that another rule removes or replaces.
+        /// Which values are [masked](#masking), and how.
+        rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().then(build_rule)))
+            .not_empty("at least one rule")
+            .then(check_overlaps)
+            .expecting("a list of rules such as {path: payload.email, action: remove}")
+            .required(),
+        /// This key applies when a rule does not fit a value, for example when `round` gets a text. `reject` makes the
+        /// event `invalid`. `ignore` leaves the value unmasked.
+        on_mismatch: OnMismatch =
+            words([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).default("reject"),
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct MaskRule {
+    pub path: EventPath,
+    pub action: MaskAction,
+}
+
+/// How a masking rule changes a value.
+#[derive(Debug, Clone)]
+pub enum MaskAction {
+    /// Remove a JSON member together with its comma, or set a column to null.
+    Remove,
+    Replace(MaskValue),
+    /// Replace the value with the hex HMAC-SHA-256 of its text, computed with this key.
+    Hash(SecretString),
+    /// Round a number to this number of decimal places.
+    Round(u32),
+}
+
+impl MaskAction {
+    /// Whether the action can be applied to a value of any type.
+    pub fn is_for_all(&self) -> bool {
+        matches!(self, Self::Remove | Self::Replace(_))
+    }
+}
+
+/// A constant from the pipeline file that replaces a masked value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MaskValue {
+    Null,
+    Boolean(bool),
+    /// A number, as text in JSON syntax.
+    Number(String),
+    Text(String),
+}
+
+/// The action to take when a masking rule cannot be applied to a value in an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OnMismatch {
+    /// Treat the event as invalid.
+    #[default]
+    Reject,
+    /// Leave the value unmasked.
+    Ignore,
+}
+
+keys! {
+    struct MaskRuleKeys {
+        /// The path of the value. It starts at a member of a message or at a column of a row.
+        path: EventPath = event_path().required(),
+        /// How the value is masked. `remove` deletes a member, or sets a column to null. `replace` needs `value`,
+        /// `hash` needs `key`, and `round` needs `digits`.
+        action: ActionKind = words([
+            ("remove", ActionKind::Remove),
+            ("replace", ActionKind::Replace),
+            ("hash", ActionKind::Hash),
+            ("round", ActionKind::Round),
+        ])
+        .required(),
+        /// The replacement value, for `action: replace`.
+        value: Option<MaskAction> = replacement().map(MaskAction::Replace).optional(),
+        /// The secret key of the HMAC-SHA-256, such as `${MASK_KEY}`, for `action: hash`.
+        key: Option<MaskAction> = hash_key().map(MaskAction::Hash).optional(),
+        /// The number of digits to keep after the decimal point, for `action: round`.
+        digits: Option<MaskAction> = integer(0..=30).map(MaskAction::Round).optional(),
+    }
+}
+
+/// The `action` of a masking rule, without the action's parameters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ActionKind {
+    Remove,
+    Replace,
+    Hash,
+    Round,
+}
+
+/// A hash key shorter than this gets a warning. An attacker can find a short key by brute force, and then test guesses
+/// for the masked values.
+const LEAST_KEY_BYTES: usize = 16;
+
+pub(crate) fn section() -> Section<Mask> {
+    MaskKeys::section()
+        .check(|reader, _, keys| check_id(reader, &mut keys.id))
+        .build()
+}
+
+/// Rejects rules that can never be applied, because another rule always comes first.
+fn check_overlaps(reader: &mut FileReader<'_>, field: &FileField<'_>, rules: Vec<MaskRule>) -> Read<Vec<MaskRule>> {
+    let items = reader.list(field)?;
+    let mut result = Ok(());
+    for (index, (item, rule)) in items.iter().zip(&rules).enumerate() {
+        let takes_it = rules.iter().enumerate().find(|(other, outer)| {
+            // If two rules select the same value, the earlier rule wins. A rule for an enclosing value wins over both.
+            let comes_first = outer.path.steps().len() < rule.path.steps().len() || *other < index;
+            let is_same = outer.path == rule.path;
+            let is_around = outer.action.is_for_all() && outer.path.covers(&rule.path);
+            comes_first && (is_same || is_around)
+        });
+        if let Some((other, outer)) = takes_it {
+            let message = format!("has no effect: rules[{other}] already masks `{}`", outer.path);
+            result = Err(reader.refuse(item, message));
+        }
+    }
+    result.map(|()| rules)
+}
+
+/// Checks that a rule has the parameter of its action, and no parameter of another action.
+fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRuleKeys) -> Read<MaskRule> {
+    let kind = keys.action.value?;
+    let mut parameter = |mut key: KeyValue<Option<MaskAction>>, needed_by: ActionKind, word: &str| {
+        key.allow_if(
+            kind == needed_by,
+            reader,
+            &format!("has no effect without `action: {word}`"),
+        );
+        key.value
+    };
+    let value = parameter(keys.value, ActionKind::Replace, "replace");
+    let key = parameter(keys.key, ActionKind::Hash, "hash");
+    let digits = parameter(keys.digits, ActionKind::Round, "round");
+    let action = match kind {
+        ActionKind::Remove => MaskAction::Remove,
+        ActionKind::Replace => value?.ok_or_else(|| reader.missing(whole, "value", "the replacement value"))?,
+        ActionKind::Hash => {
+            key?.ok_or_else(|| reader.missing(whole, "key", "the secret key, such as `${MASK_KEY}`"))?
+        }
+        ActionKind::Round => digits?
+            .ok_or_else(|| reader.missing(whole, "digits", "the number of digits to keep after the decimal point"))?,
+    };
+    let path = keys.path.value?;
+    Ok(MaskRule { path, action })
+}
+
+/// A path to a value inside an event or its payload.
+pub(crate) fn event_path() -> ValueType<EventPath> {
+    const PATH: &str = "a path such as `payload.customer.email` or `payload.items[*].price`";
+    let path = ValueType::new(like("path", "."), |reader, field| {
+        let text = reader.text(field)?;
+        EventPath::parse(&text.value).map_err(|err| {
+            let problem = FileProblem::Unexpected {
+                expected: PATH.to_owned(),
+                found: text.found(),
+                remedy: Some(format!("{err}")),
+            };
+            reader.report(field, problem)
+        })
+    });
+    path.expecting(PATH)
+}
+
+fn replacement() -> ValueType<MaskValue> {
+    let takes = vec![
+        text().takes,
+        Takes::Number(f64::MIN..=f64::MAX),
+        Takes::Boolean,
+        Takes::Null,
+    ];
+    ValueType::new(Takes::Either(takes), read_value)
+}
+
+fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskValue> {
+    let number = match &field.node.value {
+        NodeValue::Text(_) => return Ok(MaskValue::Text(reader.text(field)?.value)),
+        NodeValue::Bool(_) => return reader.boolean(field).map(MaskValue::Boolean),
+        NodeValue::Null => return Ok(MaskValue::Null),
+        NodeValue::Integer(number) => Some(number.to_string()),
+        // Going through a float is acceptable here: the number is a constant from the pipeline file, not event data.
+        NodeValue::Float(number) => serde_json::Number::from_f64(*number).map(|number| number.to_string()),
+        NodeValue::List(_) | NodeValue::Mapping(_) | NodeValue::Tagged => None,
+    };
+    number.map(MaskValue::Number).ok_or_else(|| {
+        let found = describe(&field.node.value);
+        reader.unexpected(field, "text, a number, true, false or null", found)
+    })
+}
+
+fn hash_key() -> ValueType<SecretString> {
+    const EXPECTED: &str = "a secret key, such as `${MASK_KEY}`";
+    secret(EXPECTED).then(|reader, field, key| {
+        if key.is_empty() {
+            return Err(reader.unexpected(field, EXPECTED, "empty text".to_owned()));
+        }
+        if key.len() < LEAST_KEY_BYTES {
+            let message = format!(
+                "the key is shorter than {LEAST_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
+                 guess the masked values"
+            );
+            reader.note(field, message);
+        }
+        Ok(SecretString::from(key))
+    })
+}

@@ -1,0 +1,148 @@
+//! The settings of `columns` in an `outbox` processor.
+
+use super::headers::reserve_trace_headers;
+use crate::config::document::NodeValue;
+use crate::config::key::{Takes, ValueType, filled, is_text, keys, mapping, words};
+use crate::config::pipeline::TimeUnit;
+use crate::model::row::Table;
+
+keys! {
+    /// The names of an outbox event's fields, which are JSON members of a message or columns of a row.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Columns from ColumnKeys {
+        /// The field with the payload.
+        payload: String = filled().default("payload"),
+        /// The field with the aggregate type.
+        aggregate_type: String = filled().default("aggregate_type"),
+        /// The field with the aggregate id.
+        aggregate_id: String = filled().default("aggregate_id"),
+        /// The field with the event type.
+        event_type: String = filled().default("event_type"),
+        /// The field with the event's own topic.
+        topic: Option<String> =
+            filled().optional().default_text(format!("`{}`, or none with a `route`", Columns::TOPIC)),
+        /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
+        /// log.
+        event_id: EventIdField = event_id().or_else(|_| EventIdField::Default).default_text("`id`, unless it is a counter that restarts"),
+        /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
+        /// name, or a mapping with `column` and `unit`.
+        timestamp: Option<TimestampColumn> = timestamp().optional(),
+        /// The field with the record's partition number. If the field is missing or null, the key decides the
+        /// partition. The event is `rejected` if the topic has no such partition.
+        partition: Option<String> = filled().optional(),
+        /// The field with more headers, as a JSON object or an `hstore`. Its members become text headers after all
+        /// other headers. A member is left out if its name is already in use. Objects and lists are left out
+        /// unless `json_as` says otherwise, and `on_null` decides about nulls. If a name occurs twice, the last value
+        /// counts, whatever the column's type.
+        headers: Option<String> = filled().optional(),
+        /// The field with the trace context: a W3C `traceparent`, or Java properties with `traceparent` and
+        /// `tracestate`, as in Debezium's `tracingspancontext`. They become headers with these names. Other text is
+        /// ignored.
+        trace: Option<String> = filled().optional(),
+        retry: RetryColumns = RetryColumnKeys::section().build(),
+    }
+}
+
+impl Columns {
+    /// The record headers that carry the trace context.
+    pub const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
+
+    /// The default name of the event field that holds the topic. The default does not apply when there is a route.
+    pub const TOPIC: &str = "topic";
+}
+
+/// The field that holds an event's own id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EventIdField {
+    /// The pipeline file names no field. [`Table::ID`] is used, unless it is a counter that restarts.
+    Default,
+    Named(String),
+    /// No field is used, so each id is derived from the event's position.
+    None,
+}
+
+impl EventIdField {
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Default => Some(Table::ID),
+            Self::Named(name) => Some(name),
+            Self::None => None,
+        }
+    }
+}
+
+keys! {
+    /// The names of the fields that hold per-event retry settings, for sinks of type `http`.
+    #[derive(Debug, Clone, Default, PartialEq, Eq)]
+    pub struct RetryColumns from RetryColumnKeys {
+        /// The field that [overrides](#retry-settings-of-an-event) the sink's `retry.max_attempts` for its event.
+        max_attempts: Option<String> = filled().optional(),
+        /// The field that overrides `retry.base_delay` for its event, in milliseconds.
+        base_delay_ms: Option<String> = filled().optional(),
+        /// The field that overrides `retry.max_delay` for its event, in milliseconds.
+        max_delay_ms: Option<String> = filled().optional(),
+        /// The field that overrides `retry.multiplier` for its event.
+        backoff_multiplier: Option<String> = filled().optional(),
+    }
+}
+
+impl RetryColumns {
+    /// The keys under `columns` in the pipeline file that name the retry fields.
+    pub const KEYS: [&str; 4] = ["max_attempts", "base_delay_ms", "max_delay_ms", "backoff_multiplier"];
+
+    /// Returns the names of the retry fields, in the order of [`Self::KEYS`].
+    pub fn names(&self) -> [Option<&String>; 4] {
+        [
+            &self.max_attempts,
+            &self.base_delay_ms,
+            &self.max_delay_ms,
+            &self.backoff_multiplier,
+        ]
+        .map(Option::as_ref)
+    }
+}
+
+keys! {
+    /// An event field that holds a time, either as date and time text or as a number since the Unix epoch.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct TimestampColumn from TimestampKeys {
+        /// The field with the event's time.
+        name: String = filled().expecting("the name of the field with the event's time").required().named("column"),
+        /// The unit, if the field is a number that counts from 1970.
+        unit: Option<TimeUnit> = words(TimeUnit::NAMED)
+        .optional()
+        .default_text("guessed from the size of the number"),
+    }
+}
+
+pub(super) fn columns() -> ValueType<Columns> {
+    let columns = ColumnKeys::section().check(|reader, _, keys| {
+        let facts = &mut reader.facts;
+        facts
+            .topic_keys
+            .extend(keys.topic.at().into_iter().chain(keys.partition.at()).cloned());
+        facts.partition_keys.extend(keys.partition.at().cloned());
+        facts.retry_keys.extend_from_slice(&keys.retry.locations);
+        if keys.trace.is_set() {
+            reserve_trace_headers(facts);
+        }
+    });
+    mapping(columns.build())
+}
+
+fn event_id() -> ValueType<EventIdField> {
+    let null = ValueType::new(Takes::Null, |_, _| Ok(EventIdField::None));
+    let name = filled().map(EventIdField::Named);
+    name.or(null, |value| matches!(value, NodeValue::Null))
+}
+
+fn timestamp() -> ValueType<TimestampColumn> {
+    let name = filled().map(|name| TimestampColumn { name, unit: None });
+    name.or(mapping(TimestampKeys::section().build()), |value| !is_text(value))
+}
+
+impl Default for Columns {
+    fn default() -> Self {
+        ColumnKeys::section().build().defaults()
+    }
+}

@@ -1,0 +1,190 @@
+//! The settings of an `outbox` processor that name headers. Each name is checked against the names that were read before.
+
+use std::collections::HashSet;
+
+use crate::config::document::NodeValue;
+use crate::config::key::{Section, Takes, ValueType, entries, filled, is_text, keys, list, mapping, text};
+use crate::config::pipeline::template::template;
+use crate::config::pipeline::{Columns, FileFacts};
+use crate::config::reader::{FileField, FileReader, KeyLocation, Read};
+use crate::config::syntax::template::Template;
+
+keys! {
+    /// The names of the headers that carry an event's standard fields. `None` omits that header.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct HeaderNames from HeaderNameKeys {
+        /// The header with the event id.
+        event_id: Option<String> = header_name().default("df-event-id"),
+        /// The header with the aggregate type.
+        aggregate_type: Option<String> = header_name().default("df-aggregate-type"),
+        /// The header with the aggregate id.
+        aggregate_id: Option<String> = header_name().default("df-aggregate-id"),
+        /// The header with the event type.
+        event_type: Option<String> = header_name().default("df-event-type"),
+    }
+}
+
+impl HeaderNames {
+    /// Returns the names of the headers that are enabled.
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
+        let all = [
+            &self.event_id,
+            &self.aggregate_type,
+            &self.aggregate_id,
+            &self.event_type,
+        ];
+        all.into_iter().flatten().map(String::as_str)
+    }
+}
+
+/// The header that lets consumers detect an event that they have already processed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Idempotency {
+    /// The name of the idempotency header. No other header has this name.
+    pub header: String,
+    pub key: IdempotencyKey,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IdempotencyKey {
+    /// The idempotency key is the value of this event field.
+    Column(String),
+    /// The idempotency key is the hex SHA-256 of the rendered parts, joined by the separator.
+    Sha256 { parts: Vec<Template>, separator: String },
+}
+
+impl IdempotencyKey {
+    /// Returns the event fields that the idempotency key is built from.
+    pub fn fields(&self) -> impl Iterator<Item = &String> {
+        let (column, parts) = match self {
+            Self::Column(name) => (Some(name), &[][..]),
+            Self::Sha256 { parts, .. } => (None, &parts[..]),
+        };
+        let of_parts = parts.iter().flat_map(Template::fields);
+        column.into_iter().chain(of_parts.filter_map(|path| path.first()))
+    }
+}
+
+keys! {
+    struct IdempotencyKeys {
+        /// Adds a header with which consumers recognize an event that they have already processed. Write the field that
+        /// has the value, or a mapping with the texts to hash. The header is left out if one of its fields has no text.
+        idempotency_key: Option<IdempotencyKey> = idempotency_key().optional(),
+        /// The name of the header that `idempotency_key` adds.
+        idempotency_header: String = filled().default("idempotency-key"),
+    }
+}
+
+keys! {
+    struct HashKeys {
+        /// The texts to hash. The header's value is their SHA-256, in hexadecimal digits.
+        sha256: Vec<Template> = list("list of templates", template()).not_empty("at least one template").required(),
+        /// The separator that is put between the texts before hashing.
+        separator: String = text().default("|"),
+    }
+}
+
+const OF_TRACE: &str = "`columns.trace` sets this header: expected another name";
+const OF_DEAD_LETTER: &str =
+    "header names that begin with `tailpost-dlq-` are reserved for dead letters: choose another name";
+const OF_PROCESSOR: &str = "tailpost sets this header itself: expected another name";
+
+pub(super) fn reserve_trace_headers(facts: &mut FileFacts) {
+    facts
+        .taken_headers
+        .extend(Columns::TRACE_HEADERS.map(|name| (name.to_owned(), OF_TRACE)));
+}
+
+/// Records the header names that the key at `at` adds to each record.
+fn reserve<'a>(facts: &mut FileFacts, at: &KeyLocation, names: impl IntoIterator<Item = &'a str>) {
+    for name in names {
+        facts.taken_headers.push((name.to_owned(), OF_PROCESSOR));
+        facts.headers.push((name.to_owned(), at.clone()));
+    }
+}
+
+/// Returns the error message for a header name that is not available, or `None` if the name is free.
+fn conflict(facts: &FileFacts, name: &str) -> Option<&'static str> {
+    let taken = facts.taken_headers.iter().find(|(taken, _)| taken == name);
+    let message = taken.map(|(_, message)| *message);
+    message.or(name.starts_with("tailpost-dlq-").then_some(OF_DEAD_LETTER))
+}
+
+pub(super) fn header_names() -> ValueType<HeaderNames> {
+    mapping(HeaderNameKeys::section().build()).then(|reader, field, names| {
+        let distinct: HashSet<&str> = names.iter().collect();
+        if distinct.len() < names.iter().count() {
+            return Err(reader.refuse(
+                field,
+                "two headers have the same name: give each header its own name, or null",
+            ));
+        }
+        reserve(&mut reader.facts, field, names.iter());
+        Ok(names)
+    })
+}
+
+/// The name of a standard header. A null disables that header.
+fn header_name() -> ValueType<Option<String>> {
+    let name = filled().then(|reader, field, name| match conflict(&reader.facts, &name) {
+        Some(message) => Err(reader.refuse(field, message)),
+        None => Ok(Some(name)),
+    });
+    let null = ValueType::new(Takes::Null, |_, _| Ok(None));
+    name.or(null, |value| matches!(value, NodeValue::Null))
+}
+
+impl Default for HeaderNames {
+    fn default() -> Self {
+        HeaderNameKeys::section().build().defaults()
+    }
+}
+
+pub(super) fn additional_headers() -> ValueType<Vec<(String, String)>> {
+    let headers = entries("`{header: column}`", filled(), |reader, field, name, values| {
+        let column = values.read(reader, field);
+        let empty = name.is_empty().then_some("expected a header name that is not empty");
+        match empty.or(conflict(&reader.facts, name)) {
+            Some(message) => Err(reader.refuse_key(field, message)),
+            None => Ok((name.to_owned(), column?)),
+        }
+    });
+    headers.then(|reader, field, headers| {
+        reserve(&mut reader.facts, field, headers.iter().map(|(name, _)| name.as_str()));
+        Ok(headers)
+    })
+}
+
+pub(super) fn idempotency() -> Section<Option<Idempotency>> {
+    IdempotencyKeys::section().then(build_idempotency)
+}
+
+fn build_idempotency(
+    reader: &mut FileReader<'_>,
+    _: &FileField<'_>,
+    keys: IdempotencyKeys,
+) -> Read<Option<Idempotency>> {
+    let (key, mut header) = (keys.idempotency_key, keys.idempotency_header);
+    header.allow_if(key.is_set(), reader, "has no effect without `idempotency_key`");
+    let at = header.at().or(key.at()).cloned();
+    let (Some(key), header, Some(at)) = (key.value?, header.value?, at) else {
+        return Ok(None);
+    };
+    if conflict(&reader.facts, &header).is_some() {
+        let message = format!("another header is called `{header}`: set `idempotency_header` to a different name");
+        return Err(reader.refuse(&at, message));
+    }
+    reserve(&mut reader.facts, &at, [header.as_str()]);
+    Ok(Some(Idempotency { header, key }))
+}
+
+/// A field name, or a mapping with the templates to hash.
+fn idempotency_key() -> ValueType<IdempotencyKey> {
+    let hash = HashKeys::section().then(|_, _, keys| {
+        let (parts, separator) = (keys.sha256.value?, keys.separator.value?);
+        Ok(IdempotencyKey::Sha256 { parts, separator })
+    });
+    filled()
+        .map(IdempotencyKey::Column)
+        .or(mapping(hash), |value| !is_text(value))
+}

@@ -1,0 +1,268 @@
+//! The settings of an `outbox` processor.
+
+mod choices;
+mod columns;
+mod headers;
+mod topic;
+
+use jiff::tz::TimeZone;
+use serde::Deserialize;
+
+use super::{check_id, id};
+use crate::config::key::{Section, ValueType, boolean, checked, entries, filled, keys, like, list, patterns, words};
+use crate::config::pipeline::TableLayout;
+use crate::config::pipeline::template::{fixed_topic, template};
+use crate::config::reader::{FileField, FileReader};
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::config::syntax::template::Template;
+use crate::model::time::moment::TimeForm;
+
+pub use choices::{HeadersAs, JsonAs, KeyAs, OnMissing, OnNull, OnUpdate, PayloadAs};
+pub use columns::{Columns, EventIdField, RetryColumns, TimestampColumn};
+pub use headers::{HeaderNames, Idempotency, IdempotencyKey};
+pub use topic::TopicRule;
+
+keys! {
+    /// A processor that turns outbox events into records. By default it handles every outbox.
+    #[derive(Debug, Clone)]
+    pub struct Outbox from OutboxKeys {
+        id: String = id("outbox"),
+        /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
+        tables: Vec<OutboxPattern> = tables().or_empty().default_text("all"),
+        /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
+        /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
+        layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
+        /// With `true` and `layout: masstransit`, a record has the envelope, content type and destination that
+        /// [MassTransit's own consumers](libraries.md#masstransit) expect.
+        keep_envelope: bool = boolean().default(false),
+        /// With `layout: wolverine`: the names of the further Kafka brokers whose messages tailpost publishes too.
+        named_brokers: Vec<String> = list("list of names", filled()).or_empty(),
+        /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
+        /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
+        /// type `TIMESTAMP`, which tailpost always reads in UTC.
+        time_zone: Option<TimeZone> = time_zone().optional().default_text("UTC"),
+        // The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
+        // `default_topic`.
+        topic: Option<TopicRule> = topic::section(),
+        // Always a valid topic name.
+        /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
+        /// field, without a warning.
+        default_topic: Option<String> = fixed_topic().optional(),
+        /// The record's key.
+        key: Option<Template> = template().optional().default_text("the aggregate id"),
+        /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
+        /// missing key is `null`.
+        key_as: KeyAs = words([("text", KeyAs::Text), ("json", KeyAs::Json)]).default("text"),
+        /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
+        key_schema: Option<String> = connect_schema().optional(),
+        /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
+        keep_empty_key: bool = boolean().default(false),
+        /// The names of the event's fields, which are JSON members of a message or columns of a row.
+        columns: Columns = columns::columns().or_defaults(),
+        /// Renames the four standard headers. `null` leaves a header out.
+        header_names: HeaderNames = headers::header_names().or_defaults(),
+        /// More headers, each with the field that fills it. A header is left out if its field is missing or null.
+        additional_headers: Vec<(String, String)> = headers::additional_headers().or_empty(),
+        // The settings of the idempotency header. `None` if records have no such header.
+        idempotency: Option<Idempotency> = headers::idempotency(),
+        /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
+        /// numbers and booleans are unquoted, other text is a JSON string, and a null that `on_null` keeps is `null`.
+        headers_as: HeadersAs = words([("text", HeadersAs::Text), ("json", HeadersAs::Json)]).default("text"),
+        /// [How JSON values are written](#json-as) in `additional_headers`, `columns.headers` and `envelope_fields`.
+        json_as: JsonAs =
+            words([("value", JsonAs::Value), ("text", JsonAs::Text), ("compact", JsonAs::Compact)]).default("value"),
+        /// With `reject`, an event is `invalid` if it lacks a field that `additional_headers`, `envelope_fields`,
+        /// `columns.timestamp`, `columns.partition`, `columns.headers` or `idempotency_key` names. A null field does
+        /// not count as missing.
+        on_missing: OnMissing = words([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).default("skip"),
+        /// This key applies when the field of an additional header is null. `skip` leaves the header out, and `keep`
+        /// sends it with a null value.
+        on_null: OnNull = words([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).default("skip"),
+        /// With `true`, the record's value is the payload's bytes. With `false`, the value is the sink's envelope, with
+        /// the payload in `after`.
+        raw_payload: bool = boolean().default(false),
+        /// How the payload is written. Needs `raw_payload`. `text` removes the quotes and escapes of a JSON string.
+        /// `json_string` encodes the payload's text as a JSON string, unless it is already a string in a message, and
+        /// writes a null payload as `null`. `compact` removes the whitespace from the JSON of a message or a JSON
+        /// column (not in MariaDB, where JSON is a `LONGTEXT`). `text` and `compact` leave other payloads unchanged.
+        /// `expanded` [rewrites objects](#expanded) as Kafka Connect does.
+        payload_as: PayloadAs = words([
+            ("raw", PayloadAs::Raw),
+            ("text", PayloadAs::Text),
+            ("json_string", PayloadAs::JsonString),
+            ("compact", PayloadAs::Compact),
+            ("expanded", PayloadAs::Expanded),
+        ])
+        .default("raw"),
+        // The JSON members to drop from the payload. Used only with [`PayloadAs::Compact`] and [`PayloadAs::Expanded`].
+        left_out: LeftOut = LeftOutKeys::section().build(),
+        /// A Kafka Connect schema for the value. The value becomes `{"schema":…,"payload":…}`, even for a null payload.
+        /// Needs `payload_as: json_string`.
+        payload_schema: Option<String> = connect_schema().optional(),
+        /// Makes the value a JSON object with the member `payload` and these members, each filled from a field. A
+        /// payload that is not JSON becomes a string. Needs `raw_payload`.
+        envelope_fields: Vec<(String, String)> = envelope_fields().or_empty(),
+        /// With `true`, a payload that is empty or blank text becomes a null value (a tombstone). This never applies to
+        /// binary payloads (`bytea`, `BLOB`, or a message that is not a JSON object), because zero bytes can be a valid
+        /// message in their format. Needs `raw_payload`.
+        tombstone_on_empty: bool = boolean().default(false),
+        /// With `true`, an event is `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
+        strict: bool = boolean().default(false),
+        /// This key applies to an [UPDATE](#update) of an outbox row, which is not an event. `skip` counts the update,
+        /// and `warn` also logs a warning. `halt` stops the pipeline, regardless of `spec.errors`.
+        on_update: OnUpdate =
+            words([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).default("skip"),
+    }
+}
+
+impl Outbox {
+    pub fn time_form(&self) -> TimeForm {
+        TimeForm {
+            unit: self.columns.timestamp.as_ref().and_then(|column| column.unit),
+            zone: self.time_zone.clone(),
+        }
+    }
+
+    /// Returns the event field that holds the topic, which is the second choice after `topic`. With a route, the field
+    /// is used only if the pipeline file names it, so that a value the route rejects does not become a topic.
+    pub fn topic_column(&self) -> Option<&str> {
+        match (&self.topic, &self.columns.topic) {
+            (_, Some(name)) => Some(name),
+            (Some(TopicRule::Route(_)), None) => None,
+            (Some(TopicRule::Template(_)) | None, None) => Some(Columns::TOPIC),
+        }
+    }
+}
+
+keys! {
+    /// Selects the members to drop from the JSON objects in a payload, at every depth.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    pub struct LeftOut from LeftOutKeys {
+        /// With `true`, members that are null are removed from the payload, at every depth. Null items of arrays stay.
+        /// Needs `payload_as: compact` or `expanded`.
+        null_members: bool = boolean().default(false).named("drop_null_members"),
+        /// With `true`, members that are empty arrays are removed from the payload, at every depth. Needs
+        /// `payload_as: compact` or `expanded`.
+        empty_arrays: bool = boolean().default(false).named("drop_empty_arrays"),
+    }
+}
+
+pub(crate) fn section() -> Section<Outbox> {
+    OutboxKeys::section()
+        .check(apply_layout)
+        .check(check_combinations)
+        .check(record_facts)
+        .build()
+}
+
+fn time_zone() -> ValueType<TimeZone> {
+    filled().then(|reader, field, name| {
+        TimeZone::get(&name)
+            .map_err(|_| reader.refuse(field, "expected the name of a time zone, such as `Europe/Berlin`"))
+    })
+}
+
+fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+    let may_be = |layout| keys.layout.value.ok().is_none_or(|named| named == Some(layout));
+    keys.keep_envelope.allow_if(
+        may_be(TableLayout::MassTransit),
+        reader,
+        "has no effect without `layout: masstransit`",
+    );
+    keys.named_brokers.allow_if(
+        may_be(TableLayout::Wolverine),
+        reader,
+        "has no effect without `layout: wolverine`",
+    );
+    let Some(at) = keys.layout.at() else { return };
+    reader.facts.layouts.push(at.clone());
+    let message = "cannot be combined with `layout`, which names the fields itself: remove it";
+    keys.columns.allow_if(false, reader, message);
+    if let Ok(columns) = &mut keys.columns.value {
+        columns.headers = Some(TableLayout::HEADERS.to_owned());
+    }
+    if !keys.raw_payload.is_set() {
+        keys.raw_payload.value = Ok(true);
+    }
+}
+
+/// Rejects keys that have no effect with the values of the other keys.
+fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+    const NEEDS_RAW: &str = "has no effect without `raw_payload: true`";
+    check_id(reader, &mut keys.id);
+    let is_json = matches!(keys.key_as.value, Ok(KeyAs::Json) | Err(_));
+    keys.key_schema
+        .allow_if(is_json, reader, "has no effect without `key_as: json`");
+    let message = "has no effect together with `key`: that template gives no key if one of its fields is empty";
+    keys.keep_empty_key.allow_if(!keys.key.is_set(), reader, message);
+
+    let is_raw = keys.raw_payload.value.unwrap_or(true);
+    keys.envelope_fields.allow_if(is_raw, reader, NEEDS_RAW);
+    keys.payload_as.allow_if(is_raw, reader, NEEDS_RAW);
+    keys.tombstone_on_empty.allow_if(is_raw, reader, NEEDS_RAW);
+
+    let is_rewritten = matches!(
+        keys.payload_as.value,
+        Ok(PayloadAs::Compact | PayloadAs::Expanded) | Err(_)
+    );
+    let message = "has no effect without `payload_as: compact` or `payload_as: expanded`";
+    keys.left_out.allow_if(is_rewritten, reader, message);
+    let is_string = matches!(keys.payload_as.value, Ok(PayloadAs::JsonString) | Err(_));
+    let message = "has no effect without `payload_as: json_string`";
+    keys.payload_schema.allow_if(is_string, reader, message);
+}
+
+fn record_facts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+    let facts = &mut reader.facts;
+    // The next processor may use the same header names.
+    facts.taken_headers.clear();
+    facts.topic_keys.extend_from_slice(&keys.topic.locations);
+    facts.topic_keys.extend(keys.default_topic.at().cloned());
+    if matches!(keys.payload_as.value, Ok(PayloadAs::Compact)) {
+        facts.json_column_keys.extend(keys.payload_as.at().cloned());
+    }
+    let strictest = facts.on_update.as_ref().map_or(OnUpdate::Skip, |(_, known)| *known);
+    if let (Some(at), Ok(on_update)) = (keys.on_update.at(), keys.on_update.value)
+        && on_update > strictest
+    {
+        facts.on_update = Some((at.clone(), on_update));
+    }
+}
+
+fn tables() -> ValueType<Vec<OutboxPattern>> {
+    patterns(OutboxPattern::parse).then(|reader, field, patterns| {
+        let locations = reader.list(field)?.into_iter().map(|item| item.at);
+        reader
+            .facts
+            .outbox_patterns
+            .extend(locations.zip(patterns.iter().cloned()));
+        Ok(patterns)
+    })
+}
+
+/// A Kafka Connect schema in the format of `JsonConverter`. It is given as a string, so that its members keep their
+/// order. Only its `type` is checked; the rest is left to the consumers.
+fn connect_schema() -> ValueType<String> {
+    const SCHEMA: &str = "a Connect schema as JSON, such as '{\"type\": \"string\", \"optional\": true}'";
+    #[derive(Deserialize)]
+    struct ConnectSchemaKeys {
+        #[serde(rename = "type")]
+        _kind: String,
+    }
+    checked(like("JSON of a Connect schema", r"^\s*\{"), SCHEMA, |text| {
+        serde_json::from_str::<ConnectSchemaKeys>(text).is_ok()
+    })
+}
+
+fn envelope_fields() -> ValueType<Vec<(String, String)>> {
+    entries("`{name: column}`", filled(), |reader, field, name, values| {
+        let column = values.read(reader, field);
+        match name {
+            "payload" => Err(reader.refuse_key(
+                field,
+                "the name `payload` is reserved for the payload itself: choose another name",
+            )),
+            name => Ok((name.to_owned(), column?)),
+        }
+    })
+}

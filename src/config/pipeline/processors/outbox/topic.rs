@@ -1,0 +1,89 @@
+//! The keys `topic` and `route` of an `outbox` processor.
+
+use crate::config::key::{Section, ValueType, as_written, filled, keys, like, mapping};
+use crate::config::pipeline::template::{record_topic, topic_template};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::syntax::route::{Rewrite, Route};
+use crate::config::syntax::template::Template;
+
+/// The rule that computes a topic from an event's fields.
+#[derive(Debug, Clone)]
+pub enum TopicRule {
+    Template(Template),
+    Route(Route),
+}
+
+impl TopicRule {
+    pub fn template(&self) -> Option<&Template> {
+        match self {
+            Self::Template(template) => Some(template),
+            Self::Route(_) => None,
+        }
+    }
+}
+
+keys! {
+    struct TopicKeys {
+        /// The topic that events go to. See [how the topic is chosen](#topic).
+        topic: Option<Template> = topic_template().then(record_topic).optional(),
+        /// Builds the topic from one field with a [regular expression](#route). Use it instead of `topic`.
+        route: Option<Route> = mapping(RouteKeys::section().then(build_route)).optional(),
+    }
+}
+
+keys! {
+    struct RouteKeys {
+        /// The field that the expression is matched against.
+        by: String = filled().expecting("the name of the field to match").required(),
+        /// The regular expression. It must match the field's whole text. Placeholders in it are not expanded.
+        regex: String =
+            as_written().documented_as(like("regular expression", "")).expecting("a regular expression").required(),
+        /// The topic. It can contain the expression's groups as `${name}` or `${1}`.
+        replacement: Template = replacement().required(),
+    }
+}
+
+pub(super) fn section() -> Section<Option<TopicRule>> {
+    TopicKeys::section().then(|reader, _, keys| {
+        if let Some(at) = keys.route.at().filter(|_| keys.topic.is_set()) {
+            return Err(reader.refuse(at, "`route` cannot be combined with `topic`: set only one of the two"));
+        }
+        let (topic, route) = (keys.topic.value?, keys.route.value?);
+        Ok(topic.map(TopicRule::Template).or(route.map(TopicRule::Route)))
+    })
+}
+
+fn build_route(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: RouteKeys) -> Read<Route> {
+    let at = keys.regex.at().unwrap_or(whole).clone();
+    match Rewrite::new(&keys.regex.value?, &keys.replacement.value?) {
+        Ok(rewrite) => Ok(Route::new(keys.by.value?, rewrite)),
+        Err(err) => Err(reader.refuse(&at, err.to_string())),
+    }
+}
+
+/// A topic template with regex groups. Java's `$1` syntax is rejected, because it would be taken as literal text.
+fn replacement() -> ValueType<Template> {
+    let replacement = topic_template().wrap(|reader, field, template| match java_group(reader.as_written(field)?) {
+        Some(digit) => Err(reader.refuse(
+            field,
+            format!("`${digit}` does not refer to a regex group: write `${{{digit}}}`"),
+        )),
+        None => template.read(reader, field),
+    });
+    replacement.expecting("a topic, with groups as `${name}` or `${1}`")
+}
+
+/// Finds the first group reference without braces, such as `$1`, and returns its digit. `$$1` is literal text and does
+/// not count.
+fn java_group(source: &str) -> Option<char> {
+    let mut characters = source.chars();
+    while let Some(character) = characters.next() {
+        if character == '$'
+            && let Some(next) = characters.next()
+            && next.is_ascii_digit()
+        {
+            return Some(next);
+        }
+    }
+    None
+}

@@ -1,0 +1,317 @@
+//! The settings of a `validate` processor.
+
+use std::sync::Arc;
+
+use reqwest::Url;
+
+use super::mask::event_path;
+use super::{check_id, id};
+use crate::config::key::{Key, Section, ValueType, filled, integer, keys, list, mapping, patterns, words};
+use crate::config::payload_schemas::PayloadSchemas;
+use crate::config::pipeline::http_client::{USE_AUTH, auth, base_url};
+use crate::config::pipeline::template::template;
+use crate::config::pipeline::tls::tls;
+use crate::config::pipeline::{HttpAuth, Ssl};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::quoted;
+use crate::config::syntax::path::EventPath;
+use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
+use crate::config::syntax::schema_version::SchemaVersion;
+use crate::config::syntax::template::Template;
+
+/// A processor that lets an event continue only if the event meets the configured rules.
+#[derive(Debug, Clone)]
+pub struct Validate {
+    /// The processor's name in metrics. The default is `validate`.
+    pub id: String,
+    /// The outboxes and ordinary tables whose events are validated; empty means all. Other events pass unchecked.
+    pub tables: Vec<OutboxPattern>,
+    /// The JSON Schemas that payloads must match. `None` disables schema validation.
+    pub schemas: Option<Schemas>,
+    /// The path of the field that holds the event's type, as a list of names. Never empty.
+    pub event_type: Vec<String>,
+    /// The path of the field that holds the event's payload, as a list of names. Never empty.
+    pub payload: Vec<String>,
+    pub require: Vec<Requirement>,
+    pub sequence: Option<Sequence>,
+    pub unique: Option<Unique>,
+    /// The paths of fields that must be present and non-null in the event itself.
+    pub require_fields: Vec<Vec<String>>,
+}
+
+/// The JSON Schemas for payloads, and the rules for choosing the schema of an event.
+#[derive(Debug, Clone)]
+pub struct Schemas {
+    pub place: SchemaPlace,
+    /// The path of the field that holds the schema version. If the field is not configured, missing or null,
+    /// `default_version` applies.
+    pub version: Option<Vec<String>>,
+    pub default_version: String,
+    pub on_missing: OnMissingSchema,
+}
+
+/// Where payload schemas are stored.
+#[derive(Debug, Clone)]
+pub enum SchemaPlace {
+    /// The schemas are in a folder, and all of them are already loaded.
+    Folder(PayloadSchemas),
+    /// The schemas are in a registry, and each is fetched when it is needed.
+    Registry(Arc<SchemaRegistry>),
+}
+
+/// The action to take for an event that breaks the rule `sequence` or `unique`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OnFault {
+    /// Let the event pass, and count the violation.
+    Ignore,
+    /// Let the event pass, count the violation, and log a warning.
+    #[default]
+    Warn,
+    DeadLetter,
+    Halt,
+}
+
+/// The action to take when no schema exists for an event's type and version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OnMissingSchema {
+    /// Treat the event as invalid.
+    #[default]
+    Reject,
+    Allow,
+}
+
+keys! {
+    struct ValidateKeys {
+        id: String = id("validate"),
+        /// The outboxes (message prefixes or tables) and ordinary tables whose events are checked. Other events pass
+        /// unchecked.
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
+        /// Where to find the JSON Schemas that payloads must [match](#validation).
+        schemas: Option<SchemaPlace> = mapping(SchemaPlaceKeys::section().then(choose_place)).optional(),
+        /// The field with the event type. Needs `schemas` or `require`.
+        event_type: Vec<String> = field().default("event_type"),
+        /// The field with the version of the payload's schema. Needs `schemas`.
+        version: Option<Vec<String>> = field().optional(),
+        /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
+        default_version: Option<String> =
+            filled().optional().default_text(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
+        /// The field with the payload. Needs `schemas`, `require` or `unique`.
+        payload: Vec<String> = field().default("payload"),
+        /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
+        /// and `allow` lets it pass. Needs `schemas`.
+        on_missing_schema: OnMissingSchema =
+            words([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
+        /// Values that payloads must contain.
+        require: Vec<Requirement> =
+            list("list of requirements", mapping(RequirementKeys::section().build())).not_empty(ITEMS).or_empty(),
+        /// Members or columns of the event itself, outside the payload, that must exist and must not be null.
+        require_fields: Vec<Vec<String>> = fields().or_empty(),
+        /// Checks that [sequence numbers](#sequence-numbers) increase by one within each aggregate.
+        sequence: Option<Sequence> = mapping(SequenceKeys::section().build()).optional(),
+        /// Checks that events with the same idempotency key have [the same payload](#unique-idempotency-keys).
+        unique: Option<Unique> = mapping(UniqueKeys::section().build()).optional(),
+    }
+}
+
+keys! {
+    struct SchemaPlaceKeys {
+        /// A folder with one JSON Schema per file, named `<event type>/<version>.json`. A relative path starts at the
+        /// folder of the pipeline file.
+        folder: Option<PayloadSchemas> = filled().then(load_folder).optional(),
+        /// A schema registry with [Confluent's API](#schemas-from-a-registry). Use it instead of `folder`.
+        registry: Option<SchemaRegistry> = mapping(RegistryKeys::section().build()).optional(),
+    }
+}
+
+keys! {
+    /// A schema registry with a Confluent-compatible API.
+    #[derive(Debug)]
+    pub struct SchemaRegistry from RegistryKeys {
+        /// The registry's `http` or `https` URL.
+        url: Url = base_url("an http or https URL", USE_AUTH).required(),
+        /// The subject of an event's schema, such as `${event_type}-value`.
+        subject: Option<Template> = template().optional().default_text("the event type"),
+        auth: Option<HttpAuth> = auth(),
+        tls: Ssl = tls(),
+    }
+}
+
+keys! {
+    /// A rule that requires certain values in the payloads of certain event types.
+    #[derive(Debug, Clone)]
+    pub struct Requirement from RequirementKeys {
+        /// The event types that the requirement applies to.
+        event_types: Option<Vec<PrefixPattern>> = patterns(PrefixPattern::parse)
+            .not_empty("at least one pattern")
+            .optional()
+            .default_text("all events, including events without a type"),
+        /// The [paths](#masking) of the values in the payload that must exist and must not be null. With `[*]`, each
+        /// item must have the value.
+        paths: Vec<EventPath> =
+            list("list of paths", event_path()).not_empty(ITEMS).expecting("a list of paths in the payload").required(),
+    }
+}
+
+keys! {
+    /// A rule that the sequence number must increase by one from event to event within each aggregate.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Sequence from SequenceKeys {
+        /// The field with the event's sequence number.
+        field: Vec<String> = field().expecting("the name of the field with the sequence number").required(),
+        /// The fields that identify an aggregate. Each aggregate has its own sequence.
+        per: Vec<Vec<String>> = fields().default(["aggregate_id"]),
+        /// tailpost takes this action when an event repeats the highest sequence number so far.
+        on_repeat: OnFault = action(),
+        /// tailpost takes this action when an event skips a sequence number.
+        on_gap: OnFault = action(),
+        /// tailpost takes this action when an event's sequence number is below the highest so far.
+        on_backwards: OnFault = action(),
+        /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
+        max_aggregates: usize = capacity(),
+    }
+}
+
+keys! {
+    /// Events with the same idempotency key must have the same payload.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Unique from UniqueKeys {
+        /// The fields that make up the idempotency key.
+        key: Vec<Vec<String>> = fields().expecting("a list of the fields that make up the idempotency key").required(),
+        /// tailpost takes this action when a known idempotency key arrives with a different payload.
+        on_conflict: OnFault = action(),
+        /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
+        max_keys: usize = capacity(),
+    }
+}
+
+/// The default schema version for schemas in a folder.
+const FOLDER_VERSION: &str = "1.0.0";
+const ITEMS: &str = "at least one item";
+
+pub(crate) fn section() -> Section<Validate> {
+    ValidateKeys::section().check(check_combinations).then(build)
+}
+
+/// Rejects keys that have no effect without another key.
+fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
+    let needs = |other: &str| format!("has no effect without {other}");
+    check_id(reader, &mut keys.id);
+    if let (Ok(Some(SchemaPlace::Registry(_))), Ok(Some(version)), Some(at)) = (
+        &keys.schemas.value,
+        &keys.default_version.value,
+        keys.default_version.at(),
+    ) && SchemaVersion::parse(version).is_none()
+    {
+        keys.default_version.value = Err(reader.unexpected(at, SchemaVersion::EXPECTED, quoted(version)));
+    }
+    let has_schemas = keys.schemas.is_set();
+    let uses_type = has_schemas || keys.require.is_set();
+    let uses_payload = uses_type || keys.unique.is_set();
+    keys.event_type
+        .allow_if(uses_type, reader, &needs("`schemas` or `require`"));
+    keys.payload
+        .allow_if(uses_payload, reader, &needs("`schemas`, `require` or `unique`"));
+    keys.version.allow_if(has_schemas, reader, &needs("`schemas`"));
+    keys.default_version.allow_if(has_schemas, reader, &needs("`schemas`"));
+    keys.on_missing_schema
+        .allow_if(has_schemas, reader, &needs("`schemas`"));
+}
+
+fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys) -> Read<Validate> {
+    let checks_payload = keys.schemas.is_set() || keys.require.is_set() || keys.unique.is_set();
+    if !checks_payload && !keys.require_fields.is_set() && !keys.sequence.is_set() {
+        let message = "the processor has no rule and would accept every event: expected `schemas`, `require`, \
+                       `require_fields`, `sequence` or `unique`";
+        return Err(reader.refuse(whole, message));
+    }
+    let (version, default_version) = (keys.version.value?, keys.default_version.value?);
+    let on_missing = keys.on_missing_schema.value?;
+    let schemas = keys.schemas.value?.map(|place| Schemas {
+        default_version: default_version.unwrap_or_else(|| match place {
+            SchemaPlace::Registry(_) => SchemaVersion::Latest.to_string(),
+            SchemaPlace::Folder(_) => FOLDER_VERSION.to_owned(),
+        }),
+        place,
+        version,
+        on_missing,
+    });
+    Ok(Validate {
+        id: keys.id.value?,
+        tables: keys.tables.value?,
+        schemas,
+        event_type: keys.event_type.value?,
+        payload: keys.payload.value?,
+        require: keys.require.value?,
+        sequence: keys.sequence.value?,
+        unique: keys.unique.value?,
+        require_fields: keys.require_fields.value?,
+    })
+}
+
+/// `schemas` must have exactly one of `folder` and `registry`.
+fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SchemaPlaceKeys) -> Read<SchemaPlace> {
+    if let Some(at) = keys.registry.at().filter(|_| keys.folder.is_set()) {
+        return Err(reader.refuse(at, "clashes with `folder`: set only one of `folder` and `registry`"));
+    }
+    match (keys.folder.value?, keys.registry.value?) {
+        (Some(folder), _) => Ok(SchemaPlace::Folder(folder)),
+        (None, Some(registry)) => Ok(SchemaPlace::Registry(Arc::new(registry))),
+        (None, None) => Err(reader.refuse(
+            whole,
+            "the location of the schemas is missing: expected `folder` or `registry`",
+        )),
+    }
+}
+
+/// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
+fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: String) -> Read<PayloadSchemas> {
+    let folder = reader.folder.join(folder);
+    reader.environment.will_read(&folder);
+    PayloadSchemas::read(&folder).map_err(|faults| {
+        let mut reported = None;
+        for fault in faults {
+            reported = Some(reader.refuse(field, fault.to_string()));
+        }
+        reported.unwrap_or_else(|| reader.refuse(field, "the folder contains no schemas"))
+    })
+}
+
+/// The action for an event that breaks the rule `sequence` or `unique`.
+fn action() -> Key<OnFault> {
+    let action = words([
+        ("ignore", OnFault::Ignore),
+        ("warn", OnFault::Warn),
+        ("dead_letter", OnFault::DeadLetter),
+        ("halt", OnFault::Halt),
+    ]);
+    let action = action.then(|reader, field, action| {
+        if action == OnFault::DeadLetter {
+            reader.facts.dead_letter_actions.push(field.at.clone());
+        }
+        Ok(action)
+    });
+    action.default("warn")
+}
+
+/// The number of aggregates or keys that a `sequence` or `unique` rule remembers.
+fn capacity() -> Key<usize> {
+    integer(1..=10_000_000).default(100_000)
+}
+
+fn fields() -> ValueType<Vec<Vec<String>>> {
+    list("list of fields", field()).not_empty(ITEMS)
+}
+
+/// The dotted path of an event field: a member or column, or a member nested inside one.
+fn field() -> ValueType<Vec<String>> {
+    filled().then(|reader, field, text| {
+        let path: Vec<String> = text.split('.').map(str::to_owned).collect();
+        match path.iter().any(|name| name.is_empty() || name.trim() != name) {
+            false => Ok(path),
+            true => Err(reader.refuse(
+                field,
+                "invalid field name: expected a name such as `event_type` or `meta.version`",
+            )),
+        }
+    })
+}

@@ -1,0 +1,117 @@
+//! The settings of a sink of any type, and the facts that all types have.
+
+use crate::config::pipeline::{
+    Envelope, File, Http, Kafka, Ordering, QueueConfig, QueueTarget, RedisConfig, SinkPayload, Stdout,
+};
+use crate::config::syntax::template::Template;
+
+/// One configured target that records are sent to.
+#[derive(Debug, Clone)]
+pub enum SinkConfig {
+    Kafka(Kafka),
+    Http(Box<Http>),
+    Queue(Box<QueueConfig>),
+    File(File),
+    Stdout(Stdout),
+}
+
+impl SinkConfig {
+    /// Returns the sink's name, used in metrics and logs.
+    pub fn id(&self) -> &str {
+        match self {
+            Self::Kafka(kafka) => &kafka.id,
+            Self::Http(http) => &http.id,
+            Self::Queue(queue) => &queue.id,
+            Self::File(file) => &file.lines.id,
+            Self::Stdout(lines) => &lines.id,
+        }
+    }
+
+    pub fn kafka(&self) -> Option<&Kafka> {
+        match self {
+            Self::Kafka(kafka) => Some(kafka),
+            Self::Http(_) | Self::Queue(_) | Self::File(_) | Self::Stdout(_) => None,
+        }
+    }
+
+    pub fn queue_target(&self) -> Option<&QueueTarget> {
+        match self {
+            Self::Queue(queue) => Some(&queue.target),
+            Self::Kafka(_) | Self::Http(_) | Self::File(_) | Self::Stdout(_) => None,
+        }
+    }
+
+    pub fn redis(&self) -> Option<&RedisConfig> {
+        match self.queue_target()? {
+            QueueTarget::Redis(redis) => Some(redis),
+            QueueTarget::Nats(_) | QueueTarget::Rabbitmq(_) | QueueTarget::Aws(_) => None,
+        }
+    }
+
+    /// Whether the sink commits records and the position together, in one transaction.
+    pub fn is_exactly_once(&self) -> bool {
+        self.kafka().is_some_and(|kafka| kafka.exactly_once) || self.redis().is_some_and(|redis| redis.exactly_once)
+    }
+
+    /// Switches `exactly_once` off, for a command that must not shut out the running pipeline.
+    pub fn set_at_least_once(&mut self) {
+        match self {
+            Self::Kafka(kafka) => kafka.exactly_once = false,
+            Self::Queue(queue) => {
+                if let QueueTarget::Redis(redis) = &mut queue.target {
+                    redis.exactly_once = false;
+                }
+            }
+            Self::Http(_) | Self::File(_) | Self::Stdout(_) => {}
+        }
+    }
+
+    /// Returns the template for events that have no topic of their own.
+    pub fn topic(&self) -> Option<&Template> {
+        match self {
+            Self::Kafka(kafka) => kafka.topic.as_ref(),
+            Self::Http(_) => None,
+            Self::Queue(queue) => queue.topic.as_ref(),
+            Self::File(File { lines, .. }) | Self::Stdout(lines) => Some(&lines.topic),
+        }
+    }
+
+    /// Which events the delivery engine keeps in order; `None` if the sink does not use the engine.
+    pub fn ordering(&self) -> Option<&Ordering> {
+        match self {
+            Self::Http(http) => Some(&http.ordering),
+            Self::Queue(queue) if !self.is_exactly_once() => Some(&queue.sending.ordering),
+            Self::Queue(_) | Self::Kafka(_) | Self::File(_) | Self::Stdout(_) => None,
+        }
+    }
+
+    pub fn payload(&self) -> &SinkPayload {
+        match self {
+            Self::Kafka(kafka) => &kafka.payload,
+            Self::Http(http) => &http.payload,
+            Self::Queue(queue) => &queue.payload,
+            Self::File(File { lines, .. }) | Self::Stdout(lines) => &lines.payload,
+        }
+    }
+
+    /// Returns the key template for records that have no key of their own.
+    pub fn key(&self) -> Option<&Template> {
+        match self {
+            Self::Kafka(kafka) => kafka.key.as_ref(),
+            Self::Http(http) => http.key.as_ref(),
+            Self::Queue(queue) => queue.key.as_ref(),
+            Self::File(file) => file.lines.key.as_ref(),
+            Self::Stdout(lines) => lines.key.as_ref(),
+        }
+    }
+
+    pub fn envelope(&self) -> &Envelope {
+        match self {
+            Self::Kafka(kafka) => &kafka.envelope,
+            Self::Http(http) => &http.envelope,
+            Self::Queue(queue) => &queue.envelope,
+            Self::File(file) => &file.lines.envelope,
+            Self::Stdout(lines) => &lines.envelope,
+        }
+    }
+}

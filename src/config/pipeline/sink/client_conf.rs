@@ -1,0 +1,175 @@
+//! The key `client_conf` of a `kafka` sink: the librdkafka properties that the user may set.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use secrecy::{ExposeSecret, SecretString};
+
+use crate::config::document::NodeValue;
+use crate::config::error::FileProblem;
+use crate::config::key::{SectionPart, Takes, ValueType, like, open, scalar};
+use crate::config::pipeline::facts::TRANSACTION_TIMEOUT_MS;
+use crate::config::reader::{FileField, FileReader, Read};
+
+const IDEMPOTENCE: &str = "the sink's own idempotent producer";
+const RETRIES: &str = "the sink's own retries, which continue until the pipeline stops";
+const REPORTS: &str = "the sink's own delivery reports";
+const READING: &str = "the settings with which tailpost reads the checkpoint topic";
+
+/// The librdkafka properties that the user may not set, each with the tailpost setting or behavior that it would clash
+/// with.
+const OURS: [(&str, &str); 32] = [
+    ("bootstrap.servers", "`brokers`"),
+    ("metadata.broker.list", "`brokers`"),
+    ("enable.idempotence", IDEMPOTENCE),
+    ("enable.gapless.guarantee", IDEMPOTENCE),
+    ("acks", "the sink's own `acks=all`"),
+    ("request.required.acks", "the sink's own `acks=all`"),
+    ("message.timeout.ms", RETRIES),
+    ("delivery.timeout.ms", RETRIES),
+    ("retries", RETRIES),
+    ("message.send.max.retries", RETRIES),
+    (
+        "partitioner",
+        "the sink's own partitioner, which matches the Java client's",
+    ),
+    ("transactional.id", "`transactional_id`"),
+    ("queue.buffering.max.messages", "`spec.delivery.max_in_flight_events`"),
+    ("queue.buffering.max.kbytes", "`spec.delivery.max_in_flight_bytes`"),
+    ("delivery.report.only.error", REPORTS),
+    ("dr_cb", REPORTS),
+    ("dr_msg_cb", REPORTS),
+    ("error_cb", REPORTS),
+    ("throttle_cb", REPORTS),
+    ("stats_cb", REPORTS),
+    ("log_cb", REPORTS),
+    ("background_event_cb", REPORTS),
+    ("opaque", REPORTS),
+    ("default_topic_conf", "the sink's own topic settings"),
+    ("isolation.level", READING),
+    ("group.id", READING),
+    ("group.instance.id", READING),
+    ("enable.auto.commit", READING),
+    ("enable.auto.offset.store", READING),
+    ("auto.offset.reset", READING),
+    ("enable.partition.eof", READING),
+    ("offset.store.method", READING),
+];
+
+/// Maximum number of in-flight requests per connection. With more, librdkafka's idempotent producer cannot keep the
+/// order.
+const MOST_IN_FLIGHT: i64 = 5;
+
+/// The range that librdkafka allows for the transaction timeout, in milliseconds. A broker also caps it at
+/// `transaction.max.timeout.ms`, 15 minutes by default.
+const TRANSACTION_TIMEOUT_RANGE: RangeInclusive<i64> = 1000..=2_147_483_647;
+
+const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
+
+/// The properties in the order of the file. Two of them have their own row in the reference.
+pub(super) fn client_conf() -> ValueType<Vec<(String, SecretString)>> {
+    let linger = ValueType::new(scalar(), read_property)
+        .optional()
+        .named("linger.ms")
+        .default_text("5 ms while the source lags behind the database's log, else no wait")
+        .meaning(
+            "How long a record may wait to be batched with other records. If you set it, the value always applies.",
+        );
+    let timeout = transaction_timeout()
+        .default(TRANSACTION_TIMEOUT_MS)
+        .named(TRANSACTION_TIMEOUT)
+        .meaning(
+            "How long the broker lets a transaction stay open. It must not exceed the broker's \
+             `transaction.max.timeout.ms`, which is 15 minutes by default.",
+        );
+    let known = [linger.descriptions(), timeout.descriptions()].concat();
+    ValueType::new(open("`{property: value}`", scalar(), known), read_properties)
+}
+
+fn transaction_timeout() -> ValueType<String> {
+    let takes = Takes::Either(vec![
+        Takes::Integer(TRANSACTION_TIMEOUT_RANGE),
+        like("text", "^[0-9]+$"),
+    ]);
+    ValueType::new(takes, |reader, field| {
+        reader.facts.sink.transaction_keys.push(field.at.clone());
+        let millis = read_count(reader, field, TRANSACTION_TIMEOUT_RANGE)?;
+        reader.facts.sink.transaction_timeout = Duration::from_millis(millis.unsigned_abs());
+        Ok(millis.to_string())
+    })
+}
+
+fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<(String, SecretString)>> {
+    let mut mapping = reader.mapping(field)?;
+    let mut mechanism_field = None;
+    let properties: Vec<_> = mapping
+        .take_all()
+        .map(|(name, field)| {
+            if let Some((_, ours)) = OURS.iter().find(|(property, _)| *property == name) {
+                let property = name.to_owned();
+                return Err(reader.report_key(&field, FileProblem::Clash { property, ours }));
+            }
+            let value = match name {
+                "" => return Err(reader.refuse_key(&field, "expected a librdkafka property")),
+                "max.in.flight" | "max.in.flight.requests.per.connection" => {
+                    read_count(reader, &field, 1..=MOST_IN_FLIGHT)?.to_string()
+                }
+                TRANSACTION_TIMEOUT => transaction_timeout().read(reader, &field)?,
+                "sasl.mechanism" | "sasl.mechanisms" => {
+                    mechanism_field = Some(field.clone());
+                    read_property(reader, &field)?
+                }
+                _ => read_property(reader, &field)?,
+            };
+            Ok((name.to_owned(), SecretString::from(value)))
+        })
+        .collect();
+    match missing_mechanism(&properties).zip(mechanism_field) {
+        Some((message, field)) => Err(reader.refuse(&field, message)),
+        None => properties.into_iter().collect(),
+    }
+}
+
+/// Returns the message for a SASL mechanism that `client_conf` cannot set up.
+fn missing_mechanism(properties: &[Read<(String, SecretString)>]) -> Option<&'static str> {
+    let value = |wanted: &str| {
+        let (_, value) = properties.iter().flatten().find(|(name, _)| name == wanted)?;
+        Some(value.expose_secret().to_ascii_uppercase())
+    };
+    value("security.protocol").filter(|protocol| protocol.starts_with("SASL"))?;
+    match value("sasl.mechanism").or_else(|| value("sasl.mechanisms"))?.as_str() {
+        "GSSAPI" if !cfg!(feature = "gssapi") => Some(
+            "this build does not support the SASL mechanism GSSAPI: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or a \
+             build with the feature `gssapi`",
+        ),
+        // OAUTHBEARER does work with unsigned tokens, because librdkafka creates those itself.
+        "OAUTHBEARER" if value("enable.sasl.oauthbearer.unsecure.jwt").is_none() => Some(
+            "the SASL mechanism OAUTHBEARER needs the sink's key `auth` instead: expected PLAIN, SCRAM-SHA-256 or \
+             SCRAM-SHA-512 here",
+        ),
+        _ => None,
+    }
+}
+
+/// Reads a librdkafka property's value as a string. A decimal number must be quoted, because parsing could change its
+/// digits.
+fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
+    match &field.node.value {
+        NodeValue::Integer(number) => Ok(number.to_string()),
+        NodeValue::Bool(flag) => Ok(flag.to_string()),
+        NodeValue::Float(_) => Err(reader.refuse(field, "a decimal number could lose digits: quote it")),
+        _ => reader.secret(field, "text, a whole number, true or false"),
+    }
+}
+
+/// Reads an integer, which may be quoted, as is common for librdkafka properties.
+fn read_count(reader: &mut FileReader<'_>, field: &FileField<'_>, range: RangeInclusive<i64>) -> Read<i64> {
+    let quoted = match &field.node.value {
+        NodeValue::Text(text) => text.parse::<i64>().ok(),
+        _ => None,
+    };
+    match quoted {
+        Some(count) if range.contains(&count) => Ok(count),
+        _ => reader.integer(field, range),
+    }
+}

@@ -1,0 +1,239 @@
+//! The settings of a sink of type `http`.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use secrecy::SecretString;
+use serde_json::{Value, json};
+
+use crate::config::document::NodeValue;
+use crate::config::key::{Key, Section, ValueType, integer, keys, like, list, mapping, parsed, secret, size, words};
+use crate::config::pipeline::http_client::{USE_AUTH, auth, headers};
+use crate::config::pipeline::template::change_template;
+use crate::config::pipeline::tls::tls;
+use crate::config::pipeline::{Envelope, HttpAuth, Ordering, Retry, SinkConfig, SinkPayload, Ssl};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::describe;
+use crate::config::syntax::template::{Part, Template};
+
+keys! {
+    /// A sink of type `http`, which sends one request per event or per batch of events.
+    #[derive(Debug, Clone)]
+    pub struct Http from HttpKeys {
+        id: String = super::id(),
+        /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
+        /// values are percent-encoded.
+        url: Template = change_template().expecting(URL).then(check_url).required(),
+        key: Option<Template> = super::record_key(),
+        envelope: Envelope = super::envelope(),
+        payload: SinkPayload = super::payload(),
+        /// The HTTP method of each request.
+        method: Method =
+            words([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
+        /// Headers to send with each request. They replace an event's headers of the same name.
+        headers: Vec<(String, SecretString)> = headers().or_empty(),
+        auth: Option<HttpAuth> = auth(),
+        // The TLS settings: how to verify the server, and the client certificate.
+        tls: Ssl = tls(),
+        /// With `payload`, the body is the record's value, and the record's headers become request headers. With
+        /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
+        body: Body = words([("payload", Body::Payload), ("envelope", Body::Envelope)]).default("payload"),
+        /// Sends [several events](#http) in one request.
+        batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
+        /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
+        concurrency: usize = integer(1..=1000).default(8),
+        connect_timeout: Duration = super::sending::connect_timeout(),
+        /// The statuses that acknowledge an event.
+        success: StatusSet = statuses().default(["2xx"]),
+        /// The statuses that cause a retry.
+        retry_on: StatusSet = statuses_or(json!([408, 425, 429, "5xx"])),
+        /// The statuses that stop the pipeline. For 401, 403 and 407 it [waits](logins.md#when-access-is-denied) instead, if the
+        /// target has accepted an event before. A status that is in none of the three lists rejects the event.
+        halt_on: StatusSet = statuses_or(json!([401, 403, 407])),
+        /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
+        /// combined with `batch`.
+        signature: Vec<SecretString> =
+            mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
+        ordering: Ordering = super::sending::ordering(),
+        retry: Retry = super::sending::retry(),
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    Post,
+    Put,
+    Patch,
+}
+
+/// The format of an event in the body of an HTTP request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Body {
+    /// The body is the record's value, unchanged. The record's headers become request headers.
+    Payload,
+    /// The body is a JSON object with the record's key, headers and value.
+    Envelope,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BatchForm {
+    /// The request body is a JSON array of events.
+    Array,
+    /// The request body has one JSON value per line.
+    Lines,
+}
+
+/// A set of HTTP status codes between 100 and 599.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StatusSet(Vec<(u16, u16)>);
+
+impl StatusSet {
+    /// Builds the set from inclusive ranges of status codes.
+    pub fn new(ranges: Vec<(u16, u16)>) -> Self {
+        Self(ranges)
+    }
+
+    pub fn contains(&self, status: u16) -> bool {
+        self.0.iter().any(|&(first, last)| (first..=last).contains(&status))
+    }
+
+    /// Returns the lowest status code that is in both sets, if any.
+    pub fn common(&self, other: &Self) -> Option<u16> {
+        (100..600).find(|&status| self.contains(status) && other.contains(status))
+    }
+}
+
+keys! {
+    /// The settings for sending several events in one HTTP request.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct HttpBatch from BatchKeys {
+        /// The maximum number of events in one request.
+        max_events: usize = integer(1..=10_000).required(),
+        /// The maximum total size of the values in one request. A larger event is sent alone.
+        max_bytes: u64 = size(1..=1 << 30).default("1MiB"),
+        /// The format of the body: `array` is a JSON array, and `ndjson` has one JSON value per line.
+        form: BatchForm =
+            words([("array", BatchForm::Array), ("ndjson", BatchForm::Lines)]).default("array").named("as"),
+    }
+}
+
+keys! {
+    struct SignatureKeys {
+        /// The signing secrets. Each is `whsec_` followed by base64, or another text of at least 16 bytes. Each secret
+        /// adds a signature, so list the old and the new secret during a rotation.
+        secrets: Vec<SecretString> = list("list of texts", signing_secret())
+            .not_empty("at least one secret")
+            .expecting("a list of secrets")
+            .required(),
+    }
+}
+
+pub(super) fn section() -> Section<SinkConfig> {
+    HttpKeys::section()
+        .check(check_signature)
+        .check(check_statuses)
+        .build()
+        .map(|http| SinkConfig::Http(Box::new(http)))
+}
+
+fn check_signature(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+    if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.at()) {
+        let message =
+            "clashes with `batch`: a signature covers only one event and its id; remove `signature` or `batch`";
+        keys.signature.value = Err(reader.refuse(at, message));
+    }
+}
+
+/// Rejects a status that is in two of the lists `success`, `retry_on` and `halt_on`.
+fn check_statuses(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+    let pairs = [
+        ("success", &keys.success, &keys.retry_on),
+        ("success", &keys.success, &keys.halt_on),
+        ("retry_on", &keys.retry_on, &keys.halt_on),
+    ];
+    let reported = pairs.into_iter().find_map(|(name, first, second)| {
+        let status = first.value.as_ref().ok()?.common(second.value.as_ref().ok()?)?;
+        Some(reader.refuse(
+            second.at()?,
+            format!("status {status} is also in `{name}`: put each status in only one list"),
+        ))
+    });
+    if let Some(reported) = reported {
+        keys.success.value = Err(reported);
+    }
+}
+
+const URL: &str = "an http or https URL whose host is the same for all events";
+
+/// Checks the URL template. Event fields may appear only after the host, so that an event can never choose the server
+/// that it is sent to.
+fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
+    let beginning = match template.parts().first() {
+        Some(Part::Literal(text)) => text.as_str(),
+        _ => "",
+    };
+    let authority = beginning
+        .split_once("://")
+        .map(|(_, rest)| rest.split(['/', '?', '#']).next().unwrap_or_default());
+    // A `/`, `?` or `#` must end the host before the first placeholder. Otherwise the placeholder could extend the
+    // host.
+    let is_closed = authority.is_some_and(|authority| {
+        let whole = beginning.find("://").unwrap_or(0) + "://".len() + authority.len();
+        !authority.is_empty() && (template.is_constant() || whole < beginning.len())
+    });
+    let parsed = reqwest::Url::parse(beginning).ok();
+    let is_sound = is_closed
+        && parsed
+            .as_ref()
+            .is_some_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host() && url.fragment().is_none());
+    if !is_sound {
+        return Err(reader.unexpected(field, URL, describe(&field.node.value)));
+    }
+    if parsed.is_some_and(|url| !url.username().is_empty() || url.password().is_some()) {
+        return Err(reader.refuse(field, USE_AUTH));
+    }
+    Ok(template)
+}
+
+/// A list of HTTP statuses and status classes, such as `[200, 2xx]`.
+fn statuses() -> ValueType<StatusSet> {
+    const STATUS: &str = "a status from 100 to 599, or a status class such as 2xx";
+    let text = parsed(like("text", "^([1-5]xx|[1-5][0-9][0-9])$"), STATUS, |text| {
+        let hundred = text.strip_suffix("xx").and_then(|digit| digit.parse::<u16>().ok());
+        match (hundred, text.parse::<u16>()) {
+            (Some(hundred @ 1..=5), _) => Some((hundred * 100, hundred * 100 + 99)),
+            (_, Ok(status @ 100..=599)) => Some((status, status)),
+            _ => None,
+        }
+    });
+    let number = integer(100..=599).map(|status: u16| (status, status));
+    let status = number.or(text, |value| !matches!(value, NodeValue::Integer(_)));
+    list("list of statuses, such as `[200, 3xx]`", status).map(StatusSet::new)
+}
+
+/// A list of statuses whose default is shown as it is written in YAML, without quotes.
+fn statuses_or(default: Value) -> Key<StatusSet> {
+    let shown = format!("`{default}`").replace('"', "").replace(',', ", ");
+    statuses().default(default).default_text(shown)
+}
+
+/// Standard Webhooks writes a secret as `whsec_` followed by base64. Any other text is used as raw bytes.
+fn signing_secret() -> ValueType<SecretString> {
+    secret("a secret such as whsec_...").then(|reader, field, secret| {
+        let bytes = match secret.strip_prefix("whsec_") {
+            Some(encoded) => match STANDARD.decode(encoded) {
+                Ok(bytes) => bytes.len(),
+                Err(_) => return Err(reader.refuse(field, "the text after `whsec_` is not valid base64")),
+            },
+            None => secret.len(),
+        };
+        if bytes < 16 {
+            return Err(reader.refuse(
+                field,
+                "the secret is too short: expected at least 16 bytes; 24 to 64 are recommended",
+            ));
+        }
+        Ok(SecretString::from(secret))
+    })
+}

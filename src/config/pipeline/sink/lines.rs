@@ -1,0 +1,40 @@
+//! The settings of the sinks of type `stdout` and `file`.
+
+use std::path::PathBuf;
+
+use crate::config::key::{Section, file_path, keys};
+use crate::config::pipeline::template::change_topic;
+use crate::config::pipeline::{Envelope, SinkConfig, SinkPayload};
+use crate::config::syntax::template::Template;
+
+keys! {
+    /// A sink of type `stdout`, which writes one line of JSON per event to standard output.
+    #[derive(Debug, Clone)]
+    pub struct Stdout from LinesKeys {
+        id: String = super::id(),
+        // The topic template for events that have no topic of their own.
+        topic: Template = change_topic().default("events").meaning(super::TOPIC),
+        key: Option<Template> = super::record_key(),
+        envelope: Envelope = super::envelope(),
+        payload: SinkPayload = super::payload(),
+    }
+}
+
+keys! {
+    /// A sink of type `file`, which appends one line of JSON per event. The line is synced to disk before the event counts
+    /// as published.
+    #[derive(Debug, Clone)]
+    pub struct File from FileSinkKeys {
+        /// The file that lines are appended to. tailpost creates it if it is missing.
+        path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
+        lines: Stdout = LinesKeys::section().build(),
+    }
+}
+
+pub(super) fn stdout() -> Section<SinkConfig> {
+    LinesKeys::section().build().map(SinkConfig::Stdout)
+}
+
+pub(super) fn file() -> Section<SinkConfig> {
+    FileSinkKeys::section().build().map(SinkConfig::File)
+}

@@ -1,0 +1,180 @@
+//! One entry of `spec.sinks`: the list of sink types, and the keys that they share.
+
+mod any;
+mod aws;
+mod client_conf;
+mod http;
+mod kafka;
+mod lines;
+mod nats;
+mod queue;
+mod rabbitmq;
+mod redis;
+mod sending;
+
+use super::config;
+use super::facts::SinkFacts;
+use super::template::change_template;
+use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
+use crate::config::pipeline::Envelope;
+use crate::config::reader::{KeyLocation, Read};
+use crate::config::syntax::template::Template;
+
+pub use any::SinkConfig;
+pub use aws::{AwsConfig, AwsService};
+pub use http::{BatchForm, Body, Http, HttpBatch, Method, StatusSet};
+pub(super) use kafka::replication_factor;
+pub use kafka::{CreateTopics, Kafka, OnFenced};
+pub use lines::{File, Stdout};
+pub use nats::{NatsConfig, NatsLogin};
+pub use queue::{HostPort, QueueConfig, QueueSending, QueueServers, QueueTarget};
+pub use rabbitmq::RabbitmqConfig;
+pub use redis::{RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag};
+pub use sending::{Ordering, Retry};
+
+/// Where one sink takes its records' values from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum SinkPayload {
+    /// The payload that the outbox processor names, or the whole change of an ordinary table.
+    #[default]
+    Usual,
+    /// This field takes the place of the payload.
+    Field(String),
+    /// The value is this template, without an envelope.
+    Template(Template),
+}
+
+/// Lists all sink types: the value of `type`, the sink's capabilities, and the keys of its `config`.
+fn sink_types() -> Vec<Choice<SinkReading>> {
+    vec![
+        sink_type(&["kafka"], SinkKind::Kafka, kafka::section()),
+        sink_type(&["http"], SinkKind::Http, http::section()),
+        sink_type(&["nats"], SinkKind::Queue, nats::section()),
+        sink_type(&["rabbitmq"], SinkKind::Queue, rabbitmq::section()),
+        sink_type(&["sqs"], SinkKind::Queue, aws::sqs()),
+        sink_type(&["sns"], SinkKind::Queue, aws::sns()),
+        sink_type(&["redis"], SinkKind::Queue, redis::section()),
+        sink_type(&["file"], SinkKind::Lines, lines::file()),
+        sink_type(&["stdout"], SinkKind::Lines, lines::stdout()),
+    ]
+}
+
+/// The capabilities of a sink that matter for other sections of the pipeline file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SinkKind {
+    /// A Kafka sink, which has topics and can store checkpoints and dead letters.
+    Kafka,
+    /// An HTTP sink, which has no topics.
+    Http,
+    /// A sink for a queue, which has topics and retries single events.
+    Queue,
+    /// A `file` or `stdout` sink, which writes the topic into each line.
+    Lines,
+}
+
+keys! {
+    struct SinkKeys(own_keys: Section<SinkConfig>) {
+        sink: SinkConfig = own_keys,
+        /// With `false`, the checkpoint does not wait for this sink. The sink may then lose events, and tailpost counts
+        /// them. See [several sinks](#several-sinks).
+        required: bool = boolean().default(true),
+    }
+}
+
+/// The key `id`, which each sink type must declare.
+fn id() -> Key<String> {
+    filled()
+        .expecting("a name for the sink")
+        .required()
+        .meaning("The sink's name in metrics and logs.")
+}
+
+/// The key `key`, which each sink type must declare.
+fn record_key() -> Key<Option<Template>> {
+    change_template()
+        .optional()
+        .meaning("The key for records that have no key of their own.")
+}
+
+/// The key `envelope`, which each sink type must declare.
+fn envelope() -> Key<Envelope> {
+    let meaning = "The format that wraps changes of ordinary tables, and outbox payloads without `raw_payload: true`.";
+    super::envelope::envelope().default("native").meaning(meaning)
+}
+
+keys! {
+    struct PayloadKeys {
+        /// The field that [this sink sends](#a-payload-for-each-sink) instead of the usual payload.
+        payload_field: Option<String> = filled().optional(),
+        /// A template for [this sink's record values](#a-payload-for-each-sink). It replaces the payload and the
+        /// envelope.
+        payload_template: Option<Template> = change_template().optional(),
+    }
+}
+
+/// The keys `payload_field` and `payload_template`, which each sink type must declare.
+fn payload() -> Section<SinkPayload> {
+    PayloadKeys::section().then(|reader, _, mut keys| {
+        let message = "clashes with `payload_field`: set only one of the two";
+        keys.payload_template
+            .allow_if(!keys.payload_field.is_set(), reader, message);
+        let (field, template) = (keys.payload_field.value?, keys.payload_template.value?);
+        let payload = field.map(SinkPayload::Field).or(template.map(SinkPayload::Template));
+        Ok(payload.unwrap_or_default())
+    })
+}
+
+/// The text of the key `topic`, for the sink types that have topics.
+const TOPIC: &str = "The topic for changes of ordinary tables, and for outbox events that have no topic of their own.";
+
+/// A parsed sink, plus the facts that other sections are checked against. The facts are available even if the sink is
+/// invalid.
+pub(super) struct SinkReading {
+    pub(super) sink: Read<SinkConfig>,
+    pub(super) kind: SinkKind,
+    pub(super) facts: SinkFacts,
+    /// The location of the sink's entry in the list.
+    pub(super) at: KeyLocation,
+    pub(super) required: KeyValue<bool>,
+}
+
+impl SinkReading {
+    pub(super) fn is_required(&self) -> bool {
+        self.required.value.unwrap_or(true)
+    }
+}
+
+pub(super) fn sink() -> ValueType<SinkReading> {
+    let types = TypeKey {
+        what: "sink type",
+        meaning: "The kind of target that records are sent to.",
+        choices: sink_types(),
+        unsupported: &["s3", "clickhouse", "elasticsearch"],
+        guess: |_| Some("kafka"),
+    };
+    types.mapping()
+}
+
+fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> Choice<SinkReading> {
+    let entry =
+        config(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(move |reader, entry, keys| {
+            let sink = keys.sink.value;
+            if kind == SinkKind::Queue {
+                reader.facts.queue_sinks.push((words[0], sink.clone()));
+            }
+            Ok(SinkReading {
+                sink,
+                kind,
+                facts: std::mem::take(&mut reader.facts.sink),
+                at: entry.at.clone(),
+                required: keys.required,
+            })
+        });
+    let choice = Choice::new(words, entry);
+    match kind {
+        SinkKind::Queue => choice.not_for_deltaforge(
+            "tailpost's keys and messages differ from DeltaForge's: change the file to `apiVersion: tailpost/v1`",
+        ),
+        _ => choice,
+    }
+}

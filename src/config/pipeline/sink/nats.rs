@@ -1,0 +1,93 @@
+//! The settings of a sink of type `nats`.
+
+use std::path::PathBuf;
+
+use secrecy::SecretString;
+
+use super::queue::{self, RequestSizes, UrlForm};
+use crate::config::key::{Section, boolean, checked, file_path, keys, like, secret};
+use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
+use crate::config::reader::{FileField, FileReader, Read};
+
+#[derive(Debug, Clone)]
+pub enum NatsLogin {
+    Token(SecretString),
+    /// The seed of a user's NKey.
+    Nkey(SecretString),
+    /// A file with a user's JWT and seed. It is read for each connection.
+    CredentialsFile(PathBuf),
+}
+
+const URLS: UrlForm = UrlForm {
+    plain: ("nats", 4222),
+    secure: ("tls", 4222),
+    allows_path: str::is_empty,
+    expected: "`nats://host:4222` or `tls://host:4222`, comma separated",
+    meaning: "The servers, as `nats://host:4222`, or `tls://host:4222` for TLS. Separate several URLs by commas.",
+};
+
+const SIZES: RequestSizes = RequestSizes {
+    batch: 256,
+    largest_batch: 10_000,
+    concurrency: 8,
+};
+
+keys! {
+    #[derive(Debug, Clone)]
+    pub struct NatsConfig from NatsKeys {
+        servers: QueueServers = queue::servers(URLS),
+        // A way to log in other than user name and password.
+        login: Option<NatsLogin> = LoginKeys::section().then(one_login),
+        /// With `false`, tailpost publishes to core NATS, which acknowledges nothing. A message is then
+        /// [lost](queues.md#guarantees) if no subscriber is connected.
+        jetstream: bool = boolean().default(true),
+        /// The stream that must store the messages. If another stream has the subject, the server refuses the message.
+        stream: Option<String> = checked(like("text", r"^[^\s.*>/\\]+$"), STREAM, is_stream).optional(),
+        // The text before the event's id in `Nats-Msg-Id`.
+        id_prefix: String = queue::id_prefix(),
+    }
+}
+
+keys! {
+    struct LoginKeys {
+        /// The token to log in with. Take it from the environment or a file.
+        token: Option<SecretString> = secret("text").map(SecretString::from).optional(),
+        /// The seed of the user's NKey, which begins with `SU`. Take it from the environment or a file.
+        nkey_seed: Option<SecretString> = secret("text").map(SecretString::from).optional(),
+        /// The `.creds` file with the user's JWT and seed. tailpost reads it for each connection.
+        credentials_file: Option<PathBuf> = file_path().optional(),
+    }
+}
+
+const STREAM: &str = "a stream's name, without spaces, `.`, `*`, `>` or slashes";
+const ONE_LOGIN: &str = "is a second way to log in: set only one of a user name, `token`, `nkey_seed` and \
+                         `credentials_file`";
+
+fn is_stream(name: &str) -> bool {
+    !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c.is_control() || ".*>/\\".contains(c))
+}
+
+pub(super) fn section() -> Section<SinkConfig> {
+    let nats = NatsKeys::section().check(|reader, _, keys| {
+        let has_user = matches!(&keys.servers.value, Ok(servers) if servers.username.is_some());
+        keys.login.allow_if(!has_user, reader, ONE_LOGIN);
+        let (jetstream, unused) = (
+            keys.jetstream.value.unwrap_or(true),
+            "has no effect with `jetstream: false`",
+        );
+        keys.stream.allow_if(jetstream, reader, unused);
+    });
+    queue::section(nats.build().map(QueueTarget::Nats), "subject", SIZES)
+}
+
+fn one_login(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: LoginKeys) -> Read<Option<NatsLogin>> {
+    let is_first = !keys.token.is_set() && !keys.nkey_seed.is_set();
+    keys.nkey_seed.allow_if(!keys.token.is_set(), reader, ONE_LOGIN);
+    keys.credentials_file.allow_if(is_first, reader, ONE_LOGIN);
+    let logins = [
+        keys.token.value?.map(NatsLogin::Token),
+        keys.nkey_seed.value?.map(NatsLogin::Nkey),
+        keys.credentials_file.value?.map(NatsLogin::CredentialsFile),
+    ];
+    Ok(logins.into_iter().flatten().next())
+}

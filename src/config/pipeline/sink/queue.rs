@@ -1,0 +1,277 @@
+//! The keys that the sinks for queues share.
+
+use std::fmt;
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+use secrecy::SecretString;
+
+use super::sending;
+use crate::config::key::{Key, Section, ValueType, checked, filled, integer, keys, like, secret};
+use crate::config::pipeline::template::change_template;
+use crate::config::pipeline::tls::tls;
+use crate::config::pipeline::{
+    AwsConfig, AwsService, Envelope, NatsConfig, Ordering, RabbitmqConfig, RedisConfig, Retry, SinkConfig, SinkPayload,
+    Ssl,
+};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::syntax::template::Template;
+use crate::model::client_memory::ClientMemory;
+
+keys! {
+    /// A sink of type `nats`, `rabbitmq`, `sqs`, `sns` or `redis`.
+    #[derive(Debug, Clone)]
+    pub struct QueueConfig from QueueKeys(target: Section<QueueTarget>, topic: Key<Option<Template>>, sizes: RequestSizes) {
+        id: String = super::id(),
+        target: QueueTarget = target,
+        // The template for events that have no topic of their own. The target calls its topics subjects, routing keys,
+        // queues or streams.
+        topic: Option<Template> = topic,
+        key: Option<Template> = super::record_key(),
+        envelope: Envelope = super::envelope(),
+        payload: SinkPayload = super::payload(),
+        sending: QueueSending = SendingKeys::section(sizes).build(),
+    }
+}
+
+#[derive(Debug, Clone)]
+pub enum QueueTarget {
+    Nats(NatsConfig),
+    Rabbitmq(RabbitmqConfig),
+    Aws(AwsConfig),
+    Redis(RedisConfig),
+}
+
+impl QueueTarget {
+    /// The sink's key for [`QueueConfig::topic`] in the pipeline file.
+    pub fn topic_key(&self) -> &'static str {
+        match self {
+            Self::Nats(_) => "subject",
+            Self::Rabbitmq(_) => "routing_key",
+            Self::Aws(aws) if aws.service == AwsService::Sqs => "queue",
+            Self::Aws(_) => "topic",
+            Self::Redis(_) => "stream",
+        }
+    }
+}
+
+/// The servers of one NATS, RabbitMQ or Redis installation, and how to log in to them.
+#[derive(Debug, Clone)]
+pub struct QueueServers {
+    /// The servers to try; never empty.
+    pub addresses: Vec<HostPort>,
+    pub memory: ClientMemory,
+    /// `None` for a connection without TLS.
+    pub tls: Option<Ssl>,
+    pub username: Option<String>,
+    pub password: Option<SecretString>,
+    /// The URL's path without its first slash, decoded: RabbitMQ's virtual host, or the number of a Redis database.
+    pub path: String,
+    pub connect_timeout: Duration,
+}
+
+/// Lists the addresses, and nothing secret.
+impl fmt::Display for QueueServers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let addresses: Vec<String> = self.addresses.iter().map(HostPort::to_string).collect();
+        f.write_str(&addresses.join(","))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct HostPort {
+    /// A host name, or an IP address without brackets.
+    pub host: String,
+    pub port: u16,
+}
+
+impl fmt::Display for HostPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+keys! {
+    /// How the delivery engine sends to a queue.
+    #[derive(Debug, Clone)]
+    pub struct QueueSending from SendingKeys(sizes: RequestSizes) {
+        /// The maximum number of records that are sent together. tailpost never waits to fill a batch.
+        batch_size: usize = integer(1..=sizes.largest_batch).default(sizes.batch),
+        /// The maximum number of batches that wait for an answer at the same time.
+        concurrency: usize = integer(1..=1000).default(sizes.concurrency),
+        ordering: Ordering = sending::ordering(),
+        retry: Retry = sending::retry(),
+    }
+}
+
+/// A target's defaults for `batch_size` and `concurrency`, and its limit for `batch_size`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RequestSizes {
+    pub(super) batch: i64,
+    pub(super) largest_batch: i64,
+    pub(super) concurrency: i64,
+}
+
+/// The keys of a sink for a queue. `topic` is the target's own word for a topic.
+pub(super) fn section(target: Section<QueueTarget>, topic: &'static str, sizes: RequestSizes) -> Section<SinkConfig> {
+    let topic = change_template().optional().named(topic).meaning(
+        "The [destination](queues.md#topics) for changes of ordinary tables, and for outbox events that have no topic \
+         of their own.",
+    );
+    QueueKeys::section(target, topic, sizes)
+        .check(check_exactly_once)
+        .check(check_aws_name)
+        .build()
+        .map(|queue| SinkConfig::Queue(Box::new(queue)))
+}
+
+/// Rejects a queue or topic to which no event could be sent.
+fn check_aws_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut QueueKeys) {
+    if let (Ok(QueueTarget::Aws(_)), Ok(Some(topic))) = (&keys.target.value, &keys.topic.value) {
+        let is_name = AwsConfig::is_name(&topic.with_fields_as("a"));
+        let message = format!(
+            "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and \
+             `account`",
+            AwsConfig::NAME
+        );
+        keys.topic.allow_if(is_name, reader, &message);
+    }
+}
+
+/// Rejects the keys of the delivery engine for a sink that does not use it.
+fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, _: &mut QueueKeys) {
+    if !matches!(reader.facts.sink.exactly_once, Ok(true)) {
+        return;
+    }
+    let unused = ["ordering", "ordering_key", "retry"];
+    for field in unused.into_iter().filter_map(|name| whole.child(name)) {
+        let message = "has no effect with `exactly_once: true`, which writes all records in commit order: remove it";
+        reader.refuse_key(&field, message);
+    }
+}
+
+/// The key `id_prefix`, for targets that drop a message whose id they have seen.
+pub(super) fn id_prefix() -> Key<String> {
+    const EXPECTED: &str = "at most 32 printable ASCII characters, without spaces";
+    let is_prefix = |text: &str| text.len() <= 32 && text.bytes().all(|byte| byte.is_ascii_graphic());
+    checked(like("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
+        .or_empty()
+        .meaning(
+            "A text before the event's id in the id by which the target [drops repeats](queues.md#repeats). Set it if \
+         another sink or pipeline sends the same ids to the same place.",
+        )
+}
+
+/// The URLs of one kind of server.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UrlForm {
+    /// The scheme without TLS, and its default port.
+    pub(super) plain: (&'static str, u16),
+    pub(super) secure: (&'static str, u16),
+    /// Whether a URL may have this path, which is given without its first slash.
+    pub(super) allows_path: fn(&str) -> bool,
+    pub(super) expected: &'static str,
+    pub(super) meaning: &'static str,
+}
+
+keys! {
+    struct ServerKeys(form: UrlForm) {
+        url: ServerUrls = urls(form).required().meaning(form.meaning),
+        /// The user name, if `url` has none.
+        username: Option<String> = filled().optional(),
+        /// The password, if `url` has none. Take it from the environment or a file.
+        password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
+        tls: Ssl = tls().meaning("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
+        connect_timeout: Duration = sending::connect_timeout(),
+    }
+}
+
+/// The parts of the key `url`.
+struct ServerUrls {
+    addresses: Vec<HostPort>,
+    is_secure: bool,
+    username: Option<String>,
+    password: Option<String>,
+    path: String,
+}
+
+pub(super) fn servers(form: UrlForm) -> Section<QueueServers> {
+    ServerKeys::section(form).then(move |reader, _, mut keys| {
+        let url = keys.url.value?;
+        let twice = "is also given in `url`: remove one of the two";
+        keys.username.allow_if(url.username.is_none(), reader, twice);
+        keys.password.allow_if(url.password.is_none(), reader, twice);
+        let unused = format!("has no effect without TLS: begin `url` with `{}://`", form.secure.0);
+        keys.tls.allow_if(url.is_secure, reader, &unused);
+        Ok(QueueServers {
+            addresses: url.addresses,
+            memory: reader.environment.client_memory(),
+            tls: Some(keys.tls.value?).filter(|_| url.is_secure),
+            username: keys.username.value?.or(url.username),
+            password: keys.password.value?.or(url.password.map(SecretString::from)),
+            path: url.path,
+            connect_timeout: keys.connect_timeout.value?,
+        })
+    })
+}
+
+fn urls(form: UrlForm) -> ValueType<ServerUrls> {
+    // No message shows the text, because it can contain a password.
+    secret(form.expected).then(move |reader, field, text| -> Read<ServerUrls> {
+        let mut all: Option<ServerUrls> = None;
+        for text in text.split(',') {
+            let Some(next) = one_url(text.trim(), form) else {
+                let message = format!(
+                    "the URL is invalid: expected {}; percent-encode special characters in a password",
+                    form.expected
+                );
+                return Err(reader.refuse(field, message));
+            };
+            match &mut all {
+                None => all = Some(next),
+                Some(first) if agrees(first, &next) => first.addresses.extend(next.addresses),
+                Some(_) => {
+                    let message = "the URLs differ in more than host and port: give them the same scheme, and put the \
+                                   user and the path into the first URL";
+                    return Err(reader.refuse(field, message));
+                }
+            }
+        }
+        all.ok_or_else(|| reader.refuse(field, format!("expected {}", form.expected)))
+    })
+}
+
+/// Whether a further URL repeats the first URL's settings or leaves them out.
+fn agrees(first: &ServerUrls, next: &ServerUrls) -> bool {
+    first.is_secure == next.is_secure
+        && (next.username.is_none() || next.username == first.username)
+        && (next.password.is_none() || next.password == first.password)
+        && (next.path.is_empty() || next.path == first.path)
+}
+
+fn one_url(text: &str, form: UrlForm) -> Option<ServerUrls> {
+    let url = Url::parse(text).ok()?;
+    let schemes = [form.plain, form.secure];
+    let (scheme, port) = schemes.into_iter().find(|(scheme, _)| *scheme == url.scheme())?;
+    let decoded = |text: &str| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
+    let path = decoded(url.path().strip_prefix('/').unwrap_or_default())?;
+    let address = HostPort {
+        host: url.host_str()?.trim_matches(['[', ']']).to_owned(),
+        port: url.port().unwrap_or(port),
+    };
+    let is_sound = url.query().is_none() && url.fragment().is_none() && address.port > 0 && !address.host.is_empty();
+    if !is_sound || !(form.allows_path)(&path) {
+        return None;
+    }
+    Some(ServerUrls {
+        addresses: vec![address],
+        is_secure: scheme == form.secure.0,
+        username: Some(decoded(url.username())?).filter(|name| !name.is_empty()),
+        password: Some(decoded(url.password().unwrap_or_default())?).filter(|password| !password.is_empty()),
+        path,
+    })
+}

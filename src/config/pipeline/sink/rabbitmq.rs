@@ -1,0 +1,55 @@
+//! The settings of a sink of type `rabbitmq`.
+
+use super::queue::{self, RequestSizes, UrlForm};
+use crate::config::key::{Section, ValueType, boolean, checked, keys, like};
+use crate::config::pipeline::template::change_template;
+use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
+use crate::config::syntax::template::{Part, Template};
+
+const URLS: UrlForm = UrlForm {
+    plain: ("amqp", 5672),
+    secure: ("amqps", 5671),
+    allows_path: |vhost| vhost.len() <= 255,
+    expected: "`amqp://host:5672/vhost` or `amqps://host:5671/vhost`, comma separated",
+    meaning: "The servers, as `amqp://host:5672/vhost`, or `amqps://host:5671/vhost` for TLS. The default virtual host \
+              is `/`. Separate several URLs by commas.",
+};
+
+const SIZES: RequestSizes = RequestSizes {
+    batch: 256,
+    largest_batch: 10_000,
+    concurrency: 8,
+};
+
+keys! {
+    #[derive(Debug, Clone)]
+    pub struct RabbitmqConfig from RabbitmqKeys {
+        servers: QueueServers = queue::servers(URLS),
+        // The template for the exchange, whose name has no slash.
+        /// The exchange, which must exist. The default exchange delivers a message to the queue that its routing key
+        /// names.
+        exchange: Template = exchange().or_else(|_| Template::empty()).default_text("the default exchange"),
+        /// The content type of a message whose record has no header `content-type`.
+        content_type: String = checked(like("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
+            (1..=255).contains(&text.len())
+        })
+        .default("application/json"),
+        /// Whether a durable queue writes the messages to disk before it confirms them.
+        persistent: bool = boolean().default(true),
+    }
+}
+
+pub(super) fn section() -> Section<SinkConfig> {
+    let rabbitmq = RabbitmqKeys::section().build().map(QueueTarget::Rabbitmq);
+    queue::section(rabbitmq, "routing_key", SIZES)
+}
+
+fn exchange() -> ValueType<Template> {
+    change_template().then(|reader, field, template| {
+        let has_slash = |part: &Part| matches!(part, Part::Literal(text) if text.contains('/'));
+        match template.parts().iter().any(has_slash) {
+            true => Err(reader.refuse(field, "the exchange's name has a slash: expected a name without `/`")),
+            false => Ok(template),
+        }
+    })
+}

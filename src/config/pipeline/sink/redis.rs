@@ -1,0 +1,189 @@
+//! The settings of a sink of type `redis`.
+
+use std::time::Duration;
+
+use secrecy::SecretString;
+
+use super::queue::{self, RequestSizes, UrlForm};
+use crate::config::key::{
+    DAY, SECOND, Section, boolean, duration, filled, integer, keys, mapping, secret, text, words,
+};
+use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
+use crate::config::reader::{FileField, FileReader};
+
+/// Says whether [`RedisConfig::servers`] lists one server, sentinels, or nodes of a cluster.
+#[derive(Debug, Clone)]
+pub enum RedisTopology {
+    /// The primary itself.
+    Single,
+    /// Any nodes of a cluster.
+    Cluster,
+    /// Sentinels, which know the primary.
+    Sentinel(RedisSentinel),
+}
+
+/// The fields of a stream entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RedisEntry {
+    /// `key`, `value`, and a field for each header.
+    Fields,
+    /// One field, whose name is the record's key.
+    Compact,
+}
+
+/// Which old entries each `XADD` removes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RedisTrim {
+    MaxLength(u64),
+    MaxAge(Duration),
+}
+
+/// The part of a key by which Redis Cluster chooses its slot, if the key has such a hash tag.
+pub fn hash_tag(key: &str) -> Option<&str> {
+    let (_, rest) = key.split_once('{')?;
+    rest.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty())
+}
+
+const URLS: UrlForm = UrlForm {
+    plain: ("redis", 6379),
+    secure: ("rediss", 6379),
+    allows_path: |database| database.is_empty() || database.parse::<u16>().is_ok(),
+    expected: "`redis://host:6379/0` or `rediss://host:6379/0`, comma separated",
+    meaning: "The Redis or Valkey server, as `redis://host:6379/0`, or `rediss://host:6379/0` for TLS. With `cluster` \
+              or `sentinel`, list some nodes or the sentinels, separated by commas.",
+};
+
+const SIZES: RequestSizes = RequestSizes {
+    batch: 1000,
+    largest_batch: 100_000,
+    concurrency: 4,
+};
+
+keys! {
+    #[derive(Debug, Clone)]
+    pub struct RedisConfig from RedisKeys {
+        servers: QueueServers = queue::servers(URLS),
+        topology: RedisTopology = topology(),
+        /// A text before the name of each stream, and of tailpost's own keys.
+        prefix: String = text().or_empty(),
+        /// With `fields`, an entry has the fields `key` and `value`, and one field for each header. With `compact`, it
+        /// has one field, whose name is the record's key, as with Debezium Server.
+        entry: RedisEntry = words([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).default("fields"),
+        trim: Option<RedisTrim> = trim(),
+        wait: RedisWait = WaitKeys::section().build(),
+        /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
+        /// once](queues.md#exactly-once-with-redis).
+        exactly_once: bool = boolean().default(false),
+    }
+}
+
+keys! {
+    struct TopologyKeys {
+        /// Whether the servers are nodes of a Redis Cluster.
+        cluster: bool = boolean().default(false),
+        /// If set, `url` lists sentinels, and tailpost asks them for the primary.
+        sentinel: Option<RedisSentinel> = mapping(SentinelKeys::section().build()).optional(),
+    }
+}
+
+keys! {
+    #[derive(Debug, Clone)]
+    pub struct RedisSentinel from SentinelKeys {
+        /// The name under which the sentinels monitor the primary.
+        master: String = filled().expecting("the primary's name in the sentinels").required(),
+        /// The user name for the sentinels. The sink's own user name is for the primary.
+        username: Option<String> = filled().optional(),
+        /// The password for the sentinels.
+        password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
+    }
+}
+
+keys! {
+    struct TrimKeys {
+        /// Trims each stream to about this many entries (`MAXLEN ~`), whether or not they were read.
+        max_length: Option<u64> = integer(1..=1_000_000_000_000).optional().default_text("no limit"),
+        /// Trims the entries that are older than about this (`MINID ~`), whether or not they were read.
+        max_age: Option<Duration> = duration(SECOND..=3650 * DAY).optional().default_text("no limit"),
+    }
+}
+
+keys! {
+    /// Where a write must have arrived before it counts as acknowledged.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct RedisWait from WaitKeys {
+        /// A record counts as acknowledged only when this many replicas have it (`WAIT`).
+        replicas: u32 = integer(0..=100).default(0).named("wait_for_replicas"),
+        /// A record counts as acknowledged only when the primary and these replicas have synced it to their
+        /// append-only files (`WAITAOF`). Needs Redis 7.2 or later, or Valkey.
+        fsync: bool = boolean().default(false).named("wait_for_fsync"),
+    }
+}
+
+pub(super) fn section() -> Section<SinkConfig> {
+    let redis = RedisKeys::section().check(check_servers).check(check_exactly_once);
+    queue::section(redis.build().map(QueueTarget::Redis), "stream", SIZES)
+}
+
+fn topology() -> Section<RedisTopology> {
+    TopologyKeys::section().then(|reader, _, mut keys| {
+        let is_cluster = keys.cluster.value?;
+        let message = "clashes with `cluster: true`: a cluster has no sentinels";
+        keys.sentinel.allow_if(!is_cluster, reader, message);
+        Ok(match (keys.sentinel.value?, is_cluster) {
+            (Some(sentinel), _) => RedisTopology::Sentinel(sentinel),
+            (None, true) => RedisTopology::Cluster,
+            (None, false) => RedisTopology::Single,
+        })
+    })
+}
+
+fn trim() -> Section<Option<RedisTrim>> {
+    TrimKeys::section().then(|reader, _, mut keys| {
+        let message = "clashes with `max_length`: Redis trims by only one of the two";
+        keys.max_age.allow_if(!keys.max_length.is_set(), reader, message);
+        let (length, age) = (keys.max_length.value?, keys.max_age.value?);
+        Ok(length.map(RedisTrim::MaxLength).or(age.map(RedisTrim::MaxAge)))
+    })
+}
+
+fn check_servers(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
+    let (Ok(servers), Ok(topology), Some(url)) = (&keys.servers.value, &keys.topology.value, whole.child("url")) else {
+        return;
+    };
+    let message = match topology {
+        RedisTopology::Single if servers.addresses.len() > 1 => {
+            "lists several servers: set `cluster: true` or `sentinel`, or name only the primary"
+        }
+        RedisTopology::Cluster if !["", "0"].contains(&servers.path.as_str()) => {
+            "names a database, and a cluster has only database 0: remove the path"
+        }
+        _ => return,
+    };
+    keys.servers.value = Err(reader.refuse(&url, message));
+}
+
+/// Rejects `exactly_once` where the promise cannot be kept.
+fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
+    reader.facts.sink.exactly_once = keys.exactly_once.value;
+    let (Ok(true), Some(at)) = (keys.exactly_once.value, keys.exactly_once.at()) else {
+        return;
+    };
+    let (Ok(topology), Ok(prefix), Ok(wait)) = (&keys.topology.value, &keys.prefix.value, keys.wait.value) else {
+        return;
+    };
+    let message = match topology {
+        RedisTopology::Cluster if hash_tag(prefix).is_none() => {
+            "a `MULTI` in a cluster needs all its keys in one slot: set `prefix` to a text with a hash tag, such as \
+             \"{orders}:\""
+        }
+        RedisTopology::Cluster if whole.child("wait_for_replicas").is_none() => {
+            "a fail-over loses the records that no replica has yet: set `wait_for_replicas` to the number of replicas \
+             of a primary, or to 0 if the cluster has none"
+        }
+        RedisTopology::Sentinel(_) if wait.replicas == 0 => {
+            "a fail-over loses the records that no replica has yet: set `wait_for_replicas` to the number of replicas"
+        }
+        _ => return,
+    };
+    keys.prefix.value = Err(reader.refuse(at, message));
+}

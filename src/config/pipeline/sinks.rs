@@ -1,0 +1,282 @@
+//! The keys `spec.sinks` and `spec.commit_policy`. Chooses the leading sink, and the sinks that must acknowledge before
+//! the position advances.
+
+use super::sink::{SinkKind, SinkReading, sink};
+use crate::config::document::NodeValue;
+use crate::config::key::{Section, ValueType, integer, keys, list, mapping, words};
+use crate::config::pipeline::{QueueTarget, SinkConfig};
+use crate::config::reader::{FileField, FileReader, Read};
+
+/// A sink other than the leading sink, [`Pipeline::sink`](crate::config::Pipeline::sink).
+#[derive(Debug, Clone)]
+pub struct FurtherSink {
+    pub sink: SinkConfig,
+    /// Whether the position waits for this sink to acknowledge. Always true with [`CommitPolicy::Quorum`], where every
+    /// sink counts toward the quorum.
+    pub required: bool,
+}
+
+/// Which sinks must acknowledge an event before the position moves past the event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CommitPolicy {
+    /// Every required sink must acknowledge the event.
+    Required,
+    /// At least this number of sinks must acknowledge the event. The number is between 1 and the number of sinks.
+    Quorum(usize),
+}
+
+/// Maximum number of sinks. Each sink needs its own producer or client, and a share of the memory.
+const MOST_SINKS: u8 = 16;
+
+keys! {
+    struct SinksKeys {
+        /// The [targets](#specsinks) that records are sent to.
+        sinks: Vec<SinkReading> = sinks().required(),
+        /// [Which of several sinks](#several-sinks) must acknowledge an event before the checkpoint moves past it.
+        commit_policy: Mode = commit_policy().or_else(|_| Mode::Required).default_text("all required sinks"),
+    }
+}
+
+keys! {
+    struct CommitPolicyKeys {
+        /// `all` waits for every sink. `required` waits for every sink without `required: false`. `quorum` waits for
+        /// any `quorum` sinks.
+        mode: Mode = words([("all", Mode::All), ("required", Mode::Required), ("quorum", Mode::Quorum(0))]).required(),
+        /// The number of sinks that must acknowledge an event, at most the number of sinks. Needs `mode: quorum`.
+        quorum: Option<usize> = integer(1..=MOST_SINKS.into()).optional(),
+    }
+}
+
+/// All sinks of a pipeline file, including sinks with invalid settings.
+pub(super) struct SinksReading {
+    pub(super) leading: SinkReading,
+    pub(super) further: Vec<SinkReading>,
+    pub(super) policy: Read<CommitPolicy>,
+}
+
+impl SinksReading {
+    pub(super) fn all(&self) -> impl Iterator<Item = &SinkReading> {
+        std::iter::once(&self.leading).chain(&self.further)
+    }
+
+    /// Whether all sinks are Kafka sinks with the same brokers. The brokers of a sink with invalid settings are assumed
+    /// to match.
+    pub(super) fn are_of_one_cluster(&self) -> bool {
+        let brokers = |sink: &SinkReading| match &sink.sink {
+            Ok(SinkConfig::Kafka(kafka)) => Some(kafka.brokers.clone()),
+            _ => None,
+        };
+        let leading = brokers(&self.leading);
+        self.all().all(|sink| {
+            let own = brokers(sink);
+            sink.kind == SinkKind::Kafka && (own.is_none() || leading.is_none() || own == leading)
+        })
+    }
+}
+
+/// The mode set in `commit_policy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    All,
+    Required,
+    Quorum(usize),
+}
+
+pub(super) fn section() -> Section<SinksReading> {
+    SinksKeys::section().then(choose_leading)
+}
+
+fn sinks() -> ValueType<Vec<SinkReading>> {
+    list("list of mappings", sink())
+        .documented_length(1..=MOST_SINKS.into())
+        .expecting("a list of sinks")
+        .wrap(|reader, field, sinks| {
+            if let NodeValue::List(items) = &field.node.value {
+                reader.facts.sink_count = Some(items.len());
+            }
+            sinks.read(reader, field)
+        })
+}
+
+fn choose_leading(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SinksKeys) -> Read<SinksReading> {
+    let at = keys.sinks.at().unwrap_or(whole).clone();
+    let mut sinks = keys.sinks.value?;
+    check_ids(reader, &sinks);
+    let policy = keys
+        .commit_policy
+        .value
+        .and_then(|mode| check_required(reader, mode, &sinks));
+    if !(1..=MOST_SINKS.into()).contains(&sinks.len()) {
+        let found = match sinks.len() {
+            0 => "an empty list".to_owned(),
+            many => format!("{many} sinks"),
+        };
+        return Err(reader.unexpected(&at, format!("1 to {MOST_SINKS} sinks"), found));
+    }
+    let waited_for = |sink: &SinkReading| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
+    let commits = |sink: &SinkReading| matches!(sink.facts.exactly_once, Ok(true));
+    let leading = sinks
+        .iter()
+        .position(|sink| waited_for(sink) && (sink.kind == SinkKind::Kafka || commits(sink)));
+    let leading = leading.or_else(|| sinks.iter().position(waited_for)).unwrap_or(0);
+    let reading = SinksReading {
+        leading: sinks.remove(leading),
+        further: sinks,
+        policy,
+    };
+    check_transactions(reader, &reading);
+    Ok(reading)
+}
+
+/// The commit policy. Its keys are read only if there are several sinks.
+fn commit_policy() -> ValueType<Mode> {
+    mapping(CommitPolicyKeys::section()).wrap(|reader, field, policy| {
+        match reader.facts.sink_count {
+            None => {}
+            Some(0 | 1) if reader.is_deltaforge() => {
+                reader.note(field, "accepted, but has no effect with only one sink")
+            }
+            Some(0 | 1) => {
+                reader.refuse_key(field, "has no effect with one sink: remove it");
+            }
+            Some(sinks) => {
+                let keys = policy.read(reader, field)?;
+                return resolve_quorum(reader, field, &keys, sinks);
+            }
+        }
+        Ok(Mode::Required)
+    })
+}
+
+/// Checks `quorum` against `mode` and the number of sinks.
+fn resolve_quorum(
+    reader: &mut FileReader<'_>,
+    whole: &FileField<'_>,
+    keys: &CommitPolicyKeys,
+    sinks: usize,
+) -> Read<Mode> {
+    match (keys.mode.value?, keys.quorum.value?.zip(keys.quorum.at())) {
+        (Mode::Quorum(_), Some((size, _))) if size <= sinks => Ok(Mode::Quorum(size)),
+        (Mode::Quorum(_), Some((size, at))) => {
+            let expected = format!("at most {sinks}, the number of sinks");
+            Err(reader.unexpected(at, expected, size.to_string()))
+        }
+        (Mode::Quorum(_), None) => {
+            let message =
+                format!("`mode: quorum` needs `quorum: N`: how many of the {sinks} sinks must acknowledge an event");
+            Err(reader.refuse(whole, message))
+        }
+        (_, Some((_, at))) => Err(reader.refuse_key(at, "has no effect without `mode: quorum`: remove it")),
+        (mode, None) => Ok(mode),
+    }
+}
+
+fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
+    let id = |sink: &SinkReading| sink.sink.as_ref().ok().map(|sink| sink.id().to_owned());
+    for (index, second) in sinks.iter().enumerate() {
+        let Some(second_id) = id(second) else { continue };
+        let before = &sinks[..index];
+        if before.iter().any(|first| id(first).as_ref() == Some(&second_id)) {
+            let message = format!("an earlier sink also has the id `{second_id}`: give each sink its own id");
+            reader.refuse(&second.at, message);
+        }
+        if let Some(place) = before.iter().find_map(|first| same_lines(first, second)) {
+            let message = format!("an earlier sink also writes to {place}: only one sink may write there");
+            reader.refuse(&second.at, message);
+        }
+        if before.iter().any(|first| share_message_ids(first, second)) {
+            let message = "an earlier sink sends the same message ids to the same servers, and a stream drops a message \
+                           whose id it has seen: give each sink its own `id_prefix` or `stream`";
+            reader.refuse(&second.at, message);
+        }
+    }
+}
+
+/// Whether two sinks may send messages with the same id to one JetStream stream.
+fn share_message_ids(first: &SinkReading, second: &SinkReading) -> bool {
+    let targets = [first, second].map(|sink| sink.sink.as_ref().ok().and_then(SinkConfig::queue_target));
+    let [Some(QueueTarget::Nats(first)), Some(QueueTarget::Nats(second))] = targets else {
+        return false;
+    };
+    let are_apart = matches!((&first.stream, &second.stream), (Some(first), Some(second)) if first != second);
+    first.jetstream
+        && second.jetstream
+        && first.servers.addresses == second.servers.addresses
+        && first.id_prefix == second.id_prefix
+        && !are_apart
+}
+
+/// If two sinks write to the same file or both to standard output, describes that destination.
+fn same_lines(first: &SinkReading, second: &SinkReading) -> Option<String> {
+    match (&first.sink, &second.sink) {
+        (Ok(SinkConfig::File(first)), Ok(SinkConfig::File(second))) if first.path == second.path => {
+            Some(format!("file `{}`", second.path.display()))
+        }
+        (Ok(SinkConfig::Stdout(_)), Ok(SinkConfig::Stdout(_))) => Some("standard output".to_owned()),
+        _ => None,
+    }
+}
+
+/// Checks each sink's `required` key against the commit policy, and returns the policy if they agree.
+fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]) -> Read<CommitPolicy> {
+    let mut reported = None;
+    for sink in sinks {
+        let (Some(at), Ok(required)) = (sink.required.at(), sink.required.value) else {
+            continue;
+        };
+        let message = match mode {
+            Mode::All if !required => "clashes with `commit_policy: {mode: all}`, which makes every sink required",
+            Mode::Quorum(_) => {
+                "has no effect with `commit_policy: {mode: quorum}`, where every sink counts toward the quorum: \
+                 remove it"
+            }
+            _ => continue,
+        };
+        reported = Some(reader.refuse_key(at, message));
+    }
+    if mode == Mode::Required
+        && sinks.iter().all(|sink| !sink.is_required())
+        && let Some(at) = sinks.iter().find_map(|sink| sink.required.at())
+    {
+        let message = "no sink is required, so any event could be lost: remove `required: false` from at least one \
+                       sink, or set `commit_policy: {mode: quorum, quorum: 1}`";
+        reported = Some(reader.refuse_key(at, message));
+    }
+    match (reported, mode) {
+        (Some(reported), _) => Err(reported),
+        (None, Mode::All | Mode::Required) => Ok(CommitPolicy::Required),
+        (None, Mode::Quorum(size)) => Ok(CommitPolicy::Quorum(size)),
+    }
+}
+
+/// Checks the transaction settings of all sinks. With `exactly_once`, the checkpoint is part of the leading sink's
+/// transactions, so it cannot wait for another sink.
+fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+    for sink in &sinks.further {
+        if matches!(sink.facts.exactly_once, Ok(true)) {
+            let message = "only the first required sink of type `kafka` or `redis` can have `exactly_once: true`, \
+                           because the checkpoint is stored in that sink's transactions";
+            reader.refuse(&sink.at, message);
+        } else {
+            for at in &sink.facts.transaction_keys {
+                let message = "has no effect: this sink uses no transactions, and only the first required sink of \
+                               type `kafka` can store the checkpoint; remove it";
+                reader.refuse_key(at, message);
+            }
+        }
+    }
+    if !matches!(sinks.leading.facts.exactly_once, Ok(true)) {
+        return;
+    }
+    if let Ok(CommitPolicy::Quorum(_)) = sinks.policy {
+        let message = "`exactly_once: true` clashes with `commit_policy: {mode: quorum}`: this sink's transactions \
+                       move the checkpoint without waiting for other sinks";
+        reader.refuse(&sinks.leading.at, message);
+        return;
+    }
+    for sink in sinks.further.iter().filter(|sink| sink.is_required()) {
+        let message = "this sink cannot be required, because another sink has `exactly_once: true` and moves the \
+                       checkpoint without waiting: write `required: false`, or move this sink to its own pipeline";
+        reader.refuse(&sink.at, message);
+    }
+}

@@ -1,0 +1,169 @@
+//! The settings of a source of any type, and the facts that all types have.
+
+use std::time::Duration;
+
+use crate::config::outbox_fields::OutboxFields;
+use crate::config::pipeline::{Mysql, OnUpdate, Postgres, SharedPlace, StateTable};
+use crate::config::syntax::pattern::NamePattern;
+use crate::model::position::BareIds;
+use crate::model::scope::Scope;
+
+/// The database whose log the pipeline reads.
+#[derive(Debug, Clone)]
+pub enum SourceConfig {
+    Postgres(Box<Postgres>),
+    /// A MySQL or MariaDB server. tailpost learns from the server which of the two it is.
+    Mysql(Box<Mysql>),
+}
+
+impl SourceConfig {
+    /// How long PostgreSQL's second slot keeps published events; `None` if there is no such slot.
+    pub fn replay_keep(&self) -> Option<Duration> {
+        match self {
+            Self::Postgres(postgres) => postgres.replay_keep,
+            Self::Mysql(_) => None,
+        }
+    }
+
+    /// Returns the source's name, used in the checkpoint, metrics and logs.
+    pub fn id(&self) -> &str {
+        match self {
+            Self::Postgres(postgres) => &postgres.id,
+            Self::Mysql(mysql) => &mysql.id,
+        }
+    }
+
+    /// Whether the source publishes changes of ordinary (non-outbox) tables.
+    pub fn selects_tables(&self) -> bool {
+        match self {
+            Self::Postgres(postgres) => !postgres.tables.is_empty(),
+            Self::Mysql(mysql) => !mysql.tables.is_empty(),
+        }
+    }
+
+    /// The patterns that select the pipeline's events.
+    pub fn scope(&self) -> Scope {
+        let (prefixes, tables) = match self {
+            Self::Postgres(postgres) => (postgres.outbox.prefixes.as_slice(), &postgres.tables),
+            Self::Mysql(mysql) => (&[][..], &mysql.tables),
+        };
+        Scope {
+            prefixes: prefixes.iter().map(ToString::to_string).collect(),
+            outboxes: self.outbox_tables().iter().map(ToString::to_string).collect(),
+            tables: tables.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// The database that the DSN of MySQL or MariaDB names.
+    pub fn mysql_database(&self) -> Option<String> {
+        let Self::Mysql(mysql) = self else { return None };
+        mysql.dsn.database.clone()
+    }
+
+    /// The state table with the default name in the source's database; `None` if the DSN names no database.
+    pub(crate) fn default_state_table(&self) -> Option<SharedPlace> {
+        let table = StateTable::default();
+        match self {
+            Self::Postgres(source) => Some(SharedPlace::Postgres {
+                dsn: source.dsn.clone(),
+                table,
+            }),
+            Self::Mysql(source) => source.dsn.database.is_some().then(|| SharedPlace::Mysql {
+                dsn: source.dsn.clone(),
+                table,
+            }),
+        }
+    }
+
+    /// The database that has this schema.
+    pub(crate) fn database_of<'a>(&'a self, schema: &'a str) -> Option<&'a str> {
+        match self {
+            Self::Postgres(source) => source.dsn.config.get_dbname().or(source.dsn.config.get_user()),
+            Self::Mysql(_) => Some(schema),
+        }
+    }
+
+    /// Whether the server keeps the pipeline's position too, as a slot does.
+    pub(crate) fn keeps_position(&self) -> bool {
+        match self {
+            Self::Postgres(_) => true,
+            Self::Mysql(_) => false,
+        }
+    }
+
+    /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
+    pub fn bare_ids(&self) -> BareIds {
+        let (prefix, default_schema) = match self {
+            Self::Postgres(postgres) => (postgres.outbox.prefixes.first(), Some("public")),
+            Self::Mysql(mysql) => (None, mysql.dsn.database.as_deref()),
+        };
+        // A name without a schema matches in every schema, and only one of those tables can be the first.
+        let table = self.outbox_tables().first().filter(|table| table.names_one());
+        let table = table.and_then(|table| match table.as_str().contains('.') {
+            true => Some(table.to_string()),
+            false => Some(format!("{}.{table}", default_schema?)),
+        });
+        match prefix {
+            Some(prefix) if prefix.is_literal() => BareIds::Prefix(prefix.to_string()),
+            Some(_) => BareIds::None,
+            None => table.map_or(BareIds::None, BareIds::Table),
+        }
+    }
+
+    /// Whether the source selects at least one outbox table.
+    pub fn selects_outbox_tables(&self) -> bool {
+        !self.outbox_tables().is_empty()
+    }
+
+    pub fn outbox_tables(&self) -> &[NamePattern] {
+        match self {
+            Self::Postgres(postgres) => &postgres.outbox.tables,
+            Self::Mysql(mysql) => &mysql.outbox,
+        }
+    }
+
+    pub fn outbox_fields(&self) -> &OutboxFields {
+        match self {
+            Self::Postgres(postgres) => &postgres.outbox_fields,
+            Self::Mysql(mysql) => &mysql.outbox_fields,
+        }
+    }
+
+    pub fn max_message_bytes(&self) -> u64 {
+        match self {
+            Self::Postgres(postgres) => postgres.max_message_bytes,
+            Self::Mysql(mysql) => mysql.max_message_bytes,
+        }
+    }
+
+    pub(in crate::config) fn set_outbox_fields(&mut self, fields: OutboxFields) {
+        match self {
+            Self::Postgres(postgres) => postgres.outbox_fields = fields,
+            Self::Mysql(mysql) => mysql.outbox_fields = fields,
+        }
+    }
+
+    /// Tells the source about a shared store, which may be a table in the source's own database.
+    pub(in crate::config) fn add_shared_place(&mut self, place: &SharedPlace) {
+        match (self, place) {
+            (Self::Postgres(source), SharedPlace::Postgres { table, .. }) => source.state_tables.push(table.clone()),
+            (Self::Mysql(source), SharedPlace::Mysql { table, .. }) => source.state_tables.push(table.clone()),
+            _ => {}
+        }
+    }
+
+    pub(in crate::config) fn set_on_update(&mut self, on_update: OnUpdate) {
+        match self {
+            Self::Postgres(postgres) => postgres.on_update = on_update,
+            Self::Mysql(mysql) => mysql.on_update = on_update,
+        }
+    }
+
+    /// Whether the source selects any outbox, either a table or a message prefix.
+    pub fn selects_outboxes(&self) -> bool {
+        match self {
+            Self::Postgres(postgres) => !postgres.outbox.prefixes.is_empty() || !postgres.outbox.tables.is_empty(),
+            Self::Mysql(mysql) => !mysql.outbox.is_empty(),
+        }
+    }
+}

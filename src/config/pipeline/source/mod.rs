@@ -1,0 +1,223 @@
+//! The key `spec.source`, and the keys that the sources of all databases share.
+
+mod any;
+mod listed_outboxes;
+mod mysql;
+mod postgres;
+
+use super::{IGNORED, config};
+use crate::config::document::NodeValue;
+use crate::config::dsn::DsnError;
+use crate::config::error::FileProblem;
+use crate::config::key::{
+    Choice, Key, Section, SectionPart, Takes, TypeKey, ValueType, filled, is_mapping, is_text, patterns, secret, size,
+};
+use crate::config::reader::{FileField, FileReader, Read, Reported};
+use crate::config::syntax::pattern::NamePattern;
+
+pub use any::SourceConfig;
+pub(super) use mysql::dsn as mysql_dsn;
+pub use mysql::{GtidStart, Mysql, MysqlStart, ParseGtidStartError};
+pub(super) use postgres::dsn as postgres_dsn;
+pub use postgres::{OutboxSelection, Postgres, SlotKind, Start};
+
+pub(super) fn source() -> ValueType<SourceConfig> {
+    const CONFIG: &str = "a mapping with id, dsn, and outbox or tables";
+    let types = TypeKey {
+        what: "source type",
+        meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which \
+                  of the two it is.",
+        choices: vec![
+            Choice::new(&["postgres"], config(postgres::section(), CONFIG)),
+            Choice::new(&["mysql", "mariadb"], config(mysql::section(), CONFIG)),
+        ],
+        unsupported: &["turso"],
+        guess: guess_database,
+    };
+    let source = types.mapping().then(|reader, field, source| {
+        let written = field.child("type").map(|kind| &kind.node.value);
+        reader.facts.is_mariadb = matches!(written, Some(NodeValue::Text(word)) if word == "mariadb");
+        Ok(source)
+    });
+    source.expecting("a mapping with type and config")
+}
+
+fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
+    let has = |name| {
+        source
+            .child("config")
+            .is_some_and(|config| config.child(name).is_some())
+    };
+    Some(if has("slot") || has("publication") {
+        "postgres"
+    } else {
+        "mysql"
+    })
+}
+
+fn id() -> Key<String> {
+    let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
+    filled().expecting("a name for the source").required().meaning(meaning)
+}
+
+fn dsn<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
+    let dsn = secret(expected).then(move |reader, field, text| {
+        parse(&text).map_err(|errors| {
+            let mut reported = None;
+            for err in errors {
+                reported = Some(reader.refuse(field, err.to_string()));
+            }
+            reported.unwrap_or_else(|| reader.refuse(field, format!("expected {expected}")))
+        })
+    });
+    dsn.required().meaning(
+        "The connection string. See its format for [PostgreSQL](#dsn-of-postgresql) and for [MySQL and \
+         MariaDB](#dsn-of-mysql-and-mariadb).",
+    )
+}
+
+/// The key `outbox.tables`.
+fn outbox_tables() -> Key<Vec<NamePattern>> {
+    patterns(NamePattern::parse).or_empty().named("tables").meaning(
+        "The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in \
+         MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).",
+    )
+}
+
+fn tables() -> Key<Vec<NamePattern>> {
+    let tables = patterns(NamePattern::parse).then(|reader, field, tables| {
+        if tables.is_empty() && reader.is_deltaforge() {
+            reader.note(
+                field,
+                "an empty list means all tables in deltaforge/v1; write [\"*\"] to make that explicit",
+            );
+            return NamePattern::parse("*")
+                .map(|all| vec![all])
+                .map_err(|err| reader.refuse(field, err.to_string()));
+        }
+        Ok(tables)
+    });
+    tables.or_empty().meaning(
+        "The ordinary tables whose changes are published. The changes go to the sink's `topic`, in the sink's \
+         envelope.",
+    )
+}
+
+fn max_message_bytes() -> Key<u64> {
+    // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
+    size(1024..=1 << 30).default("64MiB").meaning(
+        "The maximum size of a message or row. tailpost discards the content of a larger event, and the event is \
+         `rejected`.",
+    )
+}
+
+/// The key `start`, and its DeltaForge equivalent `start_position`.
+fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
+    let start = value().default("earliest").named("start").meaning(
+        "Where to begin at the [first start](no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
+         `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
+         but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
+    );
+    let synonym = value()
+        .documented_as(Takes::Anything)
+        .optional()
+        .named("start_position")
+        .meaning("Means the same as `start`.")
+        .only_deltaforge();
+    Section::new(
+        [start.descriptions(), synonym.descriptions()].concat(),
+        move |reader, mapping| {
+            let (start, synonym) = (start.read(reader, mapping), synonym.read(reader, mapping));
+            if let Some(at) = synonym.at().filter(|_| start.is_set()) {
+                return Err(reader.refuse_key(
+                    at,
+                    "`start_position` is DeltaForge's name for `start`: set only one of the two",
+                ));
+            }
+            synonym.value?.map_or(start.value, Ok)
+        },
+    )
+}
+
+/// The key `start.backfill`.
+fn backfill() -> Key<Option<()>> {
+    super::past::backfill().optional().meaning(
+        "[Publish the rows](backfill.md) that the tables have at the first start, and then the log. Write `true`, or a \
+         mapping. Cannot be combined with a position.",
+    )
+}
+
+const BACKFILL_ALONE: &str = "`backfill` cannot be combined with a position: set only one of the two";
+
+/// A start position, which is a word or a mapping. `expected` describes both forms for error messages.
+fn word_or_position<T: 'static>(word: ValueType<T>, position: ValueType<T>, expected: &'static str) -> ValueType<T> {
+    word.or(position, is_mapping).wrap(move |reader, field, either| {
+        match is_text(&field.node.value) || is_mapping(&field.node.value) {
+            true => either.read(reader, field),
+            false => Err(reader.wrong_kind(field, expected)),
+        }
+    })
+}
+
+/// Reports a source that selects nothing. `keys` lists the keys that could select something.
+fn nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>, keys: &str) -> Reported {
+    reader.refuse(config, format!("nothing to publish: add at least one entry to {keys}"))
+}
+
+/// Rejects a key that only the sources of another database have. `what` names the key in the error message.
+fn belongs_to(database: &'static str, name: &'static str, what: String) -> Section<()> {
+    Section::new(Vec::new(), move |reader, mapping| match mapping.take(name) {
+        None => Ok(()),
+        Some(field) => {
+            let what = what.clone();
+            Err(reader.report_key(&field, FileProblem::Belongs { what, database }))
+        }
+    })
+}
+
+/// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
+fn deltaforge_keys() -> [Key<()>; 2] {
+    let snapshot = ValueType::new(Takes::Anything, read_snapshot)
+        .or_empty()
+        .named("snapshot")
+        .meaning("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
+    let on_schema_drift = ValueType::new(Takes::Anything, read_on_schema_drift)
+        .or_empty()
+        .named("on_schema_drift")
+        .meaning("Has no effect if the value is `adapt`. Other values are refused.");
+    [snapshot, on_schema_drift].map(Key::only_deltaforge)
+}
+
+fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+    if reader.word(field, &[("adapt", true), ("halt", false)])? {
+        reader.note(field, IGNORED);
+        return Ok(());
+    }
+    let what = "`on_schema_drift: halt`".to_owned();
+    let remedy = Some("tailpost always adapts to table changes: write `adapt`".to_owned());
+    Err(reader.report(field, FileProblem::NotSupported { what, remedy }))
+}
+
+/// Reads DeltaForge's `snapshot`, which is a mode or a mapping with `mode`. Other keys are ignored, because they only
+/// tune a snapshot.
+fn read_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+    let mode = match &field.node.value {
+        NodeValue::Mapping(_) => reader.mapping(field)?.take("mode"),
+        _ => Some(field.clone()),
+    };
+    let modes = [("never", true), ("initial", false), ("always", false)];
+    let never = match &mode {
+        Some(mode) => reader.word(mode, &modes)?,
+        None => true,
+    };
+    if never {
+        reader.note(field, IGNORED);
+        return Ok(());
+    }
+    let what = "a snapshot of the tables' rows".to_owned();
+    let remedy = Some("write {mode: never}, or replace it by `start: {backfill: true}`".to_owned());
+    Err(reader.report(
+        mode.as_ref().unwrap_or(field),
+        FileProblem::NotSupported { what, remedy },
+    ))
+}

@@ -1,0 +1,216 @@
+//! The settings of a source of type `mysql` or `mariadb`.
+
+use std::str::FromStr;
+
+use sha2::{Digest, Sha256};
+
+use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, listed_outboxes, nothing_to_publish, word_or_position};
+use crate::config::OutboxFields;
+use crate::config::dsn::MysqlDsn;
+use crate::config::key::{
+    Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
+};
+use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::syntax::pattern::NamePattern;
+use crate::model::position::gtid::{GtidSet, MariadbGtids};
+
+keys! {
+    /// `spec.source` of type `mysql` or `mariadb`.
+    #[derive(Debug, Clone)]
+    pub struct Mysql from MysqlKeys {
+        id: String = super::id(),
+        dsn: MysqlDsn = dsn(),
+        // Tables whose INSERTs are outbox messages.
+        outbox: Vec<NamePattern> = outbox().or_defaults(),
+        // Ordinary tables whose changes are published.
+        tables: Vec<NamePattern> = super::tables(),
+        start: MysqlStart = super::start(start),
+        // Size limit for a row. Larger rows are discarded while they are received, and reported as `rejected`.
+        max_message_bytes: u64 = super::max_message_bytes(),
+        // It must be unique in the replication topology, and is never 0.
+        // With id 0, a server returns an error or closes the stream at the end of the binlog.
+        /// The server id that tailpost uses as a replica. It must differ from the ids of all other servers and binlog
+        /// readers in the replication topology.
+        server_id: u32 = integer(1..=u32::MAX.into())
+            .or_else(|reader| derived_server_id(&reader.facts.pipeline_name))
+            .default_text("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
+        /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](sources.md#clusters). Without this
+        /// key, tailpost refuses to read a Galera node.
+        galera_node: Option<String> = filled().optional(),
+        // The patterns of a DeltaForge file's `outbox.tables` that are wider than `tables`. They select nothing;
+        // `outbox` has their parts that `tables` lists.
+        narrowed_outbox: Vec<NamePattern> = fixed(Vec::new()),
+        // The next two fields come from the outbox processors. This is the strictest `on_update` among them.
+        on_update: OnUpdate = fixed(OnUpdate::default()),
+        outbox_fields: OutboxFields = fixed(OutboxFields::default()),
+        // The tables in which this pipeline keeps its checkpoint or dead letters. They are never selected.
+        state_tables: Vec<StateTable> = fixed(Vec::new()),
+    }
+}
+
+/// Where to start in a binlog when there is no checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MysqlStart {
+    /// Start at the oldest event that the binlog still has.
+    Earliest,
+    /// Start at the end of the binlog, as of the pipeline's first start.
+    Latest,
+    /// Start after all transactions that these GTIDs cover.
+    Gtid(GtidStart),
+    /// Start at an offset in a binlog file, named as on the server. The offset is at least 4 and must be the start of
+    /// an event.
+    File { file: String, position: u64 },
+}
+
+/// A start position given as MySQL or MariaDB GTIDs. Which format the server uses is known only after connecting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GtidStart {
+    /// A MySQL GTID set such as `uuid:1-5`, which lists the transactions that are already processed.
+    Mysql(GtidSet),
+    /// MariaDB GTIDs such as `0-1-100`, which name the last processed transaction of each replication domain.
+    Mariadb(MariadbGtids),
+}
+
+/// The error for a start position that is not a valid, non-empty set of GTIDs.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("expected {}", GtidStart::EXPECTED)]
+pub struct ParseGtidStartError;
+
+impl GtidStart {
+    pub(in crate::config) const EXPECTED: &str =
+        "a GTID set such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5, or a MariaDB GTID such as 0-1-100";
+}
+
+impl FromStr for GtidStart {
+    type Err = ParseGtidStartError;
+
+    /// Detects the format by a colon, which every MySQL GTID set has and no MariaDB GTID has. Rejects the empty set,
+    /// because one server takes it as `earliest` and the other as an error.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim();
+        let gtids = match text.contains(':') {
+            true => text.parse().ok().map(Self::Mysql),
+            false => text.parse().ok().map(Self::Mariadb),
+        };
+        gtids.filter(|_| !text.is_empty()).ok_or(ParseGtidStartError)
+    }
+}
+
+keys! {
+    struct BinlogPositionKeys {
+        /// Start after these GTIDs: a MySQL GTID set such as `3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5`, or MariaDB
+        /// GTIDs such as `0-1-100`. Set either `gtid` or `file`.
+        gtid: Option<GtidStart> =
+            parsed(like("GTIDs", "[0-9]"), GtidStart::EXPECTED, |text| text.parse().ok()).optional(),
+        /// Start in this binlog file, such as `binlog.000123`. Set either `gtid` or `file`.
+        file: Option<String> = checked(like("file name", r"\.[0-9]{6,10}$"), BINLOG_FILE, is_binlog_file).optional(),
+        // COM_BINLOG_DUMP has four bytes for the offset.
+        /// The offset in `file` at which a binlog event begins. The default is the file's first event.
+        pos: u64 = integer(4..=u32::MAX.into()).default(4),
+        backfill: Option<()> = super::backfill(),
+    }
+}
+
+pub(in crate::config::pipeline) fn dsn() -> Section<MysqlDsn> {
+    crate::config::pipeline::login::with_mysql_auth(super::dsn(DSN, MysqlDsn::parse))
+}
+
+const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";
+
+const START: &str = "earliest, latest, {gtid: ...}, {file: ..., pos: ...} or {backfill: ...}";
+
+pub(super) fn section() -> Section<SourceConfig> {
+    let postgres_keys = ["slot", "publication", "create", "failover"];
+    MysqlKeys::section()
+        .check(|reader, whole, keys| {
+            if let (Ok(tables), Ok(outbox)) = (&keys.tables.value, &keys.outbox.value)
+                && tables.is_empty()
+                && outbox.is_empty()
+            {
+                keys.tables.value = Err(nothing_to_publish(reader, whole, "`outbox.tables` or `tables`"));
+            }
+            let at = keys.outbox.at().filter(|_| reader.is_deltaforge()).cloned();
+            if let (Some(at), Ok(outbox), Ok(tables)) = (at, &mut keys.outbox.value, &keys.tables.value) {
+                keys.narrowed_outbox.value = Ok(listed_outboxes::narrow(outbox, tables));
+                listed_outboxes::note_wider(reader, &at, outbox, tables);
+            }
+        })
+        .build()
+        .also(deltaforge_keys())
+        .also(postgres_keys.map(|name| belongs_to("PostgreSQL", name, format!("`{name}`"))))
+        .map(|mysql| SourceConfig::Mysql(Box::new(mysql)))
+}
+
+/// Derives a server id from 30 bits of the SHA-256 of the pipeline's name. The id is the same on every machine and in
+/// every version, and is larger than typical hand-picked ids.
+fn derived_server_id(pipeline: &str) -> u32 {
+    const LOWEST: u32 = 0x4000_0000;
+    let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(pipeline));
+    LOWEST | (u32::from_be_bytes([a, b, c, d]) & (LOWEST - 1))
+}
+
+fn outbox() -> ValueType<Vec<NamePattern>> {
+    let prefixes = belongs_to("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
+    mapping(Section::of(super::outbox_tables()).also([prefixes]))
+}
+
+fn start() -> ValueType<MysqlStart> {
+    let position = BinlogPositionKeys::section()
+        .also([belongs_to("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
+        .then(choose_position);
+    let word = words([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
+    word_or_position(word, one_mapping_of(&["gtid", "file", "backfill"], position), START)
+}
+
+/// A start position is either a GTID set, or a binlog file with an offset.
+fn choose_position(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: BinlogPositionKeys) -> Read<MysqlStart> {
+    if keys.backfill.value?.is_some() {
+        return match keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
+            true => Err(reader.refuse(whole, BACKFILL_ALONE)),
+            false => Ok(MysqlStart::Latest),
+        };
+    }
+    let message = match (
+        keys.gtid.value.transpose(),
+        keys.file.value.transpose(),
+        keys.pos.is_set(),
+    ) {
+        (Some(gtid), None, false) => return gtid.map(MysqlStart::Gtid),
+        (None, Some(file), _) => {
+            let (file, position) = (file?, keys.pos.value?);
+            return Ok(MysqlStart::File { file, position });
+        }
+        (Some(_), _, _) => "`gtid` cannot be combined with `file` or `pos`: set only one kind of position".to_owned(),
+        (None, None, true) => format!("`pos` without `file`: expected {BINLOG_FILE}"),
+        (None, None, false) => format!("expected {START}, found neither `gtid` nor `file`"),
+    };
+    Err(reader.refuse(whole, message))
+}
+
+const BINLOG_FILE: &str = "a binlog file name such as binlog.000123";
+
+/// Whether a name has the server's format: a base name without a folder, a dot, and 6 to 10 digits.
+fn is_binlog_file(name: &str) -> bool {
+    name.len() <= 255
+        && name.rsplit_once('.').is_some_and(|(base, number)| {
+            !base.is_empty()
+                && !base.contains(|c: char| c == '/' || c == '\\' || c.is_control())
+                && (6..=10).contains(&number.len())
+                && number.bytes().all(|byte| byte.is_ascii_digit())
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_derived_server_id_is_stable_and_in_its_range() {
+        assert_eq!(derived_server_id("shop"), 1_301_283_283);
+        let ids: std::collections::HashSet<u32> =
+            (0..1000).map(|n| derived_server_id(&format!("pipeline-{n}"))).collect();
+        assert_eq!(ids.len(), 1000);
+        assert!(ids.iter().all(|id| (0x4000_0000..=0x7fff_ffff).contains(id)));
+    }
+}

@@ -1,0 +1,321 @@
+//! The keys of `spec`, and the rules that span several of its sections.
+
+use std::mem::take;
+use std::time::Duration;
+
+use super::checkpoint::{self, CheckpointReading};
+use super::errors::{self, PolicyKeys};
+use super::processors::{self, order};
+use super::sink::{SinkKind, SinkReading};
+use super::sinks::{self, SinksReading};
+use super::{audit, delivery, envelope, ignored, past, source, transactions};
+use crate::config::OutboxFields;
+use crate::config::key::{Section, keys, mapping};
+use crate::config::pipeline::{
+    Audit, Backfill, Checkpoint, Cleanup, CommitPolicy, DeadLetterConfig, DeadLetterPlace, Delivery, Dispatches,
+    ErrorPolicies, ErrorPolicy, ExistingRows, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
+};
+use crate::config::reader::{FileReader, KeyLocation, Read};
+
+keys! {
+    struct SpecKeys {
+        /// The [database](#specsource) whose log the pipeline reads.
+        source: SourceConfig = source::source().required(),
+        /// The [steps](#specprocessors) that filter, mask or validate events, and that turn outbox events into records.
+        /// An event passes through them in order, until an outbox processor takes it.
+        processors: Vec<Processor> = processors::processors().or_empty(),
+        sinks: SinksReading = sinks::section(),
+        /// [The policies](#specerrors) for an event that cannot be delivered.
+        errors: PolicyKeys = errors::policies().or_defaults(),
+        /// [Where dead letters are stored](#specdead_letter).
+        dead_letter: Option<DeadLetterConfig> = errors::dead_letter().optional(),
+        /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
+        audit: Option<Audit> = audit::audit().optional(),
+        /// Where to write [dispatch records](#specdispatches), which describe each delivery.
+        dispatches: Option<Dispatches> = audit::dispatches().optional(),
+        /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
+        /// log.
+        checkpoint: Option<CheckpointReading> =
+            checkpoint::checkpoint().optional().default_text("`file`, or the sink's type with `exactly_once`"),
+        /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
+        delivery: Delivery = mapping(delivery::delivery()).or_defaults(),
+        /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
+        restart: Restart = mapping(delivery::restart()).or_defaults(),
+        /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
+        existing_rows: Option<ExistingRows> = past::existing_rows()
+            .optional()
+            .only_tailpost()
+            .default_text("[see Backfill](backfill.md#the-rows-that-a-table-already-has)"),
+        /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
+        replay: Option<Duration> = past::replay().optional().only_tailpost(),
+        /// [Deletes delivered rows](#speccleanup) from the outbox tables.
+        cleanup: Option<Cleanup> = past::cleanup().optional().only_tailpost(),
+    }
+}
+
+/// DeltaForge's `spec` keys that tailpost accepts and ignores. They have no counterpart, or ask for what tailpost does
+/// anyway.
+const SPEC_WITHOUT_EFFECT: [&str; 6] = [
+    "sharding",
+    "connection_policy",
+    "batch",
+    "schema_sensing",
+    "journal",
+    "sink_batch_deadline_secs",
+];
+
+pub(super) struct Spec {
+    pub(super) source: SourceConfig,
+    pub(super) processors: Vec<Processor>,
+    pub(super) sink: SinkConfig,
+    pub(super) further_sinks: Vec<FurtherSink>,
+    pub(super) commit_policy: CommitPolicy,
+    pub(super) errors: ErrorPolicies,
+    pub(super) dead_letter: Option<DeadLetterConfig>,
+    pub(super) audit: Option<Audit>,
+    pub(super) dispatches: Option<Dispatches>,
+    pub(super) checkpoint: Checkpoint,
+    pub(super) delivery: Delivery,
+    pub(super) restart: Restart,
+    pub(super) backfill: Option<Backfill>,
+    pub(super) existing_rows: Option<ExistingRows>,
+    pub(super) cleanup: Option<Cleanup>,
+}
+
+pub(super) fn section() -> Section<Spec> {
+    SpecKeys::section()
+        .then(|reader, _, keys| build(reader, keys))
+        .also(SPEC_WITHOUT_EFFECT.map(ignored))
+}
+
+fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
+    errors::check_actions(reader, &keys.dead_letter);
+    let errors = keys.errors.value;
+    let errors = errors.and_then(|policies| errors::resolve_policies(reader, policies, &keys.dead_letter));
+    let checkpoint = match &keys.sinks.value {
+        Ok(sinks) => {
+            check_checkpoint_sink(reader, sinks, &keys.checkpoint.value);
+            if let (Ok(Some(dead_letter)), Some(at)) = (&keys.dead_letter.value, keys.dead_letter.at()) {
+                check_dead_letter_sinks(reader, sinks, dead_letter, at);
+            }
+            check_processor_sinks(reader, sinks);
+            transactions::check(reader, &sinks.leading, &keys.checkpoint.value, &keys.delivery.value)
+        }
+        Err(reported) => Err(*reported),
+    };
+    let (source_at, dispatches_at) = (keys.source.at().cloned(), keys.dispatches.at().cloned());
+    let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
+    processors::eventuate::follow_wrapper_paths(&mut processors);
+    check_processor_source(reader, &mut source)?;
+    let backfill = past::take_backfill(reader, &source, &keys.existing_rows);
+    let replay = past::apply_replay(reader, keys.replay, &mut source);
+    let cleanup = past::check_cleanup(reader, keys.cleanup, &source);
+    replay?;
+    let has_outbox_processor = processors.iter().any(|processor| processor.outbox().is_some());
+    if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
+        reader.note(
+            &at,
+            "the source selects outbox events, but there is no processor of type `outbox`: all these events will be \
+             unroutable",
+        );
+    }
+    let (sink, further_sinks, commit_policy) = whole_sinks(keys.sinks.value?, &errors)?;
+    let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
+    source.set_outbox_fields(OutboxFields::new(
+        &processors,
+        all_sinks(),
+        cleanup.as_ref().ok().and_then(Option::as_ref),
+    ));
+    if let Ok(Checkpoint::Shared(place)) = &checkpoint {
+        source.add_shared_place(place);
+    }
+    if let Ok(Some(DeadLetterConfig {
+        place: DeadLetterPlace::Shared(place),
+        ..
+    })) = &keys.dead_letter.value
+    {
+        source.add_shared_place(place);
+    }
+    if let (Some(at), Ok(Some(Dispatches::Stdout))) = (dispatches_at, &keys.dispatches.value)
+        && all_sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
+    {
+        return Err(reader.refuse(
+            &at,
+            "dispatch records cannot go to stdout, because a sink writes its records there: write `{type: file, \
+             config: {path: ...}}`",
+        ));
+    }
+    Ok(Spec {
+        source,
+        processors,
+        sink,
+        further_sinks,
+        commit_policy,
+        errors: errors?,
+        dead_letter: keys.dead_letter.value?,
+        audit: keys.audit.value?,
+        dispatches: keys.dispatches.value?,
+        checkpoint: checkpoint?,
+        delivery: keys.delivery.value?,
+        restart: keys.restart.value?,
+        backfill: backfill?,
+        existing_rows: keys.existing_rows.value?,
+        cleanup: cleanup?,
+    })
+}
+
+/// Checks the processors against the outboxes of the source, and passes their `on_update` setting to the source.
+fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig) -> Read<()> {
+    let (inspectors, patterns) = (
+        take(&mut reader.facts.inspectors),
+        take(&mut reader.facts.outbox_patterns),
+    );
+    order::check(reader, source, &inspectors);
+    order::check_names(reader, source, &patterns);
+    if reader.facts.is_mariadb {
+        for at in take(&mut reader.facts.json_column_keys) {
+            reader.note(
+                &at,
+                "has no effect on MariaDB: its JSON columns are LONGTEXT, and tailpost does not compact text",
+            );
+        }
+    }
+    if let Some(at) = take(&mut reader.facts.layouts)
+        .first()
+        .filter(|_| !source.selects_outbox_tables())
+    {
+        let message =
+            "a layout describes a table, and the source has no `outbox.tables`: name the library's table there";
+        return Err(reader.refuse(at, message));
+    }
+    if let Some((at, on_update)) = reader.facts.on_update.take() {
+        if !source.selects_outbox_tables() {
+            return Err(reader.refuse(
+                &at,
+                "has no effect, because only rows can be updated and the source has no `outbox.tables`: remove it",
+            ));
+        }
+        source.set_on_update(on_update);
+    }
+    Ok(())
+}
+
+/// Rejects processor keys that no sink can use, and header names that a sink's envelope also sets.
+fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+    let headers = take(&mut reader.facts.headers);
+    for sink in sinks.all().filter_map(|reading| reading.sink.as_ref().ok()) {
+        envelope::check_headers(reader, sink.envelope(), &headers);
+    }
+    let retries = |sink: &SinkReading| {
+        matches!(sink.kind, SinkKind::Http | SinkKind::Queue) && !matches!(sink.facts.exactly_once, Ok(true))
+    };
+    if !sinks.all().any(retries) {
+        for at in take(&mut reader.facts.retry_keys) {
+            reader.refuse_key(
+                &at,
+                "has no effect: only a sink of type `http` or a sink for a queue retries single events, and the \
+                 pipeline has no such sink",
+            );
+        }
+    }
+    if sinks.all().all(|sink| sink.kind == SinkKind::Http) {
+        for at in take(&mut reader.facts.topic_keys) {
+            reader.refuse_key(
+                &at,
+                "has no effect: a sink of type `http` has no topics or partitions; use event fields in its `url` \
+                 instead",
+            );
+        }
+    } else if sinks
+        .all()
+        .all(|sink| matches!(sink.kind, SinkKind::Http | SinkKind::Queue))
+    {
+        for at in take(&mut reader.facts.partition_keys) {
+            reader.refuse_key(&at, "has no effect: no sink of the pipeline has partitions; remove it");
+        }
+    }
+}
+
+/// Rejects a checkpoint in Kafka if the leading sink is not a Kafka sink.
+fn check_checkpoint_sink(
+    reader: &mut FileReader<'_>,
+    sinks: &SinksReading,
+    checkpoint: &Read<Option<CheckpointReading>>,
+) {
+    if let Ok(Some(written)) = checkpoint
+        && matches!(written.checkpoint, Checkpoint::Kafka(_))
+        && sinks.leading.kind != SinkKind::Kafka
+    {
+        reader.refuse(
+            &written.type_at,
+            "a checkpoint in Kafka needs a required sink of type `kafka`, and the \
+            pipeline has no such sink: write `file`, or the type of a shared store",
+        );
+    }
+}
+
+/// Rejects a dead letter file together with `exactly_once`, and a dead letter topic unless all sinks use one cluster.
+fn check_dead_letter_sinks(
+    reader: &mut FileReader<'_>,
+    sinks: &SinksReading,
+    dead_letter: &DeadLetterConfig,
+    at: &KeyLocation,
+) {
+    let message = match dead_letter.topic() {
+        None if matches!(sinks.leading.facts.exactly_once, Ok(true)) && sinks.leading.kind == SinkKind::Kafka => {
+            "`exactly_once: true` needs dead letters in the sink's Kafka transactions, so they cannot go to a file or a \
+             shared store: write `{type: kafka, config: {topic: ...}}`"
+        }
+        None => return,
+        Some(_) if sinks.are_of_one_cluster() => return,
+        Some(_) if sinks.further.is_empty() => {
+            "a dead-letter topic needs a sink of type `kafka`, and the sink has another type: write `{type: sqlite, \
+             config: {path: ...}}`"
+        }
+        Some(_) => {
+            "a dead-letter topic needs all sinks to be of type `kafka` with the same `brokers`: write `{type: sqlite, \
+             config: {path: ...}}`"
+        }
+    };
+    reader.refuse(at, message);
+}
+
+/// Completes the sinks with the defaults that depend on the error policies.
+fn whole_sinks(
+    reading: SinksReading,
+    errors: &Read<ErrorPolicies>,
+) -> Read<(SinkConfig, Vec<FurtherSink>, CommitPolicy)> {
+    let SinksReading {
+        leading,
+        further,
+        policy,
+    } = reading;
+    let leading = whole_sink(leading, errors);
+    let further: Vec<_> = further
+        .into_iter()
+        .map(|reading| {
+            let required = reading.is_required();
+            let sink = whole_sink(reading, errors)?;
+            Ok(FurtherSink { sink, required })
+        })
+        .collect();
+    Ok((leading?, further.into_iter().collect::<Read<_>>()?, policy?))
+}
+
+fn whole_sink(reading: SinkReading, errors: &Read<ErrorPolicies>) -> Read<SinkConfig> {
+    let mut sink = reading.sink?;
+    let retry = match &mut sink {
+        SinkConfig::Http(http) => Some(&mut http.retry),
+        SinkConfig::Queue(queue) => Some(&mut queue.sending.retry),
+        SinkConfig::Kafka(_) | SinkConfig::File(_) | SinkConfig::Stdout(_) => None,
+    };
+    if let (Some(retry), Ok(errors)) = (retry, errors)
+        && errors.rejected == ErrorPolicy::Halt
+        && !reading.facts.sets_max_attempts
+    {
+        // Retry without limit: a rejected event would halt the pipeline, and a temporary outage of the target is no
+        // reason to stop.
+        retry.max_attempts = None;
+    }
+    Ok(sink)
+}

@@ -1,0 +1,137 @@
+//! The keys at the top of a pipeline file, and the reading of a whole file.
+
+use std::collections::BTreeMap;
+
+use super::spec::{self, Spec};
+use crate::config::document::{Node, NodeValue};
+use crate::config::error::FileProblem;
+use crate::config::key::description::KeyDescription;
+use crate::config::key::{
+    Key, Section, SectionPart, Takes, ValueType, checked, filled, keys, like, mapping, pairs, text, words,
+};
+use crate::config::pipeline::Pipeline;
+use crate::config::reader::{ApiVersion, FileField, FileReader, Read};
+
+keys! {
+    struct FileKeys {
+        /// The format of the file. With `deltaforge/v1`, tailpost reads a file that was written for DeltaForge.
+        api_version: () = api_version().required().named("apiVersion"),
+        /// The kind of the file. It is always `Pipeline`.
+        kind: () = words([("Pipeline", ())]).required(),
+        /// The pipeline's [name and labels](#metadata).
+        metadata: Metadata = mapping(MetadataKeys::section().build()).expecting("a mapping with a name").required(),
+        /// The pipeline's [source, processors, sinks and other settings](#spec).
+        spec: Spec = mapping(spec::section()).expecting("a mapping with source and sinks").required(),
+    }
+}
+
+keys! {
+    struct Metadata from MetadataKeys {
+        /// The pipeline's name in its checkpoint, logs and metrics. It has at most 63 characters from `a-z 0-9 . _ -`.
+        /// Two pipelines with the same name are refused.
+        name: String = name().required(),
+        /// The owner of the pipeline. It appears in each log line and in the metric `tailpost_pipeline_info`.
+        tenant: Option<String> = filled().optional(),
+        /// Names and values of your choice. They appear in the first log line and in the metrics.
+        labels: BTreeMap<String, String> = texts().or_empty(),
+        /// More names and values of your choice. They appear in the same places as `labels`.
+        annotations: BTreeMap<String, String> = texts().or_empty(),
+    }
+}
+
+/// Describes the top-level keys of a pipeline file, and all keys below them.
+pub(in crate::config) fn descriptions() -> Vec<KeyDescription> {
+    FileKeys::section().descriptions()
+}
+
+thread_local! {
+    /// Building the descriptions of all keys takes longer than reading a file, and a folder can have hundreds of files.
+    static FILE: ValueType<FileKeys> = mapping(FileKeys::section());
+}
+
+/// Reads a whole pipeline file. Violations are recorded in `reader`.
+pub(in crate::config) fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
+    let root = FileField::root(root);
+    if matches!(root.node.value, NodeValue::Null) {
+        return Err(reader.report(&root, FileProblem::Empty));
+    }
+    let keys = FILE.with(|file| file.read(reader, &root))?;
+    keys.api_version.value?;
+    keys.kind.value?;
+    let (metadata, spec) = (keys.metadata.value?, keys.spec.value?);
+    Ok(Pipeline {
+        name: metadata.name,
+        tenant: metadata.tenant,
+        labels: metadata.labels,
+        annotations: metadata.annotations,
+        source: spec.source,
+        processors: spec.processors,
+        sink: spec.sink,
+        further_sinks: spec.further_sinks,
+        commit_policy: spec.commit_policy,
+        errors: spec.errors,
+        dead_letter: spec.dead_letter,
+        audit: spec.audit,
+        dispatches: spec.dispatches,
+        checkpoint: spec.checkpoint,
+        delivery: spec.delivery,
+        restart: spec.restart,
+        backfill: spec.backfill,
+        existing_rows: spec.existing_rows,
+        cleanup: spec.cleanup,
+    })
+}
+
+/// Sets the format in which the rest of the file is read.
+fn api_version() -> ValueType<()> {
+    let versions = words([
+        ("tailpost/v1", ApiVersion::Tailpost),
+        ("deltaforge/v1", ApiVersion::DeltaForge),
+    ]);
+    let version = versions.wrap(|reader, field, versions| {
+        // Read the file as DeltaForge's even if its DeltaForge version is wrong, so that its keys are not all reported
+        // as unknown.
+        if matches!(&field.node.value, NodeValue::Text(text) if text.starts_with("deltaforge")) {
+            reader.version = ApiVersion::DeltaForge;
+        }
+        reader.version = versions.read(reader, field)?;
+        Ok(())
+    });
+    version.expecting("`tailpost/v1`")
+}
+
+fn name() -> ValueType<String> {
+    const NAME: &str =
+        "a name of at most 63 characters from a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit";
+    let name = checked(like("name", "^[a-z0-9][a-z0-9._-]{0,62}$"), NAME, |name| {
+        let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+        name.len() <= 63
+            && name.bytes().next().is_some_and(plain)
+            && name.bytes().all(|byte| plain(byte) || b"._-".contains(&byte))
+    });
+    name.then(|reader, field, name| {
+        reader.facts.pipeline_name.clone_from(&name);
+        reader.facts.name_number = field.value;
+        Ok(name)
+    })
+}
+
+fn texts() -> ValueType<BTreeMap<String, String>> {
+    pairs("`{name: text}`", text()).map(BTreeMap::from_iter)
+}
+
+/// A section whose only key is a required `config` mapping. `expected` describes that mapping for error messages.
+pub(super) fn config<T: 'static>(section: Section<T>, expected: &str) -> Section<T> {
+    Section::of(mapping(section).expecting(expected).required().named("config"))
+}
+
+pub(super) const IGNORED: &str = "accepted, but has no effect in tailpost";
+
+/// A DeltaForge key that has no effect in tailpost. It takes any value, and adds a note.
+pub(super) fn ignored(name: &'static str) -> Key<()> {
+    let anything = ValueType::new(Takes::Anything, |reader, field| {
+        reader.note(field, IGNORED);
+        Ok(())
+    });
+    anything.or_empty().named(name).only_deltaforge()
+}
