@@ -13,7 +13,7 @@
 //!
 //! Behaviour that is the same on all databases is written once with a [`support::Bed`], and run on each database
 //! ([`support::over_each`]). Behaviour of one kind of server uses that kind's bed ([`support::TestBed`],
-//! [`support::mysql_bed::MysqlBed`]).
+//! [`crate::support::beds::mysql::MysqlBed`]).
 
 #![allow(
     clippy::unwrap_used,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use clap::Args;
 use secrecy::ExposeSecret;
 
-use crate::clients::kafka::group::{GroupName, GroupPlace};
-use crate::config::{Checkpoint, DeadLetterPlace, Dispatches, Kafka, Loaded, Pipeline, SinkConfig};
+use crate::clients::kafka::group::{GroupCluster, GroupName};
+use crate::config::{Checkpoint, DeadLetterStorage, Dispatches, Kafka, Loaded, Pipeline, SinkConfig};
 use crate::model::report::finding::Finding;
 use crate::status::group_view::{FileSummaries, FileSummary};
 
@@ -28,7 +28,7 @@ impl GroupArguments {
     ///
     /// # Errors
     /// The files name no cluster, or several. The failure is already reported, and the error is the exit code.
-    pub(super) fn place(&self, files: &[Loaded]) -> Result<Option<GroupPlace>, ExitCode> {
+    pub(super) fn place(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
         let Some(name) = self.group.clone() else {
             return Ok(None);
         };
@@ -43,7 +43,7 @@ impl GroupArguments {
         let chosen = self.group_brokers.as_deref().or(only);
         if let Some(&kafka) = chosen.and_then(|brokers| clusters.get(brokers)) {
             let kafka = Arc::new(kafka.clone());
-            return Ok(Some(GroupPlace { name, kafka }));
+            return Ok(Some(GroupCluster { name, kafka }));
         }
         let known = known.join("`, `");
         match (clusters.is_empty(), chosen) {
@@ -109,7 +109,7 @@ pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
     let dead_letters = pipeline.dead_letter.as_ref().map(|config| &config.place);
     let left_behind = [
         (
-            matches!(dead_letters, Some(DeadLetterPlace::File(_))),
+            matches!(dead_letters, Some(DeadLetterStorage::File(_))),
             "dead letters in SQLite stay on the machine that stored them. Remedy: set spec.dead_letter to Kafka or to \
              a shared store",
         ),

@@ -50,7 +50,7 @@ impl ConfigError {
 pub struct Violation {
     pub file: PathBuf,
     /// The location of the wrong value or wrong key. For a missing key, the location of the mapping that lacks it.
-    pub place: Option<FilePlace>,
+    pub place: Option<LineAndColumn>,
     /// Dotted path, such as `spec.processors[1].topic`; empty for the file as a whole.
     pub path: String,
     pub problem: FileProblem,
@@ -64,7 +64,7 @@ impl fmt::Display for Violation {
 
 /// A line and column in a file. Both count from 1, and the column counts characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FilePlace {
+pub struct LineAndColumn {
     pub line: usize,
     pub column: usize,
 }
@@ -151,7 +151,7 @@ fn with_remedy(remedy: Option<&str>) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
     pub file: PathBuf,
-    pub place: Option<FilePlace>,
+    pub place: Option<LineAndColumn>,
     pub path: String,
     pub message: String,
 }
@@ -165,12 +165,12 @@ impl fmt::Display for Note {
 fn write_line(
     f: &mut fmt::Formatter<'_>,
     file: &Path,
-    place: Option<FilePlace>,
+    place: Option<LineAndColumn>,
     path: &str,
     text: &impl fmt::Display,
 ) -> fmt::Result {
     write!(f, "{}", file.display())?;
-    if let Some(FilePlace { line, column }) = place {
+    if let Some(LineAndColumn { line, column }) = place {
         write!(f, ":{line}:{column}")?;
     }
     if !path.is_empty() {

@@ -36,19 +36,19 @@ use std::path::{Path, PathBuf};
 pub use alerts::{AlertFile, load_alerts};
 pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
-pub use error::{ConfigError, ConfigErrors, FilePlace, FileProblem, Note, Violation};
+pub use error::{ConfigError, ConfigErrors, FileProblem, LineAndColumn, Note, Violation};
 pub use inputs::InputFiles;
 pub use outbox_fields::{LayoutOptions, MissingColumn, OutboxFields, OutboxTable, TableFields};
 pub(crate) use pipeline::RESERVED_HEADERS;
 pub use pipeline::{
     Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,
     CheckpointTopic, Cleanup, CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig,
-    DeadLetterFile, DeadLetterPlace, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy,
+    DeadLetterFile, DeadLetterStorage, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy,
     ExistingRows, File, Filter, FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka,
     KafkaLogin, KeyAs, Method, Mysql, MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced,
     OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs,
     Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
-    RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedPlace,
+    RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedStorage,
     SinkConfig, SinkPayload, SlotKind, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout,
     TopicRule, hash_tag,
 };
@@ -80,12 +80,12 @@ pub struct Loaded {
     pub digest: u32,
     text: secrecy::SecretString,
     memory: ClientMemory,
-    name_place: Option<FilePlace>,
+    name_place: Option<LineAndColumn>,
 }
 
 impl Loaded {
     /// Builds an error for a file that is valid on its own but conflicts with another pipeline file.
-    fn error(&self, place: Option<FilePlace>, key: &str, problem: FileProblem) -> ConfigError {
+    fn error(&self, place: Option<LineAndColumn>, key: &str, problem: FileProblem) -> ConfigError {
         let violation = Violation {
             file: self.path.clone(),
             place,
@@ -392,7 +392,7 @@ fn place_all(file: &Path, text: &str, mut findings: Vec<UnplacedFinding<FileProb
     let count = findings.len().saturating_sub(shown);
     findings.truncate(shown);
     let numbers: BTreeSet<usize> = findings.iter().map(|finding| finding.number).collect();
-    let places: BTreeMap<usize, FilePlace> = document::locate(text, &numbers);
+    let places: BTreeMap<usize, LineAndColumn> = document::locate(text, &numbers);
     let violation = |UnplacedFinding { number, path, what }| Violation {
         file: file.to_owned(),
         place: places.get(&number).copied(),

@@ -95,19 +95,19 @@ impl YamlMapping {
 
 impl YamlEntry {
     fn write(&self, out: &mut String, depth: usize) {
-        out.push_str(&scalar(&self.key, YamlPlace::Block));
+        out.push_str(&scalar(&self.key, YamlNesting::Block));
         out.push(':');
         match &self.node {
             YamlNode::Text(text) => {
                 out.push(' ');
-                out.push_str(&scalar(text, YamlPlace::Block));
+                out.push_str(&scalar(text, YamlNesting::Block));
             }
             YamlNode::Plain(text) => {
                 out.push(' ');
                 out.push_str(text);
             }
             YamlNode::Texts(texts) => {
-                let texts: Vec<String> = texts.iter().map(|text| scalar(text, YamlPlace::Flow)).collect();
+                let texts: Vec<String> = texts.iter().map(|text| scalar(text, YamlNesting::Flow)).collect();
                 // Writing to a String cannot fail.
                 let _ = write!(out, " [{}]", texts.join(", "));
             }
@@ -131,14 +131,14 @@ fn push_indent(out: &mut String, depth: usize) {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum YamlPlace {
+enum YamlNesting {
     Block,
     /// Inside a `[...]` list, where more characters have a special meaning.
     Flow,
 }
 
 /// Formats a string as a YAML scalar that parses back to the same string.
-fn scalar(text: &str, place: YamlPlace) -> String {
+fn scalar(text: &str, place: YamlNesting) -> String {
     if is_plain(text, place) {
         return text.to_owned();
     }
@@ -174,16 +174,16 @@ fn escaped(text: &str) -> String {
 
 /// Whether a string can be written without quotes: it has only letters, digits and safe punctuation, and is not a YAML
 /// keyword.
-fn is_plain(text: &str, place: YamlPlace) -> bool {
+fn is_plain(text: &str, place: YamlNesting) -> bool {
     const WORDS: [&str; 11] = [
         "true", "false", "null", "yes", "no", "on", "off", "y", "n", "nan", "inf",
     ];
     let signs = match place {
-        YamlPlace::Block => "_./:-@${}*,=?&+",
-        YamlPlace::Flow => "_./-@*",
+        YamlNesting::Block => "_./:-@${}*,=?&+",
+        YamlNesting::Flow => "_./-@*",
     };
     let begins =
-        |first: char| first.is_ascii_alphabetic() || first == '/' || (first == '$' && place == YamlPlace::Block);
+        |first: char| first.is_ascii_alphabetic() || first == '/' || (first == '$' && place == YamlNesting::Block);
     text.starts_with(begins)
         && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
         && !text.ends_with(':')
@@ -222,10 +222,10 @@ mod tests {
         for text in [
             "", "12", "1.5", "true", "No", "~", "- a", "a: b", "a #b", "a:", "{a}", "'", "é", "a\nb", "0x1f", ".inf",
         ] {
-            assert!(scalar(text, YamlPlace::Block).starts_with(['\'', '"']), "{text}");
+            assert!(scalar(text, YamlNesting::Block).starts_with(['\'', '"']), "{text}");
         }
         for text in ["order", "public.outbox", "localhost:9092", "${KAFKA_BROKERS}"] {
-            assert_eq!(scalar(text, YamlPlace::Block), text);
+            assert_eq!(scalar(text, YamlNesting::Block), text);
         }
     }
 

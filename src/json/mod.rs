@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use scan::{JsonScanner, Written};
 
 pub(crate) use compact::compact;
-pub(crate) use edit::{EditVerdict, JsonPlace, NotJson, edited};
+pub(crate) use edit::{EditVerdict, JsonLookup, NotJson, edited};
 pub(crate) use expand::{expanded, write_number};
 pub(crate) use scan::plain_len;
 

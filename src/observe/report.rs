@@ -431,7 +431,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::model::acks::Seq;
-    use crate::model::position::{LogPlace, Lsn, Position, PostgresPosition};
+    use crate::model::position::{LogCoordinates, Lsn, Position, PostgresPosition};
     use crate::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceView, WaitingEvent};
 
     fn position(base: u64) -> Position {
@@ -469,7 +469,7 @@ pub(super) mod tests {
         let view = SourceView::new(Arc::clone(&status));
         status.begins(Some(&position(0x1000)));
         view.streaming();
-        view.log_files(vec![LogPlace {
+        view.log_files(vec![LogCoordinates {
             file: 0,
             offset: 0x9000,
         }]);

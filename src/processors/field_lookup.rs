@@ -11,14 +11,14 @@ use crate::model::event::{LogMessage, Operation, RowChange};
 
 /// The part of a change that a field name refers to.
 #[derive(Debug)]
-pub(super) enum RowPlace {
+pub(super) enum RowField {
     Fact(ChangeFact),
     Before(FieldPath),
     After(FieldPath),
     Current(FieldPath),
 }
 
-impl RowPlace {
+impl RowField {
     pub(super) fn new(path: &[String], names: &mut Names) -> Self {
         match (ChangeFact::of(path), path.first().map(String::as_str)) {
             (Some(fact), _) => Self::Fact(fact),
@@ -110,12 +110,12 @@ impl<'a> ChangeFacts<'a> {
 /// Locates a field of a sink's template in an outbox event. The application's own field wins over a built-in name such
 /// as `op` or `source.table`.
 #[derive(Debug)]
-pub(super) struct OutboxPlace {
+pub(super) struct OutboxField {
     path: FieldPath,
     fact: Option<ChangeFact>,
 }
 
-impl OutboxPlace {
+impl OutboxField {
     pub(super) fn new(path: &[String], names: &mut Names) -> Self {
         Self {
             path: names.path(path),
@@ -123,10 +123,10 @@ impl OutboxPlace {
         }
     }
 
-    pub(super) fn find<'a>(&self, fields: &Fields<'a>, facts: ChangeFacts<'a>) -> PlaceContent<'a> {
+    pub(super) fn find<'a>(&self, fields: &Fields<'a>, facts: ChangeFacts<'a>) -> FoundField<'a> {
         match (fields.at(&self.path), self.fact.and_then(|fact| facts.find(fact))) {
-            (Field::Missing, Some(text)) => PlaceContent::Constant(text),
-            (field, _) => PlaceContent::Field(field),
+            (Field::Missing, Some(text)) => FoundField::Constant(text),
+            (field, _) => FoundField::Field(field),
         }
     }
 
@@ -146,7 +146,7 @@ impl OutboxPlace {
 
 /// The result of looking up a field name in a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PlaceContent<'a> {
+pub(super) enum FoundField<'a> {
     /// A property of the whole change, such as its table's name.
     Constant(&'a str),
     Field(Field<'a>),
@@ -155,22 +155,22 @@ pub(super) enum PlaceContent<'a> {
 }
 
 /// Looks up field names in one change.
-pub(super) struct Places<'a> {
+pub(super) struct FieldLookup<'a> {
     facts: ChangeFacts<'a>,
-    change: ChangePlace<'a>,
+    change: ChangeField<'a>,
 }
 
-enum ChangePlace<'a> {
+enum ChangeField<'a> {
     Row { names: &'a Names, row: &'a RowChange },
     Message { fields: Fields<'a> },
 }
 
-impl<'a> Places<'a> {
+impl<'a> FieldLookup<'a> {
     /// Prepares lookups in a row's change. The row's table must be the one that was looked up last in `names`.
     pub(super) fn of_row(names: &'a Names, source_id: &'a str, row: &'a RowChange) -> Self {
         Self {
             facts: ChangeFacts::of_row(source_id, row),
-            change: ChangePlace::Row { names, row },
+            change: ChangeField::Row { names, row },
         }
     }
 
@@ -178,33 +178,33 @@ impl<'a> Places<'a> {
         let fields = names.of_message(&message.content).unwrap_or(Fields::None);
         Self {
             facts: ChangeFacts::of_message(source_id, message),
-            change: ChangePlace::Message { fields },
+            change: ChangeField::Message { fields },
         }
     }
 
-    pub(super) fn find(&self, place: &RowPlace) -> PlaceContent<'a> {
+    pub(super) fn find(&self, place: &RowField) -> FoundField<'a> {
         match (place, &self.change) {
-            (RowPlace::Fact(fact), _) => {
-                let missing = PlaceContent::Field(Field::Missing);
-                self.facts.find(*fact).map_or(missing, PlaceContent::Constant)
+            (RowField::Fact(fact), _) => {
+                let missing = FoundField::Field(Field::Missing);
+                self.facts.find(*fact).map_or(missing, FoundField::Constant)
             }
-            (RowPlace::Before(path), ChangePlace::Row { names, row }) => find_cell(names, row, path, Side::Before),
-            (RowPlace::After(path), ChangePlace::Row { names, row }) => find_cell(names, row, path, Side::After),
-            (RowPlace::Current(path), ChangePlace::Row { names, row }) => find_cell(names, row, path, Side::Current),
-            (RowPlace::After(path) | RowPlace::Current(path), ChangePlace::Message { fields }) => {
-                PlaceContent::Field(fields.at(path))
+            (RowField::Before(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::Before),
+            (RowField::After(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::After),
+            (RowField::Current(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::Current),
+            (RowField::After(path) | RowField::Current(path), ChangeField::Message { fields }) => {
+                FoundField::Field(fields.at(path))
             }
-            (RowPlace::Before(_), ChangePlace::Message { .. }) => PlaceContent::Field(Field::Missing),
+            (RowField::Before(_), ChangeField::Message { .. }) => FoundField::Field(Field::Missing),
         }
     }
 
     /// The field's value as text. `name` is the field's name as configured, for errors.
-    pub(super) fn text(&self, place: &RowPlace, name: &str) -> Result<Option<Text<'a>>, Problem> {
+    pub(super) fn text(&self, place: &RowField, name: &str) -> Result<Option<Text<'a>>, Problem> {
         self.find(place).text(name)
     }
 }
 
-impl<'a> PlaceContent<'a> {
+impl<'a> FoundField<'a> {
     pub(super) fn text(self, name: &str) -> Result<Option<Text<'a>>, Problem> {
         match self {
             Self::Constant(text) => Ok(Some(Text::Plain(text))),
@@ -230,7 +230,7 @@ fn is_kept_key(names: &Names, change: &RowChange, path: &FieldPath) -> bool {
     change.operation == Operation::Update && change.before.is_none() && column.is_some_and(|column| column.key)
 }
 
-fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side: Side) -> PlaceContent<'a> {
+fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side: Side) -> FoundField<'a> {
     let (before, after) = (change.before.as_ref(), change.after.as_ref());
     let (row, old) = match side {
         Side::Before if is_kept_key(names, change, path) => (after, None),
@@ -245,13 +245,13 @@ fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side
             Operation::Insert | Operation::Truncate => false,
         };
         return match was_there {
-            true => PlaceContent::NotLogged,
-            false => PlaceContent::Field(Field::Missing),
+            true => FoundField::NotLogged,
+            false => FoundField::Field(Field::Missing),
         };
     };
     let fields = names.of_row(&change.table, row, old);
     match fields.at(path) {
-        Field::Missing if fields.is_withheld(path) => PlaceContent::NotLogged,
-        field => PlaceContent::Field(field),
+        Field::Missing if fields.is_withheld(path) => FoundField::NotLogged,
+        field => FoundField::Field(field),
     }
 }

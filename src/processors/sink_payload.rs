@@ -7,23 +7,23 @@ use bytes::Bytes;
 
 use super::error::Problem;
 use super::field::{Field, named_text};
-use super::field_lookup::PlaceContent;
+use super::field_lookup::FoundField;
 use super::template::Compiled;
 use crate::json;
 
 /// `find` looks a placeholder up in the event.
-pub(super) fn render<'a, F>(template: &Compiled<F>, find: impl Fn(&F) -> PlaceContent<'a>) -> Result<Bytes, Problem> {
+pub(super) fn render<'a, F>(template: &Compiled<F>, find: impl Fn(&F) -> FoundField<'a>) -> Result<Bytes, Problem> {
     let mut out = Vec::new();
     template.write(&mut out, |out, place, name| {
         match find(place) {
-            PlaceContent::Constant(text) => write_text(out, text),
-            PlaceContent::NotLogged | PlaceContent::Field(Field::Missing) => {
+            FoundField::Constant(text) => write_text(out, text),
+            FoundField::NotLogged | FoundField::Field(Field::Missing) => {
                 return Err(Problem::NoSinkPayload {
                     key: "payload_template",
                     field: name.to_owned(),
                 });
             }
-            PlaceContent::Field(field) => match named_text(field, name)? {
+            FoundField::Field(field) => match named_text(field, name)? {
                 Some(text) => write_text(out, text.as_str()),
                 // An object, an array or null.
                 None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(b"null")),

@@ -229,7 +229,7 @@ impl Search {
     }
 
     /// Takes the search state for the next session.
-    pub(super) fn take_state(&mut self, window: &InFlightWindow, reached: SessionReach) -> SearchState {
+    pub(super) fn take_state(&mut self, window: &InFlightWindow, reached: SessionProgress) -> SearchState {
         match self.search_state.take() {
             Some(search_state) => search_state,
             None => self.leave(window, reached, false),
@@ -246,11 +246,11 @@ impl Search {
 
     /// Computes the search state for the next session. `by_record` says that a record caused the failure, so a search
     /// is needed.
-    fn leave(&mut self, window: &InFlightWindow, reached: SessionReach, by_record: bool) -> SearchState {
+    fn leave(&mut self, window: &InFlightWindow, reached: SessionProgress, by_record: bool) -> SearchState {
         let (since, reached) = match reached {
-            SessionReach::Boundary { unwritten } => (window.since_boundary() + unwritten, None),
-            SessionReach::Event(at) => (window.since_boundary(), Some(Box::new(at))),
-            SessionReach::Start => (window.next_seq().0, None),
+            SessionProgress::Boundary { unwritten } => (window.since_boundary() + unwritten, None),
+            SessionProgress::Event(at) => (window.since_boundary(), Some(Box::new(at))),
+            SessionProgress::Start => (window.next_seq().0, None),
         };
         let (suspects, after) = match (self.after.take(), by_record) {
             // The newly refused record comes before the events that were suspect so far.
@@ -302,7 +302,7 @@ impl Grouping {
 }
 
 /// How far a session got, as the starting point for the next session's search.
-pub(super) enum SessionReach {
+pub(super) enum SessionProgress {
     /// The next session starts at the last reached boundary, or `unwritten` events earlier if their audit entries are
     /// not written yet.
     Boundary { unwritten: u64 },
@@ -346,15 +346,15 @@ impl<S: Sink> Relay<S> {
         self.search.leave_with(search_state, culprit);
     }
 
-    pub(super) fn take_reached(&mut self) -> SessionReach {
+    pub(super) fn take_reached(&mut self) -> SessionProgress {
         match self.search.reached.take() {
             // With a single sink, or a sink that commits the position with its records, the next session starts at the
             // boundary.
-            _ if self.settings.is_only_sink || self.transaction.is_some() => SessionReach::Boundary {
+            _ if self.settings.is_only_sink || self.transaction.is_some() => SessionProgress::Boundary {
                 unwritten: self.gates.unwritten(),
             },
-            Some(at) => SessionReach::Event(at),
-            None => SessionReach::Start,
+            Some(at) => SessionProgress::Event(at),
+            None => SessionProgress::Start,
         }
     }
 }

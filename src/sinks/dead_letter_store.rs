@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::worker::Medium;
-use crate::config::{DeadLetterFile, DeadLetterPlace, Pipeline, SharedPlace};
+use crate::config::{DeadLetterFile, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
@@ -14,22 +14,28 @@ use crate::stores::shared;
 /// The settings of a store for dead letters that is not the sink's own target.
 #[derive(Debug, Clone)]
 pub(super) enum DeadLetterParts {
-    File { file: DeadLetterFile, pipeline: String },
-    Shared { place: Arc<SharedPlace>, pipeline: String },
+    File {
+        file: DeadLetterFile,
+        pipeline: String,
+    },
+    Shared {
+        place: Arc<SharedStorage>,
+        pipeline: String,
+    },
 }
 
 impl DeadLetterParts {
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         match &pipeline.dead_letter.as_ref()?.place {
-            DeadLetterPlace::File(file) => Some(Self::File {
+            DeadLetterStorage::File(file) => Some(Self::File {
                 file: file.in_folder(state_dir),
                 pipeline: pipeline.name.clone(),
             }),
-            DeadLetterPlace::Shared(place) => Some(Self::Shared {
+            DeadLetterStorage::Shared(place) => Some(Self::Shared {
                 place: Arc::clone(place),
                 pipeline: pipeline.name.clone(),
             }),
-            DeadLetterPlace::Topic(_) => None,
+            DeadLetterStorage::Topic(_) => None,
         }
     }
 
@@ -45,7 +51,7 @@ pub(super) enum DeadLetterMedium {
     File(Box<DeadLetterStore>),
     /// Dead letters are rare, so each write has a connection of its own.
     Shared {
-        place: Arc<SharedPlace>,
+        place: Arc<SharedStorage>,
         pipeline: String,
     },
 }

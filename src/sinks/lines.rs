@@ -12,7 +12,7 @@ use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;
 use crate::model::report::finding::Finding;
-use crate::stores::disk::{DiskPlace, Needs};
+use crate::stores::disk::{Needs, WrittenPath};
 use crate::stores::line_end::whole_lines;
 
 /// Writes records to standard output.
@@ -113,7 +113,7 @@ impl FileLines {
 
 /// Checks that the sink's file can be appended to, without creating it.
 pub(super) fn preflight(file: &config::File) -> Finding {
-    let place = DiskPlace {
+    let place = WrittenPath {
         what: "file",
         path: file.path.clone(),
         key: "`path` of the sink",

@@ -5,7 +5,7 @@
 
 mod access;
 pub mod group_view;
-mod log_reach;
+mod log_progress;
 pub mod notices;
 mod overlap;
 mod rate;
@@ -28,9 +28,9 @@ use tokio::sync::watch;
 
 use crate::model::batch::LogBatch;
 use crate::model::histogram::Histogram;
-use crate::model::position::{Position, ShownPlace};
+use crate::model::position::{Position, ShownPosition};
 use crate::model::progress::Progress;
-use crate::status::log_reach::LogReach;
+use crate::status::log_progress::LogProgress;
 use crate::status::notices::Notices;
 pub use crate::status::overlap::LastRun;
 use crate::status::overlap::Overlap;
@@ -67,7 +67,7 @@ pub struct PipelineStatus {
     in_flight_records: AtomicU64,
     /// Whether the relay has stopped sending because of a pause. Also true while no relay is running.
     rests: AtomicBool,
-    log: Mutex<LogReach>,
+    log: Mutex<LogProgress>,
     /// Commit time of the oldest event in flight, in microseconds since 1970; `i64::MAX` if there is none.
     oldest_us: AtomicI64,
     /// When this process made a slot for replays that lacks earlier events, in microseconds since 1970; otherwise 0.
@@ -123,7 +123,7 @@ pub(crate) struct StatusFields {
     /// Counts recent dead letters; `None` unless a readiness limit needs the count.
     recent_dead_letters: Option<Rate>,
     saved: Option<(Position, Instant)>,
-    pub(crate) confirmed: Option<(ShownPlace, Instant)>,
+    pub(crate) confirmed: Option<(ShownPosition, Instant)>,
     pub(crate) kept: Option<RetainedLog>,
     delivery: Histogram,
     end_to_end: Histogram,
@@ -416,7 +416,7 @@ impl PipelineStatus {
         self.inner().retry_delays.observe(wait);
     }
 
-    pub(crate) fn log(&self) -> MutexGuard<'_, LogReach> {
+    pub(crate) fn log(&self) -> MutexGuard<'_, LogProgress> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::{Access, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
 use crate::model::histogram::Histogram;
-use crate::model::position::{Position, ShownPlace};
+use crate::model::position::{Position, ShownPosition};
 use crate::model::sequence_fault::SequenceFault;
 use crate::status::source_view::RetainedLog;
 use crate::status::state;
@@ -49,10 +49,10 @@ pub struct Snapshot {
     pub published_per_second: f64,
     /// The state of each sink, the leading sink first.
     pub sinks: Vec<SinkSnapshot>,
-    pub read: Option<ShownPlace>,
-    pub acked: Option<ShownPlace>,
+    pub read: Option<ShownPosition>,
+    pub acked: Option<ShownPosition>,
     pub saved: Option<Position>,
-    pub confirmed: Option<ShownPlace>,
+    pub confirmed: Option<ShownPosition>,
     pub kept: Option<RetainedLog>,
     pub checkpoint_age_seconds: Option<f64>,
     pub confirmed_age_seconds: Option<f64>,

@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 use super::{Overlap, PipelineStatus, State};
-use crate::model::position::{LogPlace, ShownPlace};
+use crate::model::position::{LogCoordinates, ShownPosition};
 
 /// How much log the database server retains, as last observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,14 +87,14 @@ impl SourceView {
     }
 
     /// Records the position that was confirmed to the database.
-    pub fn confirmed(&self, place: ShownPlace) {
+    pub fn confirmed(&self, place: ShownPosition) {
         self.0.inner().confirmed = Some((place, Instant::now()));
     }
 
     /// Records the end position of each log file, oldest first. The values are comparable with [`Position::log_place`].
     ///
     /// [`Position::log_place`]: crate::model::position::Position::log_place
-    pub fn log_files(&self, files: Vec<LogPlace>) {
+    pub fn log_files(&self, files: Vec<LogCoordinates>) {
         self.0.log().files(files, Instant::now());
     }
 

@@ -14,7 +14,7 @@ const LITTLE_ROOM: u64 = 64 << 20;
 
 /// A file or folder that a running pipeline writes to.
 #[derive(Debug)]
-pub(crate) struct DiskPlace {
+pub(crate) struct WrittenPath {
     /// The purpose of the file or folder, as shown in the report.
     pub(crate) what: &'static str,
     pub(crate) path: PathBuf,
@@ -37,7 +37,7 @@ pub(crate) enum Needs {
     Folder,
 }
 
-impl DiskPlace {
+impl WrittenPath {
     pub(crate) fn look(&self) -> Finding {
         let subject = format!("{} {}", self.what, self.path.display());
         match self.found() {
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     fn told(path: &Path, needs: Needs) -> String {
-        let place = DiskPlace {
+        let place = WrittenPath {
             what: "audit log",
             path: path.to_owned(),
             key: "`path`",

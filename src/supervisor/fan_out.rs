@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::pipeline_sink::PipelineSink;
 use super::session::CHANNEL;
-use super::sink_progress::{Reach, SinkIndex};
+use super::sink_progress::{SinkIndex, SinkProgress};
 use crate::config::CommitPolicy;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
@@ -38,7 +38,7 @@ pub(super) struct Junction {
 
 #[derive(Debug)]
 struct Meeting {
-    reach: Reach,
+    progress: SinkProgress,
     /// Publishes the pipeline's position; `None` once all sinks have ended.
     acked: Option<watch::Sender<Option<Position>>>,
 }
@@ -50,21 +50,21 @@ impl Junction {
 
     /// Whether any batch has not yet reached the sinks that the commit policy requires.
     pub(super) fn waits(&self) -> bool {
-        !self.meeting().reach.is_empty()
+        !self.meeting().progress.is_empty()
     }
 
     /// Updates the sinks' progress, and publishes the pipeline's position if it has advanced.
-    pub(super) fn change(&self, change: impl FnOnce(&mut Reach)) {
+    pub(super) fn change(&self, change: impl FnOnce(&mut SinkProgress)) {
         let mut meeting = self.meeting();
-        change(&mut meeting.reach);
-        if let Some(position) = meeting.reach.advance() {
+        change(&mut meeting.progress);
+        if let Some(position) = meeting.progress.advance() {
             self.status.acked(&position);
             // Publish under the lock, so that positions are published in order.
             if let Some(acked) = &meeting.acked {
                 acked.send_replace(Some(position));
             }
         }
-        if meeting.reach.is_quorum_lost() {
+        if meeting.progress.is_quorum_lost() {
             self.quorum_lost.cancel();
         }
     }
@@ -104,7 +104,7 @@ impl FanOut {
         let required: Vec<bool> = sinks.iter().map(|configured| configured.is_waited_for).collect();
         let junction = Arc::new(Junction {
             state: Mutex::new(Meeting {
-                reach: Reach::new(policy, &required),
+                progress: SinkProgress::new(policy, &required),
                 acked: Some(acked),
             }),
             status: Arc::clone(status),
@@ -144,7 +144,8 @@ impl FanOut {
                 self.room_for(size).await;
             }
             let mut number = 0;
-            self.junction.change(|reach| number = reach.given(batch.end.clone()));
+            self.junction
+                .change(|progress| number = progress.given(batch.end.clone()));
             for (sink_index, inlet) in self.inlets.iter().enumerate() {
                 let batch = batch.clone();
                 if inlet.is_waited_for {
@@ -164,7 +165,7 @@ impl FanOut {
         if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = inlet.sender.try_send(batch) {
             let events = batch.events.len() as u64;
             inlet.status.lose(events);
-            self.junction.change(|reach| reach.lost(sink_index, number));
+            self.junction.change(|progress| progress.lost(sink_index, number));
         }
     }
 
@@ -206,7 +207,7 @@ async fn follow(sink_index: SinkIndex, mut positions: watch::Receiver<Option<Pos
     while positions.changed().await.is_ok() {
         let position = positions.borrow_and_update().clone();
         if let Some(position) = position {
-            junction.change(|reach| reach.had(sink_index, &position));
+            junction.change(|progress| progress.had(sink_index, &position));
         }
     }
 }

@@ -123,11 +123,11 @@ impl<P: Parts> OptionalSink<P> {
     /// Marks this sink's unacknowledged batches as lost, except for the last `waiting` batches, which are still queued.
     fn lose_all_but(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
         let last = acked.borrow().clone();
-        self.junction.change(|reach| {
+        self.junction.change(|progress| {
             if let Some(last) = last {
-                reach.had(self.sink_index, &last);
+                progress.had(self.sink_index, &last);
             }
-            reach.lost_all_but(self.sink_index, waiting);
+            progress.lost_all_but(self.sink_index, waiting);
         });
     }
 

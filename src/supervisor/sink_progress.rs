@@ -10,7 +10,7 @@ pub(super) type SinkIndex = usize;
 
 /// The batches of one session that do not satisfy the commit policy yet.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(super) struct SinkProgress {
     policy: CommitPolicy,
     /// One bit for each sink that [`CommitPolicy::Required`] waits for.
     required: u64,
@@ -31,7 +31,7 @@ struct Batch {
     lost: u64,
 }
 
-impl Reach {
+impl SinkProgress {
     /// `required` says for each sink whether the pipeline must wait for it.
     pub(super) fn new(policy: CommitPolicy, required: &[bool]) -> Self {
         let bits = required.iter().enumerate();
@@ -138,70 +138,70 @@ mod tests {
 
     #[test]
     fn the_position_follows_the_slowest_required_sink() {
-        let mut reach = Reach::new(CommitPolicy::Required, &[true, true, false]);
+        let mut progress = SinkProgress::new(CommitPolicy::Required, &[true, true, false]);
         for end in 1..=3 {
-            reach.given(position(end));
+            progress.given(position(end));
         }
-        reach.had(0, &position(3));
-        reach.had(2, &position(3));
-        assert_eq!(reach.advance(), None);
-        reach.had(1, &position(2));
-        assert_eq!(reach.advance(), Some(position(2)));
-        reach.had(1, &position(3));
-        assert_eq!(reach.advance(), Some(position(3)));
+        progress.had(0, &position(3));
+        progress.had(2, &position(3));
+        assert_eq!(progress.advance(), None);
+        progress.had(1, &position(2));
+        assert_eq!(progress.advance(), Some(position(2)));
+        progress.had(1, &position(3));
+        assert_eq!(progress.advance(), Some(position(3)));
     }
 
     #[test]
     fn an_optional_sink_is_never_waited_for() {
-        let mut reach = Reach::new(CommitPolicy::Required, &[true, false]);
-        let number = reach.given(position(1));
-        reach.lost(1, number);
-        assert!(!reach.is_quorum_lost());
-        reach.had(0, &position(1));
-        assert_eq!(reach.advance(), Some(position(1)));
+        let mut progress = SinkProgress::new(CommitPolicy::Required, &[true, false]);
+        let number = progress.given(position(1));
+        progress.lost(1, number);
+        assert!(!progress.is_quorum_lost());
+        progress.had(0, &position(1));
+        assert_eq!(progress.advance(), Some(position(1)));
     }
 
     #[test]
     fn a_quorum_is_of_each_batch_and_not_of_the_furthest_sinks() {
-        let mut reach = Reach::new(CommitPolicy::Quorum(2), &[true, true, true]);
-        let first = reach.given(position(1));
-        reach.given(position(2));
-        reach.lost(0, first);
+        let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
+        let first = progress.given(position(1));
+        progress.given(position(2));
+        progress.lost(0, first);
         // Two sinks have the second batch, but only one of them has the first.
-        reach.had(0, &position(2));
-        reach.had(1, &position(2));
-        assert_eq!(reach.advance(), None);
-        assert!(!reach.is_quorum_lost());
-        reach.had(2, &position(1));
-        assert_eq!(reach.advance(), Some(position(2)));
+        progress.had(0, &position(2));
+        progress.had(1, &position(2));
+        assert_eq!(progress.advance(), None);
+        assert!(!progress.is_quorum_lost());
+        progress.had(2, &position(1));
+        assert_eq!(progress.advance(), Some(position(2)));
     }
 
     #[test]
     fn a_batch_that_too_many_have_lost_cannot_be_waited_for() {
-        let mut reach = Reach::new(CommitPolicy::Quorum(2), &[true, true, true]);
+        let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
         for end in 1..=3 {
-            reach.given(position(end));
+            progress.given(position(end));
         }
-        reach.had(0, &position(1));
-        reach.lost_all_but(0, 1);
-        assert!(!reach.is_quorum_lost());
-        reach.lost_all_but(1, 2);
+        progress.had(0, &position(1));
+        progress.lost_all_but(0, 1);
+        assert!(!progress.is_quorum_lost());
+        progress.lost_all_but(1, 2);
         assert!(
-            !reach.is_quorum_lost(),
+            !progress.is_quorum_lost(),
             "the first is with 0 and 2, the second and third with 1 and 2"
         );
-        reach.lost_all_but(2, 0);
-        assert!(reach.is_quorum_lost());
+        progress.lost_all_but(2, 0);
+        assert!(progress.is_quorum_lost());
     }
 
     #[test]
     fn a_place_inside_a_batch_moves_nothing() {
-        let mut reach = Reach::new(CommitPolicy::Required, &[true]);
-        reach.given(position(5));
-        reach.had(0, &position(3));
-        assert_eq!(reach.advance(), None);
-        reach.had(0, &position(5));
-        assert_eq!(reach.advance(), Some(position(5)));
+        let mut progress = SinkProgress::new(CommitPolicy::Required, &[true]);
+        progress.given(position(5));
+        progress.had(0, &position(3));
+        assert_eq!(progress.advance(), None);
+        progress.had(0, &position(5));
+        assert_eq!(progress.advance(), Some(position(5)));
     }
 
     proptest! {
@@ -218,10 +218,10 @@ mod tests {
             let policy = quorum.map_or(CommitPolicy::Required, CommitPolicy::Quorum);
             // A required sink loses nothing.
             let loses = |sink_index: usize, batch: usize| lost[batch][sink_index] && (quorum.is_some() || !required[sink_index]);
-            let mut reach = Reach::new(policy, &required);
+            let mut progress = SinkProgress::new(policy, &required);
             for batch in 0..lost.len() {
-                let number = reach.given(position(batch as u64 + 1));
-                (0..3).filter(|sink_index| loses(*sink_index, batch)).for_each(|sink_index| reach.lost(sink_index, number));
+                let number = progress.given(position(batch as u64 + 1));
+                (0..3).filter(|sink_index| loses(*sink_index, batch)).for_each(|sink_index| progress.lost(sink_index, number));
             }
             let mut told = [0_usize; 3];
             let mut passed = 0;
@@ -238,14 +238,14 @@ mod tests {
                 // A sink reports only the end of a batch that it has delivered.
                 let Some(upto) = (told[sink_index]..upto).rev().find(|batch| !loses(sink_index, *batch)) else { continue };
                 told[sink_index] = upto + 1;
-                reach.had(sink_index, &position(upto as u64 + 1));
-                if let Some(Position::Postgres(at)) = reach.advance() {
+                progress.had(sink_index, &position(upto as u64 + 1));
+                if let Some(Position::Postgres(at)) = progress.advance() {
                     passed = at.base.0 as usize;
                 }
                 let expected = (0..lost.len()).find(|batch| !met(&told, *batch)).unwrap_or(lost.len());
                 prop_assert_eq!(passed, expected);
             }
-            prop_assert_eq!(reach.is_quorum_lost(), passed < lost.len());
+            prop_assert_eq!(progress.is_quorum_lost(), passed < lost.len());
         }
     }
 }

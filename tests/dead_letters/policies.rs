@@ -1,8 +1,8 @@
 //! One undeliverable event among many good ones: the error policy applies to that event, and the others are not
 //! affected.
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::{Engine, Script};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, Event, TestBed, over_each};
 

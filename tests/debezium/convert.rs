@@ -9,10 +9,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::support::TestBed;
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::beds::topics::Plot;
 use crate::support::cli::{Ended, tailpost, tailpost_reading};
 use crate::support::mysql::Flavor;
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::plot::Plot;
 use crate::support::relay::Relay;
 
 /// A connector of `tests/data/convert`.

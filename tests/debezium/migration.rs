@@ -7,12 +7,12 @@ use std::thread::{self, JoinHandle};
 
 use serde_json::{Value, json};
 
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::beds::topics::Plot;
 use crate::support::cli::{tailpost, tailpost_reading};
 use crate::support::kafka::Record;
 use crate::support::kafka::connect::Connect;
 use crate::support::mysql::Flavor;
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::plot::Plot;
 use crate::support::relay::Relay;
 use crate::support::{DEADLINE, TestBed, eventually};
 

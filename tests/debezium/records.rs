@@ -9,12 +9,12 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::support::TestBed;
-use crate::support::any_bed::ANY_OUTBOX;
+use crate::support::beds::any::ANY_OUTBOX;
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::beds::topics::Plot;
 use crate::support::cli::tailpost_reading;
 use crate::support::kafka::Record;
 use crate::support::mysql::Flavor;
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::plot::Plot;
 use crate::support::relay::Relay;
 
 /// The settings of the worker that produced the golden records.

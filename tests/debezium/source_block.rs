@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::plot::Plot;
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::beds::topics::Plot;
 use crate::support::{ANY_OUTBOX, Db, Emit, OUTBOX, TestBed, message, over_each};
 
 fn with_envelope(pipeline: &str) -> String {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use crate::support::app::Door;
+use crate::support::beds::app::Door;
 use crate::support::load::{Load, Plan};
 use crate::support::mysql::Flavor;
-use crate::support::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
+use crate::support::relay::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
 

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
-use crate::support::app::{App, Door};
+use crate::support::beds::app::{App, Door};
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::{Engine, Flavor, Script};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, TestBed, over_each, variable};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::{Arc, Mutex};
 
-use crate::support::denial::{ONE_ATTEMPT, outlast_denial};
+use crate::support::faults::denial::{ONE_ATTEMPT, outlast_denial};
 use crate::support::kafka::Record;
 use crate::support::kafka::acl::{self, AUTHORIZER};
 use crate::support::queues::record;

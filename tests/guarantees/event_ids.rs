@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::binlog::Binlog;
+use crate::support::beds::kept_rows;
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::plot::Plot;
+use crate::support::mysql::binlog::Binlog;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each, stored};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
 
 /// Replaces the bed's outbox by a table with these keys and options, whose `id` counts.
 fn counting_outbox(bed: &MysqlBed, keys_and_options: &str) {
@@ -136,10 +137,10 @@ fn a_field_that_repeats_gets_one_warning_and_event_id_null_mends_it(db: Db) {
 
 #[test]
 fn event_id_null_keeps_the_ids_of_a_backfill_and_refuses_a_replay_from_rows() {
-    let bed = stored::bed(Db::Postgres);
+    let bed = kept_rows::bed(Db::Postgres);
     bed.app()
         .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('same', 'a', '1'), ('same', 'b', '2')");
-    let pipeline = with_columns(&stored::pipeline(&bed, "{backfill: true}", ""), "{event_id: null}");
+    let pipeline = with_columns(&kept_rows::pipeline(&bed, "{backfill: true}", ""), "{event_id: null}");
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
     let first = ids(&bed, "events", 2);

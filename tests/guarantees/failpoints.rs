@@ -3,7 +3,7 @@
 
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
-use crate::support::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
+use crate::support::relay::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, over_each};
 
 /// Failpoints, each with the number of the hit that kills. The first hits occur during the start, later ones under

@@ -1,6 +1,6 @@
 //! Events arrive in commit order, and each key goes to the partition that Java clients would choose.
 
-use tailpost::model::position::LogPlace;
+use tailpost::model::position::LogCoordinates;
 
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, OUTBOX, TestBed, eventually, over_each};
 
@@ -11,7 +11,7 @@ fn interleaved_transactions_come_in_the_order_of_their_commits_and_come_once(db:
     relay.start();
     relay.wait_ready();
     let (mut a, mut b) = (bed.app(), bed.app());
-    let mut done: Vec<LogPlace> = bed.done(&relay).into_iter().collect();
+    let mut done: Vec<LogCoordinates> = bed.done(&relay).into_iter().collect();
     let mut reader = bed.reader(&["events"]);
     let mut count = 0;
     for round in 0..5 {

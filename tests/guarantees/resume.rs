@@ -5,10 +5,10 @@ use std::collections::HashSet;
 
 use tailpost::model::position::Position;
 
+use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;
-use crate::support::place::Place;
-use crate::support::plot::Plot;
 use crate::support::relay::Relay;
+use crate::support::relay::event_position::Place;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each};
 
 /// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that

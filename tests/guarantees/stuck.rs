@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::load::{Load, Plan};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::server::{NO_ELECTION, OwnServer, Postgres};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, TestBed, eventually, heavy, over_each};

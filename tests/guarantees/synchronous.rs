@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use crate::support::binlog::{Binlog, insert, over_each_binlog};
 use crate::support::mysql::Script;
+use crate::support::mysql::binlog::{Binlog, insert, over_each_binlog};
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Emit, OUTBOX, TestBed, eventually, variable};
 

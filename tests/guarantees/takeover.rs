@@ -6,12 +6,12 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tailpost::model::position::Position;
 
-use crate::support::any_bed::LogEnd;
+use crate::support::beds::any::LogEnd;
+use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
 use crate::support::load::{Committed, Load, Plan};
-use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
-use crate::support::runs::{Start, assert_saved_is_not_repeated};
+use crate::support::relay::runs::{Start, assert_saved_is_not_repeated};
 use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
 
 /// The longest time from the death of one instance until the other is ready.
@@ -153,7 +153,7 @@ impl Trial {
 /// A pipeline's confirmed and saved positions.
 struct Watermark {
     confirmed: Option<tailpost::model::position::Lsn>,
-    saved: Option<tailpost::model::position::LogPlace>,
+    saved: Option<tailpost::model::position::LogCoordinates>,
 }
 
 /// Waits until the whole load is written, relayed and saved, and checks the delivered records.

@@ -2,9 +2,9 @@
 
 use std::thread;
 
-use crate::support::binlog::insert;
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::mysql::binlog::insert;
 use crate::support::mysql::{Flavor, Script, connect, replicate};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, eventually, ordinary_tables, over_each};

@@ -1,10 +1,10 @@
 //! Server settings that can lose events: `check` names each with its remedy, and a start refuses those that cannot
 //! work.
 
-use crate::support::binlog::{Binlog, insert};
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::cli::tailpost;
+use crate::support::mysql::binlog::{Binlog, insert};
 use crate::support::mysql::{Flavor, Script};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};

@@ -1,9 +1,9 @@
 //! Galera, Group Replication, and readers that only `innodb_read_only` marks.
 
 use crate::mysql_source::capture::assert_not_captured;
-use crate::support::binlog::{Binlog, insert};
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::mysql::binlog::{Binlog, insert};
 use crate::support::mysql::{Flavor, Script, connect};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};

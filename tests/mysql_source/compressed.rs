@@ -1,10 +1,10 @@
 //! Compressed binlogs give the same events as uncompressed ones, and need no more memory.
 
 use crate::support::DEADLINE;
-use crate::support::binlog::Binlog;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
+use crate::support::mysql::binlog::Binlog;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 

@@ -4,10 +4,10 @@
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::cli::Ended;
+use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Script};
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, found, over_each};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use crate::support::app::{App, Door};
+use crate::support::beds::app::{App, Door};
+use crate::support::beds::mysql::{Gtids, MysqlBed, gtids};
+use crate::support::faults::proxy::Proxy;
 use crate::support::load::{Load, Plan};
+use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Mysql, Script, connect, replicate};
-use crate::support::mysql_bed::{Gtids, MysqlBed, gtids};
-use crate::support::mysql_conn::Conn;
-use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};

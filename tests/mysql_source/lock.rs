@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
 

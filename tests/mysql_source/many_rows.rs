@@ -1,6 +1,6 @@
 //! One binlog event of many rows that is over `max_message_bytes`: each row is measured by itself.
 
-use crate::support::binlog::Binlog;
+use crate::support::mysql::binlog::Binlog;
 use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, ordinary_tables, over_each};
 
 const ROWS: usize = 1000;

@@ -1,7 +1,7 @@
 //! Tables that the pipeline does not select cost `check` nothing.
 
 use crate::support::ANY_OUTBOX;
-use crate::support::binlog::Binlog;
+use crate::support::mysql::binlog::Binlog;
 
 /// MariaDB opens a table's definition to list it in information_schema, and counts how often it does so.
 #[test]

@@ -5,11 +5,11 @@ use std::fs;
 
 use tailpost::model::position::MysqlBase;
 
-use crate::support::binlog::{
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::mysql::Script;
+use crate::support::mysql::binlog::{
     Binlog, insert, over_each_binlog, purge_all, wait_for_the_next_second, wait_saved_to_the_end,
 };
-use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};

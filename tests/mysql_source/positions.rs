@@ -2,9 +2,9 @@
 
 use tailpost::model::position::MysqlBase;
 
-use crate::support::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::mysql::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::{Flavor, Script};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
 

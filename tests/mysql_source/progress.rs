@@ -6,7 +6,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use crate::support::mysql_bed::MysqlBed;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
 

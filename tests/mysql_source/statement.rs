@@ -2,10 +2,10 @@
 
 use mysql_async::{Opts, OptsBuilder, WhiteListFsHandler};
 
-use crate::support::binlog::{Binlog, values};
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::mysql::binlog::{Binlog, values};
+use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Script};
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::mysql_conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};

@@ -1,9 +1,9 @@
 //! XA transactions, whose rows are in the binlog before their outcome is known.
 
-use crate::support::binlog::{Binlog, insert, over_each_binlog, values, wait_saved_to_the_end};
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
-use crate::support::mysql_conn::Conn;
+use crate::support::mysql::binlog::{Binlog, insert, over_each_binlog, values, wait_saved_to_the_end};
+use crate::support::mysql::conn::Conn;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, found};
 

@@ -3,8 +3,8 @@
 
 use std::os::unix::fs::symlink;
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Flavor;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, OUTBOX, TestBed, variable};

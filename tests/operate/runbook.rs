@@ -4,9 +4,9 @@
 use std::fs;
 use std::process::Command;
 
-use crate::support::app::App;
+use crate::support::beds::app::App;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Flavor;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{DEADLINE, Event, eventually};

@@ -1,6 +1,6 @@
 //! Text arrives as UTF-8 whatever the database's encoding. Text that cannot be converted affects at most its own event.
 
-use crate::support::mysql_bed::MysqlBed;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, Emit, TestBed, message, over_each};
 
 #[test]

@@ -9,8 +9,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::cli::tailpost;
+use crate::support::faults::proxy::Proxy;
 use crate::support::postgres::connect;
-use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::{OwnServer, Postgres};
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, found, variable};

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::app::App;
+use crate::support::beds::app::App;
 use crate::support::kafka::Record;
 use crate::support::{Bed, DEADLINE, Db, Event, over_each};
 

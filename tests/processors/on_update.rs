@@ -1,10 +1,11 @@
 //! An application updates its outbox rows, and the processor's `on_update` decides what happens.
 
+use crate::support::beds::kept_rows;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::cli::tailpost;
 use crate::support::mysql::{Engine, Flavor};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
-use crate::support::{DEADLINE, Db, TestBed, over_each, stored};
+use crate::support::{DEADLINE, Db, TestBed, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -206,15 +207,15 @@ fn a_table_whose_updates_would_fail_then_is_refused() {
 
 #[test]
 fn the_history_row_of_a_versioned_table_with_named_period_columns_is_no_event() {
-    let bed = stored::bed(Db::Mariadb);
+    let bed = kept_rows::bed(Db::Mariadb);
     let mut app = bed.app();
     app.run(
         "ALTER TABLE events ADD seen int, ADD since timestamp(6) GENERATED ALWAYS AS ROW START, \
          ADD till timestamp(6) GENERATED ALWAYS AS ROW END, ADD PERIOD FOR SYSTEM_TIME (since, till), ADD SYSTEM VERSIONING",
     );
-    stored::insert(&mut app, 0..1);
+    kept_rows::insert(&mut app, 0..1);
     app.run("UPDATE events SET seen = 1; UPDATE events SET seen = 2; DELETE FROM events");
-    stored::insert(&mut app, 1..2);
-    stored::relay(&bed, "", "").run_once();
-    stored::account(2, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::insert(&mut app, 1..2);
+    kept_rows::relay(&bed, "", "").run_once();
+    kept_rows::account(2, bed.reader(&["events"]).all()).assert_exact();
 }

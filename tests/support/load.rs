@@ -9,9 +9,9 @@ use std::thread::{self, JoinHandle};
 
 use rand::Rng;
 
-use super::app::{App, AppError, Door};
+use super::beds::app::{App, AppError, Door};
+use super::beds::topics::Plot;
 use super::kafka::Record;
-use super::plot::Plot;
 use super::{DEADLINE, Event, found};
 
 /// The size of a load. Each key belongs to one connection, so that its commit order is known.

@@ -1,39 +1,27 @@
 //! Shared test code: servers, a bed (a test's own database and topics), the binary as a child process, and readers of
 //! its output.
 
-pub mod any_bed;
-pub mod app;
-pub mod bed;
-pub mod binlog;
+pub mod beds;
 pub mod browser;
 pub mod cli;
 pub mod db;
-pub mod denial;
-pub mod disk_copy;
+pub mod faults;
 pub mod http;
 pub mod java;
 pub mod kafka;
 pub mod load;
 pub mod machine;
 pub mod mysql;
-pub mod mysql_bed;
-pub mod mysql_conn;
-pub mod place;
-pub mod plot;
 pub mod postgres;
-pub mod proxy;
 pub mod queues;
 pub mod relay;
-pub mod remedy;
-pub mod runs;
 pub mod server;
-pub mod stored;
 pub mod target;
 pub mod wait;
 
-pub use any_bed::{ANY_OUTBOX, Bed, DEAD_LETTERS, ordinary_tables};
-pub use app::Event;
-pub use bed::{OUTBOX, TestBed};
+pub use beds::any::{ANY_OUTBOX, Bed, DEAD_LETTERS, ordinary_tables};
+pub use beds::app::Event;
+pub use beds::postgres::{OUTBOX, TestBed};
 pub use db::Db;
 pub(crate) use db::over_each;
 pub use machine::{heavy, unique_name};

@@ -21,7 +21,7 @@ mod latency;
 mod machine;
 mod many_pipelines;
 mod mysql;
-#[path = "../../../tests/support/mysql_conn.rs"]
+#[path = "../../../tests/support/mysql/conn.rs"]
 #[expect(dead_code, reason = "only the tests use some of the methods")]
 mod mysql_conn;
 mod peers;

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::FilterArguments;
-use crate::config::{DeadLetterPlace, Kafka, Pipeline};
+use crate::config::{DeadLetterStorage, Kafka, Pipeline};
 use crate::processors::RefusedEvents;
 use crate::stores::dead_letters::{
     DeadLetterId, DeadLetterStore, DeadLetterTopicError, FieldNames, ListedDeadLetter, SharedDeadLetters,
@@ -92,20 +92,20 @@ impl<'p> OpenedStore<'p> {
     fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DlqError> {
         let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
         match (place, pipeline.sink.kafka()) {
-            (Some(DeadLetterPlace::File(file)), _) => {
+            (Some(DeadLetterStorage::File(file)), _) => {
                 let path = file.in_folder(state_dir).path;
                 Ok(Self::File {
                     store: DeadLetterStore::open_existing(&path)?,
                     path: path.display().to_string(),
                 })
             }
-            (Some(DeadLetterPlace::Shared(place)), _) => Ok(Self::Shared(SharedDeadLetters::new(place, owner))),
-            (Some(DeadLetterPlace::Topic(name)), Some(cluster)) => Ok(Self::Topic {
+            (Some(DeadLetterStorage::Shared(place)), _) => Ok(Self::Shared(SharedDeadLetters::new(place, owner))),
+            (Some(DeadLetterStorage::Topic(name)), Some(cluster)) => Ok(Self::Topic {
                 cluster,
                 name,
                 pipeline,
             }),
-            (Some(DeadLetterPlace::Topic(_)), None) | (None, _) => Err(DlqError::NoDeadLetterStore {
+            (Some(DeadLetterStorage::Topic(_)), None) | (None, _) => Err(DlqError::NoDeadLetterStore {
                 pipeline: pipeline.name.clone(),
             }),
         }
@@ -193,7 +193,7 @@ pub(in crate::cli) async fn refused_events(
     let mut refused = RefusedEvents::default();
     match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
         None => return Ok(refused),
-        Some(DeadLetterPlace::File(file)) if !file.in_folder(state_dir).path.exists() => {
+        Some(DeadLetterStorage::File(file)) if !file.in_folder(state_dir).path.exists() => {
             return Err(DlqError::FileElsewhere {
                 path: file.in_folder(state_dir).path.display().to_string(),
             });

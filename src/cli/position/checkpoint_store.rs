@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::error::PositionError;
 use super::{PositionOwner, StoreKind};
-use crate::config::{Checkpoint, CheckpointTopic, Kafka, Pipeline, SharedPlace};
+use crate::config::{Checkpoint, CheckpointTopic, Kafka, Pipeline, SharedStorage};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::file::FileStore;
@@ -25,7 +25,7 @@ pub(super) struct StoredPosition<'p> {
 pub(super) enum CheckpointLocation<'p> {
     File,
     Topic(&'p Kafka, CheckpointTopic),
-    Shared(&'p Arc<SharedPlace>),
+    Shared(&'p Arc<SharedStorage>),
 }
 
 /// What an operator's command changes in a checkpoint.

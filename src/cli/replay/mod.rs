@@ -61,7 +61,7 @@ pub(super) struct ReplayArguments {
     sink: Option<String>,
     /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`.
     #[arg(long, value_enum, value_name = "PLACE")]
-    from: Option<EventPlace>,
+    from: Option<ReplayFrom>,
     /// For a replay from rows: the column with a row's time. The default is the outbox processor's `columns.timestamp`,
     /// or created_at.
     #[arg(long, value_name = "NAME")]
@@ -82,7 +82,7 @@ pub(super) struct ReplayArguments {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum EventPlace {
+enum ReplayFrom {
     /// The binlog, or the log that PostgreSQL keeps for `replay.keep`.
     Log,
     /// The rows that the outbox tables still have.
@@ -169,8 +169,8 @@ impl ReplayArguments {
         let past = PipelinePast::of(&published, self.before_start || self.kept);
         let request = ReplayRequest {
             origin: match place {
-                EventPlace::Rows => self.in_rows(&whole, &published, &past, &mut verdict).await?,
-                EventPlace::Log => self.in_log(&whole, &published, &past, &mut verdict).await?,
+                ReplayFrom::Rows => self.in_rows(&whole, &published, &past, &mut verdict).await?,
+                ReplayFrom::Log => self.in_log(&whole, &published, &past, &mut verdict).await?,
             },
             past,
             refused: Arc::clone(&verdict.refused),
@@ -239,21 +239,21 @@ impl ReplayArguments {
     }
 
     /// Chooses where to find the events, and refuses options that do not fit the pipeline.
-    fn place(&self, pipeline: &Pipeline) -> Result<EventPlace, String> {
+    fn place(&self, pipeline: &Pipeline) -> Result<ReplayFrom, String> {
         let has_log = database::keeps_log(&pipeline.source);
         let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
         let place = self.from.unwrap_or(if has_log && !self.kept {
-            EventPlace::Log
+            ReplayFrom::Log
         } else {
-            EventPlace::Rows
+            ReplayFrom::Rows
         });
         let text = match place {
-            EventPlace::Log if !has_log => KEEP_THE_LOG,
-            EventPlace::Rows if !pipeline.source.selects_outbox_tables() && !has_log => KEEP_THE_LOG,
-            EventPlace::Rows if !pipeline.source.selects_outbox_tables() => {
+            ReplayFrom::Log if !has_log => KEEP_THE_LOG,
+            ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() && !has_log => KEEP_THE_LOG,
+            ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() => {
                 "--from rows needs an outbox table, and the source has none: replay from the log"
             }
-            EventPlace::Log if self.time_column.is_some() || !self.order_by.is_empty() || self.kept => {
+            ReplayFrom::Log if self.time_column.is_some() || !self.order_by.is_empty() || self.kept => {
                 "--time-column, --order-by and --kept have no effect on the log: give --from rows"
             }
             _ if self.kept && pipeline.cleanup.is_none() => {

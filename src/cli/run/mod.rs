@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::group_options::{self, GroupArguments};
 use super::remote::client::parse_token;
-use crate::clients::kafka::group::{GroupMembership, GroupPlace};
+use crate::clients::kafka::group::{GroupCluster, GroupMembership};
 use crate::clients::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
 use crate::config::{Loaded, PipelineFiles};
 use crate::model::position::RecoveryFlag;
@@ -96,7 +96,7 @@ pub(super) struct RunArguments {
 
 impl RunArguments {
     /// Returns `None` without `--group`. The error is the exit code; the failure is already reported.
-    fn group_place(&self, files: &[Loaded]) -> Result<Option<GroupPlace>, ExitCode> {
+    fn group_place(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
         let mut place = self.group.place(files);
         if let Ok(Some(_)) = place {
             for file in files {
@@ -169,7 +169,7 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
     code
 }
 
-async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupPlace>) -> ExitCode {
+async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupCluster>) -> ExitCode {
     let stop = CancellationToken::new();
     let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
     let exporter = match exporter(arguments.otlp.as_deref()) {

@@ -14,7 +14,7 @@ use std::fmt;
 use serde::de::{DeserializeSeed, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor};
 use serde_yaml::{Deserializer, Location};
 
-use super::error::{FilePlace, FileProblem};
+use super::error::{FileProblem, LineAndColumn};
 
 /// Size limit for a pipeline file. A typical file has a few kilobytes, and a Kubernetes ConfigMap holds at most 1 MiB.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
@@ -47,7 +47,7 @@ pub(super) enum NodeValue {
 /// The reason why a YAML text cannot be parsed, and the location of the problem.
 #[derive(Debug)]
 pub(super) struct UnreadableDocument {
-    pub(super) place: Option<FilePlace>,
+    pub(super) place: Option<LineAndColumn>,
     pub(super) problem: FileProblem,
 }
 
@@ -101,14 +101,14 @@ pub(super) fn parse(text: &str) -> Result<Node, UnreadableDocument> {
 
 /// Finds the line and column of the nodes with these numbers, in a text that [`parse`] accepted. A node reached through
 /// an alias is located at its anchor.
-pub(super) fn locate(text: &str, numbers: &BTreeSet<usize>) -> BTreeMap<usize, FilePlace> {
+pub(super) fn locate(text: &str, numbers: &BTreeSet<usize>) -> BTreeMap<usize, LineAndColumn> {
     numbers
         .iter()
         .filter_map(|&number| Some((number, locate_one(text, number)?)))
         .collect()
 }
 
-fn locate_one(text: &str, number: usize) -> Option<FilePlace> {
+fn locate_one(text: &str, number: usize) -> Option<LineAndColumn> {
     let reading = DocumentBudget {
         fail_at: Some(number),
         ..DocumentBudget::default()
@@ -135,14 +135,14 @@ fn too_large(limit: &'static str) -> UnreadableDocument {
 
 /// Computes the line and column the way an editor counts them. The YAML library also ends lines at U+0085, U+2028 and
 /// U+2029, which YAML 1.2 does not.
-fn place_of(text: &str, location: &Location) -> FilePlace {
-    let mut place = FilePlace { line: 1, column: 1 };
+fn place_of(text: &str, location: &Location) -> LineAndColumn {
+    let mut place = LineAndColumn { line: 1, column: 1 };
     let mut before = None;
     for (_, c) in text.char_indices().take_while(|(at, _)| *at < location.index()) {
         match c {
             '\n' if before == Some('\r') => {}
             '\n' | '\r' => {
-                place = FilePlace {
+                place = LineAndColumn {
                     line: place.line + 1,
                     column: 1,
                 }

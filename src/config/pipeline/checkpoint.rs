@@ -6,7 +6,7 @@ use super::shared;
 use super::sink::replication_factor;
 use super::template::topic_name;
 use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, fixed, keys, mapping};
-use crate::config::pipeline::SharedPlace;
+use crate::config::pipeline::SharedStorage;
 use crate::config::reader::KeyLocation;
 
 keys! {
@@ -31,7 +31,7 @@ pub enum Checkpoint {
     /// A compacted topic in the sink's Kafka cluster, so that any machine can resume the pipeline.
     Kafka(CheckpointTopic),
     /// Another place that any machine can read.
-    Shared(Arc<SharedPlace>),
+    Shared(Arc<SharedStorage>),
 }
 
 /// The parsed checkpoint settings, with the location of their `type` key for error messages.

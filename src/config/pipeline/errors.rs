@@ -13,7 +13,7 @@ use crate::config::key::{
     Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, mapping, secret,
     words,
 };
-use crate::config::pipeline::SharedPlace;
+use crate::config::pipeline::SharedStorage;
 use crate::config::reader::{FileReader, Read};
 use crate::config::syntax::url::parse_url;
 
@@ -39,7 +39,7 @@ pub enum ErrorPolicy {
 /// The settings for dead letters (`spec.dead_letter`).
 #[derive(Debug, Clone)]
 pub struct DeadLetterConfig {
-    pub place: DeadLetterPlace,
+    pub place: DeadLetterStorage,
     pub oversized: OversizedDeadLetter,
     /// The webhook to notify about dead letters. `None` disables notifications.
     pub notify: Option<Notify>,
@@ -47,20 +47,20 @@ pub struct DeadLetterConfig {
 
 /// Where dead letters are kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DeadLetterPlace {
+pub enum DeadLetterStorage {
     /// A Kafka topic in the same cluster as the sink.
     Topic(String),
     /// A local SQLite file.
     File(DeadLetterFile),
-    Shared(Arc<SharedPlace>),
+    Shared(Arc<SharedStorage>),
 }
 
 impl DeadLetterConfig {
     /// Returns the dead letter topic, or `None` if dead letters are stored elsewhere.
     pub fn topic(&self) -> Option<&str> {
         match &self.place {
-            DeadLetterPlace::Topic(topic) => Some(topic),
-            DeadLetterPlace::File(_) | DeadLetterPlace::Shared(_) => None,
+            DeadLetterStorage::Topic(topic) => Some(topic),
+            DeadLetterStorage::File(_) | DeadLetterStorage::Shared(_) => None,
         }
     }
 }
@@ -96,8 +96,8 @@ keys! {
 }
 
 keys! {
-    struct DeadLetterConfigKeys(place: Section<DeadLetterPlace>) {
-        place: DeadLetterPlace = place,
+    struct DeadLetterConfigKeys(place: Section<DeadLetterStorage>) {
+        place: DeadLetterStorage = place,
         /// This key applies when a dead letter is too large for its topic, or when the source had to discard the
         /// event's content. `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the
         /// value's size and, if known, its hash.
@@ -181,8 +181,8 @@ pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
             })
         })
     };
-    let topic = DeadLetterTopicKeys::section().then(|_, _, keys| keys.topic.value.map(DeadLetterPlace::Topic));
-    let file = DeadLetterFileKeys::section().build().map(DeadLetterPlace::File);
+    let topic = DeadLetterTopicKeys::section().then(|_, _, keys| keys.topic.value.map(DeadLetterStorage::Topic));
+    let file = DeadLetterFileKeys::section().build().map(DeadLetterStorage::File);
     let named = Some("a mapping with a topic or a path");
     let mut choices = vec![
         Choice::new(&["kafka"], stored_in(topic, named)),
@@ -192,7 +192,7 @@ pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
         let expected = shared.needs_config.then_some("a mapping with a dsn");
         Choice::new(
             shared.words,
-            stored_in(shared.keys.map(DeadLetterPlace::Shared), expected),
+            stored_in(shared.keys.map(DeadLetterStorage::Shared), expected),
         )
     }));
     let types = TypeKey {

@@ -36,7 +36,7 @@ pub use checkpoint::{Checkpoint, CheckpointTopic};
 pub use delivery::{Delivery, Restart};
 pub use envelope::{ChangeTypes, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use errors::{
-    DeadLetterConfig, DeadLetterFile, DeadLetterPlace, ErrorPolicies, ErrorPolicy, Notify, OversizedDeadLetter,
+    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, Notify, OversizedDeadLetter,
 };
 pub(super) use facts::FileFacts;
 pub use http_client::HttpAuth;
@@ -46,11 +46,11 @@ pub use past::{Backfill, Cleanup, ExistingRows};
 pub use processors::{
     Columns, Comparison, Condition, Demand, EventIdField, Filter, HeaderNames, HeadersAs, Idempotency, IdempotencyKey,
     JsonAs, KeptTables, KeyAs, LeftOut, Literal, Mask, MaskAction, MaskRule, MaskValue, OnFault, OnMismatch, OnMissing,
-    OnMissingSchema, OnNull, OnUpdate, Outbox, PayloadAs, Processor, Requirement, RetryColumns, SchemaPlace,
-    SchemaRegistry, Schemas, Sequence, TableLayout, Test, TimestampColumn, TopicRule, Unique, Validate, find_column,
+    OnMissingSchema, OnNull, OnUpdate, Outbox, PayloadAs, Processor, Requirement, RetryColumns, SchemaRegistry,
+    SchemaStorage, Schemas, Sequence, TableLayout, Test, TimestampColumn, TopicRule, Unique, Validate, find_column,
     is_same_column,
 };
-pub use shared::{NatsBucket, SharedPlace, StateTable};
+pub use shared::{NatsBucket, SharedStorage, StateTable};
 pub use sink::{
     AwsConfig, AwsService, BatchForm, Body, CreateTopics, File, HostPort, Http, HttpBatch, Kafka, Method, NatsConfig,
     NatsLogin, OnFenced, Ordering, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
@@ -125,8 +125,8 @@ impl Pipeline {
     pub fn schema_registries(&self) -> impl Iterator<Item = &Arc<SchemaRegistry>> {
         self.processors.iter().filter_map(|processor| match processor {
             Processor::Validate(validate) => match &validate.schemas.as_ref()?.place {
-                SchemaPlace::Registry(registry) => Some(registry),
-                SchemaPlace::Folder(_) => None,
+                SchemaStorage::Registry(registry) => Some(registry),
+                SchemaStorage::Folder(_) => None,
             },
             Processor::Outbox(_) | Processor::Filter(_) | Processor::Mask(_) => None,
         })

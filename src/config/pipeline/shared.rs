@@ -10,7 +10,7 @@ use crate::config::pipeline::{NatsConfig, QueueTarget, RedisConfig, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
 #[derive(Debug, Clone)]
-pub enum SharedPlace {
+pub enum SharedStorage {
     Postgres {
         dsn: PostgresDsn,
         table: StateTable,
@@ -28,7 +28,7 @@ pub enum SharedPlace {
     },
 }
 
-impl SharedPlace {
+impl SharedStorage {
     /// The value of `type` in the pipeline file.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -41,7 +41,7 @@ impl SharedPlace {
 }
 
 /// Names the place for messages, without secrets.
-impl fmt::Display for SharedPlace {
+impl fmt::Display for SharedStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Postgres { dsn, table } => write!(f, "table `{table}` of {dsn}"),
@@ -53,13 +53,13 @@ impl fmt::Display for SharedPlace {
 }
 
 /// Two settings are equal if they name the same place.
-impl PartialEq for SharedPlace {
+impl PartialEq for SharedStorage {
     fn eq(&self, other: &Self) -> bool {
         self.to_string() == other.to_string()
     }
 }
 
-impl Eq for SharedPlace {}
+impl Eq for SharedStorage {}
 
 /// The table of a shared store. Its names have only `a-z`, `0-9` and `_`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +135,7 @@ pub(super) struct SharedType {
     /// The value of `type`, and its synonyms.
     pub(super) words: &'static [&'static str],
     /// The keys of `config`.
-    pub(super) keys: Section<Arc<SharedPlace>>,
+    pub(super) keys: Section<Arc<SharedStorage>>,
     /// Whether `config` has a required key.
     pub(super) needs_config: bool,
 }
@@ -143,7 +143,7 @@ pub(super) struct SharedType {
 pub(super) fn types() -> [SharedType; 4] {
     let postgres = PostgresTableKeys::section().then(|_, _, keys| {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
-        Ok(SharedPlace::Postgres { dsn, table })
+        Ok(SharedStorage::Postgres { dsn, table })
     });
     let mysql = MysqlTableKeys::section().then(|reader, whole, keys| {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
@@ -151,18 +151,18 @@ pub(super) fn types() -> [SharedType; 4] {
             let message = "names no database: end `dsn` with `/database`, or write `table: database.tailpost_state`";
             return Err(reader.refuse(whole, message));
         }
-        Ok(SharedPlace::Mysql { dsn, table })
+        Ok(SharedStorage::Mysql { dsn, table })
     });
     let redis = fixed(()).then(|reader, whole, ()| match target_of_sink(reader, whole, "redis")? {
-        QueueTarget::Redis(redis) => Ok(SharedPlace::Redis(redis)),
+        QueueTarget::Redis(redis) => Ok(SharedStorage::Redis(redis)),
         _ => unreachable!("a sink of type redis has the settings of Redis"),
     });
     let nats = BucketKeys::section().build();
     let nats = nats.then(|reader, whole, bucket| match target_of_sink(reader, whole, "nats")? {
-        QueueTarget::Nats(nats) => Ok(SharedPlace::Nats { nats, bucket }),
+        QueueTarget::Nats(nats) => Ok(SharedStorage::Nats { nats, bucket }),
         _ => unreachable!("a sink of type nats has the settings of NATS"),
     });
-    let shared = |words, keys: Section<SharedPlace>, needs_config| SharedType {
+    let shared = |words, keys: Section<SharedStorage>, needs_config| SharedType {
         words,
         keys: keys.map(Arc::new),
         needs_config,

@@ -12,7 +12,7 @@ use super::{audit, delivery, envelope, ignored, past, source, transactions};
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
-    Audit, Backfill, Checkpoint, Cleanup, CommitPolicy, DeadLetterConfig, DeadLetterPlace, Delivery, Dispatches,
+    Audit, Backfill, Checkpoint, Cleanup, CommitPolicy, DeadLetterConfig, DeadLetterStorage, Delivery, Dispatches,
     ErrorPolicies, ErrorPolicy, ExistingRows, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
 };
 use crate::config::reader::{FileReader, KeyLocation, Read};
@@ -130,7 +130,7 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
         source.add_shared_place(place);
     }
     if let Ok(Some(DeadLetterConfig {
-        place: DeadLetterPlace::Shared(place),
+        place: DeadLetterStorage::Shared(place),
         ..
     })) = &keys.dead_letter.value
     {

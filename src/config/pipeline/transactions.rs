@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::checkpoint::CheckpointReading;
 use super::facts::SinkFacts;
 use super::sink::{SinkKind, SinkReading};
-use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery, SharedPlace};
+use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery, SharedStorage};
 use crate::config::reader::{FileReader, Read};
 use crate::config::syntax::quantity::show_duration;
 
@@ -40,7 +40,7 @@ fn checkpoint_in_redis(
     written: Option<&CheckpointReading>,
 ) -> Read<Checkpoint> {
     let sink = sink.sink.as_ref().map_err(|reported| *reported)?;
-    let place = sink.redis().map(|redis| Arc::new(SharedPlace::Redis(redis.clone())));
+    let place = sink.redis().map(|redis| Arc::new(SharedStorage::Redis(redis.clone())));
     let checkpoint = place.map_or(Checkpoint::File, Checkpoint::Shared);
     match written {
         Some(written) if written.checkpoint != checkpoint => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use secrecy::ExposeSecret;
 
 use super::*;
-use crate::config::pipeline::{DeadLetterPlace, ErrorPolicy, OversizedDeadLetter, Restart};
+use crate::config::pipeline::{DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Restart};
 
 const DEAD_LETTER: &str = "dead_letter: {type: kafka, config: {topic: dead}}";
 
@@ -18,7 +18,7 @@ fn policies(text: &str) -> [ErrorPolicy; 3] {
 fn with_a_place_for_dead_letters_they_are_the_default() {
     let pipeline = loaded(&spec_with(DEAD_LETTER)).pipeline;
     let dead_letter = pipeline.dead_letter.unwrap();
-    assert_eq!(dead_letter.place, DeadLetterPlace::Topic("dead".to_owned()));
+    assert_eq!(dead_letter.place, DeadLetterStorage::Topic("dead".to_owned()));
     assert_eq!(dead_letter.oversized, OversizedDeadLetter::Halt);
     assert!(dead_letter.notify.is_none());
     let text = |errors: &str| spec_with(&format!("{DEAD_LETTER}\n  errors: {errors}"));

@@ -92,7 +92,7 @@ proptest! {
         changed.insert(index, format!("{note}{}zzzzzzzz: 1", " ".repeat(indent)));
         let err = load_with(&changed.join("\n"), &environment()).unwrap_err();
         prop_assert_eq!(err.violations.len(), 1);
-        let expected = FilePlace { line: index + 1 + note.matches('\n').count(), column: indent + 1 };
+        let expected = LineAndColumn { line: index + 1 + note.matches('\n').count(), column: indent + 1 };
         prop_assert_eq!(err.violations[0].place, Some(expected));
     }
 }

@@ -4,7 +4,7 @@ use secrecy::ExposeSecret;
 
 use super::*;
 use crate::config::pipeline::{
-    Checkpoint, CheckpointTopic, Columns, CreateTopics, DeadLetterPlace, Delivery, Envelope, ErrorPolicy, OnFenced,
+    Checkpoint, CheckpointTopic, Columns, CreateTopics, DeadLetterStorage, Delivery, Envelope, ErrorPolicy, OnFenced,
     OversizedDeadLetter, Restart, Start,
 };
 use crate::model::position::Lsn;
@@ -218,7 +218,7 @@ spec:
         [ErrorPolicy::Skip, ErrorPolicy::DeadLetter, ErrorPolicy::Halt]
     );
     let dead_letter = pipeline.dead_letter.as_ref().unwrap();
-    assert_eq!(dead_letter.place, DeadLetterPlace::Topic("dead".to_owned()));
+    assert_eq!(dead_letter.place, DeadLetterStorage::Topic("dead".to_owned()));
     assert_eq!(dead_letter.oversized, OversizedDeadLetter::Stub);
     let topic = CheckpointTopic {
         name: "positions".to_owned(),

@@ -8,7 +8,7 @@ fn a_violation_is_one_line_with_place_path_and_suggestion() {
         err.to_string(),
         "orders.yaml:11:7: spec.source.config.slott: unknown key; did you mean `slot`?"
     );
-    assert_eq!(err.violations[0].place, Some(FilePlace { line: 11, column: 7 }));
+    assert_eq!(err.violations[0].place, Some(LineAndColumn { line: 11, column: 7 }));
 }
 
 #[test]

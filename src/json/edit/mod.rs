@@ -13,7 +13,7 @@ pub(crate) struct NotJson;
 
 /// The result of following a path into a JSON document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum JsonPlace<'a> {
+pub(crate) enum JsonLookup<'a> {
     /// The value at the end of the path.
     Value(&'a str),
     /// A non-null value that the path cannot enter, because it is not the expected object or array. The value stays
@@ -45,7 +45,7 @@ pub(crate) enum EditVerdict {
 pub(crate) fn edited<'a>(
     text: &'a str,
     paths: &[(&[PathStep], usize)],
-    visit: impl FnMut(usize, JsonPlace<'a>, &mut Vec<u8>) -> EditVerdict,
+    visit: impl FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict,
 ) -> Result<Option<Vec<u8>>, NotJson> {
     let mut editor = Editor {
         text,
@@ -89,7 +89,7 @@ struct Editor<'a, 'p, F> {
     copied: usize,
 }
 
-impl<'a, F: FnMut(usize, JsonPlace<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a, '_, F> {
+impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a, '_, F> {
     /// Scans and edits the value at the current offset, and returns whether it must be removed. The paths that lead to
     /// this value start at index `from` in `under_way`.
     fn value(&mut self, from: usize) -> Option<bool> {
@@ -116,10 +116,10 @@ impl<'a, F: FnMut(usize, JsonPlace<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a,
             let value = behind.value()?;
             self.replacement.clear();
             if !is_end {
-                (self.visit)(path, JsonPlace::DeadEnd(value), &mut self.replacement);
+                (self.visit)(path, JsonLookup::DeadEnd(value), &mut self.replacement);
                 continue;
             }
-            match (self.visit)(path, JsonPlace::Value(value), &mut self.replacement) {
+            match (self.visit)(path, JsonLookup::Value(value), &mut self.replacement) {
                 EditVerdict::Left => {}
                 EditVerdict::Kept => {
                     self.scanner = behind;

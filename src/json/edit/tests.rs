@@ -17,7 +17,7 @@ fn edit(text: &str, paths: &[(&str, Does)]) -> Result<String, NotJson> {
     let parsed: Vec<EventPath> = paths.iter().map(|(path, _)| EventPath::parse(path).unwrap()).collect();
     let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
     let edited = edited(text, &steps, |path, place, out| match (place, paths[path].1) {
-        (JsonPlace::DeadEnd(_), _) | (_, Does::Leave) => EditVerdict::Left,
+        (JsonLookup::DeadEnd(_), _) | (_, Does::Leave) => EditVerdict::Left,
         (_, Does::Keep) => EditVerdict::Kept,
         (_, Does::Remove) => EditVerdict::Removed,
         (_, Does::Replace) => {
@@ -152,8 +152,8 @@ fn a_path_that_cannot_go_on_says_where() {
         let mut ends = Vec::new();
         let edited = edited(text, &[(path.steps(), 0)], |_, place, _| {
             match place {
-                JsonPlace::DeadEnd(value) => ends.push(value.to_owned()),
-                JsonPlace::Value(value) => panic!("{value}"),
+                JsonLookup::DeadEnd(value) => ends.push(value.to_owned()),
+                JsonLookup::Value(value) => panic!("{value}"),
             }
             EditVerdict::Left
         });
@@ -271,8 +271,8 @@ proptest! {
         let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
         let mut taken = Vec::new();
         let edited = edited(&document, &steps, |_, place, out| match place {
-            JsonPlace::DeadEnd(_) => EditVerdict::Left,
-            JsonPlace::Value(value) => {
+            JsonLookup::DeadEnd(_) => EditVerdict::Left,
+            JsonLookup::Value(value) => {
                 taken.push(value.to_owned());
                 out.extend_from_slice(MARK.as_bytes());
                 EditVerdict::Replaced

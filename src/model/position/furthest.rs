@@ -115,7 +115,7 @@ impl MysqlPosition {
                 .get(gtid.domain)
                 .is_some_and(|last| gtid.sequence <= last.sequence),
             (MysqlBase::File(_), TransactionId::Place { file, pos }) => {
-                let place = super::BinlogPlace {
+                let place = super::BinlogCoordinates {
                     file: file.clone(),
                     pos: *pos,
                 };
@@ -199,7 +199,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::{BinlogPlace, ByFile, Lsn, MysqlTransaction, Partial, RowCounts, ServerIdentity};
+    use super::super::{BinlogCoordinates, ByFile, Lsn, MysqlTransaction, Partial, RowCounts, ServerIdentity};
     use super::*;
 
     /// Transaction n has three events and ends at 10 n + 9. Every fourth transaction is instead a single
@@ -240,7 +240,7 @@ mod tests {
     }
 
     fn mysql_event(kind: Kind, transaction: u64, row: u32) -> EventPosition {
-        let place = |pos: u64| BinlogPlace {
+        let place = |pos: u64| BinlogCoordinates {
             file: Arc::from("binlog.000001"),
             pos,
         };

@@ -25,7 +25,7 @@ pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
 pub use history::{FirstRun, KeptSpan, OutboxHistory};
 pub use landmark::Landmark;
 pub use mysql::{
-    BinlogPlace, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
+    BinlogCoordinates, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
     MysqlPosition, MysqlTransaction, RereadFrom, RowCounts, ServerIdentity, TransactionId,
 };
 pub use parts::{InRowPosition, RowPart};
@@ -62,7 +62,7 @@ impl From<LogPosition<'_>> for Position {
 
 /// A byte offset in a database's log, with a file number if the log consists of several files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct LogPlace {
+pub struct LogCoordinates {
     /// The binlog file's number; 0 for PostgreSQL, whose LSNs count through the whole log.
     pub file: u64,
     pub offset: u64,
@@ -71,22 +71,22 @@ pub struct LogPlace {
 /// A position in the database's own notation: an LSN, or a binlog file and offset. It is cheaper to clone than a full
 /// position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ShownPlace {
+pub enum ShownPosition {
     Lsn(Lsn),
-    Binlog(BinlogPlace),
+    Binlog(BinlogCoordinates),
 }
 
-impl ShownPlace {
+impl ShownPosition {
     /// The file number and byte offset, which can be compared with the end of the log.
-    pub fn log_place(&self) -> LogPlace {
+    pub fn log_place(&self) -> LogCoordinates {
         match self {
-            Self::Lsn(lsn) => LogPlace { file: 0, offset: lsn.0 },
+            Self::Lsn(lsn) => LogCoordinates { file: 0, offset: lsn.0 },
             Self::Binlog(place) => place.log_place(),
         }
     }
 }
 
-impl fmt::Display for ShownPlace {
+impl fmt::Display for ShownPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lsn(lsn) => lsn.fmt(f),
@@ -159,17 +159,17 @@ impl Position {
     }
 
     /// The LSN, or the binlog file and offset, of this position.
-    pub fn place(&self) -> ShownPlace {
+    pub fn place(&self) -> ShownPosition {
         match self.in_log() {
-            LogPosition::Postgres(position) => ShownPlace::Lsn(position.base),
-            LogPosition::Mysql(position) => ShownPlace::Binlog(position.place.clone()),
+            LogPosition::Postgres(position) => ShownPosition::Lsn(position.base),
+            LogPosition::Mysql(position) => ShownPosition::Binlog(position.place.clone()),
         }
     }
 
     /// The file number and byte offset, which can be compared with the end of the log.
-    pub fn log_place(&self) -> LogPlace {
+    pub fn log_place(&self) -> LogCoordinates {
         match self.in_log() {
-            LogPosition::Postgres(position) => LogPlace {
+            LogPosition::Postgres(position) => LogCoordinates {
                 file: 0,
                 offset: position.base.0,
             },

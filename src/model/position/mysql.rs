@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{CheckpointTables, LogPlace, ReadBy};
+use super::{CheckpointTables, LogCoordinates, ReadBy};
 use crate::model::position::gtid::{Gtid, GtidSet, MariadbGtid, MariadbGtids};
 
 /// The position at which reading of a binlog resumes. All transactions in `base` are complete. `partial` counts the
@@ -24,7 +24,7 @@ pub struct MysqlPosition {
     /// The binlog file and offset on `server`. With [`MysqlBase::File`], reading resumes here. With GTIDs they are only
     /// informative, because another server has the same transactions at other offsets.
     #[serde(flatten)]
-    pub place: BinlogPlace,
+    pub place: BinlogCoordinates,
     /// Transactions that are only partly processed. Normally there is at most one. After a fail-over the interrupted
     /// transaction may not come next, so it stays in this list until it does.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -79,7 +79,7 @@ pub struct RereadFrom {
     #[serde(flatten)]
     pub base: MysqlBase,
     #[serde(flatten)]
-    pub place: BinlogPlace,
+    pub place: BinlogCoordinates,
 }
 
 /// Identifies the server that a binlog belongs to.
@@ -148,13 +148,13 @@ impl MysqlPosition {
     /// in between. The GTIDs decide where the stream starts, so the offset goes back to the start of its file.
     pub fn without_unconfirmed_offset(mut self) -> Self {
         if self.mark.last_file.is_none() && !matches!(self.base, MysqlBase::File(_)) {
-            self.place.pos = BinlogPlace::FILE_START;
+            self.place.pos = BinlogCoordinates::FILE_START;
         }
         self
     }
 
     /// The position from which the server is asked to send its binlog.
-    pub fn begin(&self) -> (&MysqlBase, &BinlogPlace) {
+    pub fn begin(&self) -> (&MysqlBase, &BinlogCoordinates) {
         match &self.reread {
             Some(from) => (&from.base, &from.place),
             None => (&self.base, &self.place),
@@ -180,13 +180,13 @@ impl fmt::Display for MysqlPosition {
 
 /// A file and offset in one server's binlog. The order is by file number, then by offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BinlogPlace {
+pub struct BinlogCoordinates {
     pub file: Arc<str>,
     /// The offset in the file, in bytes.
     pub pos: u64,
 }
 
-impl BinlogPlace {
+impl BinlogCoordinates {
     /// The offset of the first event in a binlog file, after the magic number.
     pub const FILE_START: u64 = 4;
 
@@ -196,8 +196,8 @@ impl BinlogPlace {
         file_number(&self.file).unwrap_or(0)
     }
 
-    pub fn log_place(&self) -> LogPlace {
-        LogPlace {
+    pub fn log_place(&self) -> LogCoordinates {
+        LogCoordinates {
             file: self.file_number(),
             offset: self.pos,
         }
@@ -209,7 +209,7 @@ fn file_number(file: &str) -> Option<u64> {
     file.rsplit_once('.')?.1.parse().ok()
 }
 
-impl fmt::Display for BinlogPlace {
+impl fmt::Display for BinlogCoordinates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.pos)
     }
@@ -372,7 +372,7 @@ mod tests {
         MysqlPosition {
             server: ServerIdentity { uuid: None, id: 1 },
             base,
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: Arc::from("binlog.000002"),
                 pos,
             },

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::event_position::PlaceDetails;
+use super::event_position::PositionDetails;
 use super::masks::AppliedMasks;
 use super::rows::RowShape;
 use crate::model::event::Change;
@@ -13,7 +13,7 @@ use crate::processors::{Problem, ProcessError};
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct EventContext {
     pub(super) commit_time_us: i64,
-    pub(super) place: PlaceDetails,
+    pub(super) place: PositionDetails,
     /// The name and the LSN of the transaction's replication origin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<(String, u64)>,
@@ -47,7 +47,7 @@ impl EventContext {
         let masked = masks.before(error);
         Self {
             commit_time_us: event.commit_time_us,
-            place: PlaceDetails::of(&event.position),
+            place: PositionDetails::of(&event.position),
             origin: event
                 .replicated_from
                 .as_ref()

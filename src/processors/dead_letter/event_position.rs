@@ -5,14 +5,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::{
-    BackfilledRow, BinlogPlace, ByFile, DatabaseKind, EventPosition, LogMark, Lsn, MysqlBase, MysqlEventPosition,
+    BackfilledRow, BinlogCoordinates, ByFile, DatabaseKind, EventPosition, LogMark, Lsn, MysqlBase, MysqlEventPosition,
     MysqlPosition, MysqlTransaction, Partial, PostgresEventPosition, RowIdentity, ServerIdentity,
 };
 
 /// The parts of a position that its text leaves out. The default stands for details that were not kept.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct PlaceDetails {
+pub(super) struct PositionDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
     postgres: Option<PostgresDetails>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,7 +40,7 @@ struct MysqlDetails {
     index: u32,
 }
 
-impl PlaceDetails {
+impl PositionDetails {
     pub(super) fn of(position: &EventPosition) -> Self {
         match position {
             EventPosition::Postgres(position) => Self {
@@ -134,9 +134,9 @@ impl MysqlDetails {
                 id: self.server_id,
             },
             base: MysqlBase::File(ByFile),
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: Arc::clone(&self.file),
-                pos: BinlogPlace::FILE_START,
+                pos: BinlogCoordinates::FILE_START,
             },
             partial: Vec::new(),
             reread: None,
@@ -175,10 +175,10 @@ mod tests {
             "backfill-00112233445566778899aabbccddeeff",
             "binlog.000007:157/shop.outbox/3",
         ] {
-            assert_eq!(PlaceDetails::default().position(text).unwrap().to_string(), text);
+            assert_eq!(PositionDetails::default().position(text).unwrap().to_string(), text);
         }
         for text in ["", "1-2", "x-y-z", "0-1-15/shop.outbox", "nothing/shop.outbox/1"] {
-            assert_eq!(PlaceDetails::default().position(text), None, "{text}");
+            assert_eq!(PositionDetails::default().position(text), None, "{text}");
         }
     }
 }

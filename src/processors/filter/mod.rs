@@ -19,7 +19,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::field::{Field, Names, Text};
-use super::field_lookup::{PlaceContent, Places, RowPlace};
+use super::field_lookup::{FieldLookup, FoundField, RowField};
 use super::subject::Subject;
 use super::unknown::{UnknownColumn, UnknownColumns};
 use super::{Outcome, ProcessError, ProcessEvent, Step};
@@ -49,7 +49,7 @@ pub(super) struct FilterProcessor {
 
 #[derive(Debug)]
 struct CompiledCondition {
-    place: RowPlace,
+    place: RowField,
     /// The field's name as written in the pipeline file.
     name: String,
     test: Test,
@@ -59,7 +59,7 @@ impl FilterProcessor {
     pub(super) fn new(config: &pipeline::Filter, source_id: &str) -> Self {
         let mut names = Names::default();
         let conditions = config.conditions.iter().map(|condition| CompiledCondition {
-            place: RowPlace::new(&condition.field, &mut names),
+            place: RowField::new(&condition.field, &mut names),
             name: condition.field.join("."),
             test: condition.test.clone(),
         });
@@ -145,9 +145,9 @@ impl FilterProcessor {
                     });
                     self.unknown.note(&self.names, &row.table, asked);
                 }
-                Places::of_row(&self.names, &self.source_id, row)
+                FieldLookup::of_row(&self.names, &self.source_id, row)
             }
-            Subject::Message(message) => Places::of_message(&self.names, &self.source_id, message),
+            Subject::Message(message) => FieldLookup::of_message(&self.names, &self.source_id, message),
         };
         let mut conditions = self.conditions.iter();
         let holds =
@@ -173,7 +173,7 @@ impl ProcessEvent for FilterProcessor {
 
 /// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
 fn passes_without_value(test: &Test) -> bool {
-    holds(test, PlaceContent::Field(Field::Missing)) == Some(true)
+    holds(test, FoundField::Field(Field::Missing)) == Some(true)
 }
 
 /// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
@@ -182,11 +182,11 @@ fn is_of_absence(test: &Test) -> bool {
 }
 
 /// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.
-fn holds(test: &Test, found: PlaceContent<'_>) -> Option<bool> {
+fn holds(test: &Test, found: FoundField<'_>) -> Option<bool> {
     let field = match found {
-        PlaceContent::Constant(text) => return Some(text_holds(test, Some(Text::Plain(text)), true)),
-        PlaceContent::NotLogged => return None,
-        PlaceContent::Field(field) => field,
+        FoundField::Constant(text) => return Some(text_holds(test, Some(Text::Plain(text)), true)),
+        FoundField::NotLogged => return None,
+        FoundField::Field(field) => field,
     };
     let exists = !matches!(field, Field::Missing | Field::Null);
     match test {

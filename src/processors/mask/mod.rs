@@ -33,7 +33,7 @@ use crate::config::pipeline::{self, MaskAction, MaskValue, OnMismatch};
 use crate::config::syntax::path::{self, EventPath};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::json;
-use crate::json::{EditVerdict, JsonPlace};
+use crate::json::{EditVerdict, JsonLookup};
 use crate::model::event::{Change, ChangeEvent, RowChange};
 use crate::model::row::{ColumnKind, Table, Value};
 use round::Rounded;
@@ -339,14 +339,14 @@ impl MaskProcessor {
     fn value(
         &self,
         rule: &CompiledRule,
-        place: JsonPlace<'_>,
+        place: JsonLookup<'_>,
         event: &Bytes,
         out: &mut Vec<u8>,
         work: &mut MaskWork,
     ) -> EditVerdict {
         let value = match place {
-            JsonPlace::Value(value) => Field::of_json(value, event),
-            JsonPlace::DeadEnd(value) => {
+            JsonLookup::Value(value) => Field::of_json(value, event),
+            JsonLookup::DeadEnd(value) => {
                 let mismatch = ActionMismatch("the rest of the path inside this value");
                 self.rejects(rule, Field::of_json(value, event), mismatch, work);
                 return EditVerdict::Left;

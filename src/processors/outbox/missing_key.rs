@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use super::{Layout, OutboxChange};
+use super::{OutboxChange, RecordMapping};
 use crate::processors::UnknownColumn;
 use crate::processors::field::{Field, Fields};
 
@@ -22,7 +22,7 @@ pub(super) struct MissingKeys {
 impl MissingKeys {
     /// Notes an event whose record has no key. A null aggregate id is not reported, because the application chose it.
     #[cold]
-    pub(super) fn note(&mut self, change: OutboxChange<'_>, layout: &Layout, fields: &Fields<'_>) {
+    pub(super) fn note(&mut self, change: OutboxChange<'_>, layout: &RecordMapping, fields: &Fields<'_>) {
         let outbox = match change {
             OutboxChange::Message(message) => &*message.prefix,
             OutboxChange::Insert(row) => &row.table.name,

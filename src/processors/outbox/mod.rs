@@ -29,7 +29,7 @@ use std::sync::Arc;
 use super::envelope::EnvelopeWriter;
 use super::error::{Outline, Problem, ProcessError};
 use super::field::{Fields, Names, Slot};
-use super::field_lookup::{ChangeFacts, OutboxPlace};
+use super::field_lookup::{ChangeFacts, OutboxField};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::{OwnTopic, SinkTopic, TopicCascade, TopicNames};
@@ -49,7 +49,7 @@ use idempotency::IdempotencyHeader;
 use missing_key::MissingKeys;
 use own_retry::RetrySlots;
 use payload::PayloadForm;
-use record_parts::{ColumnSlots, HeaderLayout, Layout, Texts, demanded};
+use record_parts::{ColumnSlots, HeaderMapping, RecordMapping, Texts, demanded};
 use shared_ids::SharedIds;
 
 /// A processor of type `outbox`.
@@ -61,18 +61,18 @@ pub struct OutboxProcessor {
     tables: Vec<OutboxPattern>,
     on_update: OnUpdate,
     source_id: String,
-    layout: Layout,
+    layout: RecordMapping,
     target: OutboxTarget,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<CompiledOrdering<OutboxPlace>>,
+    about: Option<CompiledOrdering<OutboxField>>,
     /// `None` unless the sink's target compares ids.
     id_scopes: Option<IdScopes>,
     /// The templates of the extra fields for the audit log, in the configured order.
-    audited: Vec<Compiled<OutboxPlace>>,
+    audited: Vec<Compiled<OutboxField>>,
     /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
     payload_form: Option<PayloadForm>,
     /// The sink's template for the value, which replaces the payload and the envelope.
-    payload_template: Option<Compiled<OutboxPlace>>,
+    payload_template: Option<Compiled<OutboxField>>,
     envelope: EnvelopeWriter,
     missing_keys: MissingKeys,
     /// `None` with a library's layout: a library may send one message to several destinations under one id.
@@ -85,14 +85,14 @@ pub struct OutboxProcessor {
 enum OutboxTarget {
     Topic(TopicCascade),
     /// The topic is a routing key within an exchange.
-    Exchange(TopicCascade, Box<ExchangeTemplate<OutboxPlace>>),
-    Url(UrlTemplate<OutboxPlace>),
+    Exchange(TopicCascade, Box<ExchangeTemplate<OutboxField>>),
+    Url(UrlTemplate<OutboxField>),
 }
 
 impl OutboxTarget {
     fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, own: Option<OwnTopic>, names: &mut Names) -> Self {
         let topic = match sink.target {
-            SinkTarget::Url(url) => return Self::Url(UrlTemplate::new(url, |path| OutboxPlace::new(path, names))),
+            SinkTarget::Url(url) => return Self::Url(UrlTemplate::new(url, |path| OutboxField::new(path, names))),
             SinkTarget::Topic(topic) => topic,
         };
         let cascade = TopicCascade {
@@ -107,7 +107,7 @@ impl OutboxTarget {
         match sink.naming.exchange {
             None => Self::Topic(cascade),
             Some(exchange) => {
-                let exchange = ExchangeTemplate::new(exchange, |path| OutboxPlace::new(path, names));
+                let exchange = ExchangeTemplate::new(exchange, |path| OutboxField::new(path, names));
                 Self::Exchange(cascade, Box::new(exchange))
             }
         }
@@ -187,9 +187,9 @@ fn id_scope(scopes: &mut Option<IdScopes>, change: OutboxChange<'_>, texts: &Tex
 }
 
 /// `additional` pairs the name of each additional header with its field.
-fn header_layout(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderLayout {
+fn header_layout(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderMapping {
     let name = |name: &Option<String>| name.as_deref().map(Arc::from);
-    HeaderLayout {
+    HeaderMapping {
         event_id: name(&config.header_names.event_id),
         aggregate_type: name(&config.header_names.aggregate_type),
         aggregate_id: name(&config.header_names.aggregate_id),
@@ -210,7 +210,7 @@ impl OutboxProcessor {
             |template: Option<&Template>| template.map(|template| Compiled::new(template, |path| names.path(path)));
         let template = compiled(config.topic.as_ref().and_then(TopicRule::template));
         let key = compiled(config.key.as_ref());
-        let mut place = |path: &[String]| OutboxPlace::new(path, &mut names);
+        let mut place = |path: &[String]| OutboxField::new(path, &mut names);
         let sink_key = sink.key.map(|template| Compiled::new(template, &mut place));
         let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
         let audited = sink.audited.iter();
@@ -230,7 +230,7 @@ impl OutboxProcessor {
         };
         let target = OutboxTarget::new(config, sink, own, &mut names);
         let payload_template = match sink.payload {
-            SinkPayload::Template(template) => Some(Compiled::new(template, |path| OutboxPlace::new(path, &mut names))),
+            SinkPayload::Template(template) => Some(Compiled::new(template, |path| OutboxField::new(path, &mut names))),
             SinkPayload::Usual | SinkPayload::Field(_) => None,
         };
         let headers = header_layout(config, additional);
@@ -243,7 +243,7 @@ impl OutboxProcessor {
             OnMissing::Skip => Vec::new(),
             OnMissing::Reject => demanded(config, &mut names),
         };
-        let layout = Layout {
+        let layout = RecordMapping {
             names,
             columns,
             headers,

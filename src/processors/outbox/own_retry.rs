@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::Layout;
+use super::RecordMapping;
 use crate::config::pipeline::RetryColumns;
 use crate::model::record::OwnRetry;
 use crate::processors::error::Problem;
@@ -24,7 +24,7 @@ impl RetrySlots {
     }
 }
 
-impl Layout {
+impl RecordMapping {
     /// Reads the event's retry settings. If a field is missing or null, the sink's setting applies.
     pub(super) fn own_retry(&self, fields: &Fields<'_>) -> Result<OwnRetry, Problem> {
         const DELAY: &str = "a whole number of milliseconds from 1 to 86400000";

@@ -16,19 +16,19 @@ use crate::model::time::moment::TimeForm;
 use crate::processors::envelope::OutboxEvent;
 use crate::processors::error::Problem;
 use crate::processors::field::{Field, FieldPath, Fields, Names, Slot, Text, named_text};
-use crate::processors::field_lookup::{ChangeFacts, OutboxPlace};
+use crate::processors::field_lookup::{ChangeFacts, OutboxField};
 use crate::processors::routing::ordering::CompiledOrdering;
 use crate::processors::template::{Compiled, Rendering};
 
 /// The configured mapping from an event's fields to the parts of its record.
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(super) struct RecordMapping {
     pub(super) names: Names,
     pub(super) columns: ColumnSlots,
-    pub(super) headers: HeaderLayout,
+    pub(super) headers: HeaderMapping,
     pub(super) idempotency: Option<IdempotencyHeader>,
     pub(super) key: Option<Compiled<FieldPath>>,
-    pub(super) sink_key: Option<Compiled<OutboxPlace>>,
+    pub(super) sink_key: Option<Compiled<OutboxField>>,
     pub(super) key_as: KeyAs,
     pub(super) key_schema: Option<SchemaEnvelope>,
     pub(super) keep_empty_key: bool,
@@ -57,7 +57,7 @@ pub(super) struct ColumnSlots {
 }
 
 #[derive(Debug)]
-pub(super) struct HeaderLayout {
+pub(super) struct HeaderMapping {
     pub(super) event_id: Option<Arc<str>>,
     pub(super) aggregate_type: Option<Arc<str>>,
     pub(super) aggregate_id: Option<Arc<str>>,
@@ -134,7 +134,7 @@ pub(super) fn demanded(config: &pipeline::Outbox, names: &mut Names) -> Vec<(Str
         .collect()
 }
 
-impl Layout {
+impl RecordMapping {
     /// Returns the event's fields and its payload. For a row, the table's columns must already have been looked up.
     pub(super) fn fields<'a>(&'a self, change: OutboxChange<'a>) -> Result<(Fields<'a>, Field<'a>), Problem> {
         let fields = match (self.all_fields(change), change) {
@@ -294,8 +294,8 @@ impl Layout {
         event: &ChangeEvent,
         (fields, facts): (&Fields<'a>, ChangeFacts<'a>),
         texts: &Texts<'_>,
-        ordering: &CompiledOrdering<OutboxPlace>,
-        audited: &[Compiled<OutboxPlace>],
+        ordering: &CompiledOrdering<OutboxField>,
+        audited: &[Compiled<OutboxField>],
     ) -> Result<About, Problem> {
         let owned = |text: &Option<Text<'_>>| text.as_ref().map(|text| text.as_str().to_owned());
         let ordering = match ordering {

@@ -12,7 +12,7 @@ use crate::config::syntax::template::Template;
 use crate::processors::TopicNaming;
 use crate::processors::error::{Problem, TopicFault, TopicRemedy};
 use crate::processors::field::{FieldPath, Fields, Names, Slot, named_text};
-use crate::processors::field_lookup::{ChangeFacts, OutboxPlace, is_fact};
+use crate::processors::field_lookup::{ChangeFacts, OutboxField, is_fact};
 use crate::processors::template::{Compiled, Rendering};
 
 /// The maximum length of a topic's name in Kafka.
@@ -39,7 +39,7 @@ pub(crate) enum SinkTopic {
     None,
     /// The sink's template applies only to changes of ordinary tables.
     OfTables,
-    Template(Compiled<OutboxPlace>),
+    Template(Compiled<OutboxField>),
 }
 
 impl SinkTopic {
@@ -50,7 +50,7 @@ impl SinkTopic {
         match topic {
             None => Self::None,
             Some(topic) if has_tables && !topic.is_constant() && topic.fields().all(is_fact) => Self::OfTables,
-            Some(topic) => Self::Template(Compiled::new(topic, |path| OutboxPlace::new(path, names))),
+            Some(topic) => Self::Template(Compiled::new(topic, |path| OutboxField::new(path, names))),
         }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::envelope::EnvelopeWriter;
 use super::error::{ErrorKind, Outline, Problem, Remedy};
 use super::field::{Field, Names};
-use super::field_lookup::{PlaceContent, Places, RowPlace};
+use super::field_lookup::{FieldLookup, FoundField, RowField};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNames;
@@ -32,11 +32,11 @@ pub(super) struct TableEvents {
     names: Names,
     target: TableTarget,
     value: TableValue,
-    key: Option<Compiled<RowPlace>>,
+    key: Option<Compiled<RowField>>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<CompiledOrdering<RowPlace>>,
+    about: Option<CompiledOrdering<RowField>>,
     /// The templates of the extra fields for the audit log, in the configured order.
-    audited: Vec<Compiled<RowPlace>>,
+    audited: Vec<Compiled<RowField>>,
     envelope: EnvelopeWriter,
     unknown: UnknownColumns,
 }
@@ -44,13 +44,13 @@ pub(super) struct TableEvents {
 #[derive(Debug)]
 enum TableTarget {
     Topic {
-        template: Option<Compiled<RowPlace>>,
+        template: Option<Compiled<RowField>>,
         /// The sink's key for the template, for messages.
         key: &'static str,
         names: TopicNames,
-        exchange: Option<ExchangeTemplate<RowPlace>>,
+        exchange: Option<ExchangeTemplate<RowField>>,
     },
-    Url(UrlTemplate<RowPlace>),
+    Url(UrlTemplate<RowField>),
 }
 
 /// Chooses the source of a record's value for a change of this table.
@@ -59,14 +59,14 @@ enum TableValue {
     /// The whole change in the sink's envelope.
     Change,
     /// One field, with its name.
-    Field(RowPlace, String),
-    Template(Compiled<RowPlace>),
+    Field(RowField, String),
+    Template(Compiled<RowField>),
 }
 
 impl TableEvents {
     pub(super) fn new(sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
         let mut names = Names::default();
-        let mut place = |path: &[String]| RowPlace::new(path, &mut names);
+        let mut place = |path: &[String]| RowField::new(path, &mut names);
         let target = match sink.target {
             SinkTarget::Topic(topic) => TableTarget::Topic {
                 template: topic.map(|template| Compiled::new(template, &mut place)),
@@ -147,17 +147,17 @@ impl TableEvents {
         change: &RowChange,
         headers: &mut Vec<Header>,
     ) -> Result<Option<Bytes>, Problem> {
-        let places = Places::of_row(&self.names, &self.source_id, change);
+        let places = FieldLookup::of_row(&self.names, &self.source_id, change);
         match &self.value {
             TableValue::Change => self.envelope.of_row(event, change, headers).map(Some),
             TableValue::Template(template) => sink_payload::render(template, |place| places.find(place)).map(Some),
             TableValue::Field(place, name) => match places.find(place) {
-                PlaceContent::NotLogged | PlaceContent::Field(Field::Missing) => Err(Problem::NoSinkPayload {
+                FoundField::NotLogged | FoundField::Field(Field::Missing) => Err(Problem::NoSinkPayload {
                     key: "payload_field",
                     field: name.clone(),
                 }),
-                PlaceContent::Field(field) => Ok(field.bytes()),
-                PlaceContent::Constant(text) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
+                FoundField::Field(field) => Ok(field.bytes()),
+                FoundField::Constant(text) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
             },
         }
     }
@@ -190,8 +190,8 @@ impl TableEvents {
             ordering,
             retry: OwnRetry::default(),
             audited: {
-                let places = Places::of_row(&self.names, &self.source_id, change);
-                let found = |template: &Compiled<RowPlace>| template.found(|place, name| places.text(place, name));
+                let places = FieldLookup::of_row(&self.names, &self.source_id, change);
+                let found = |template: &Compiled<RowField>| template.found(|place, name| places.text(place, name));
                 self.audited.iter().map(found).collect()
             },
         })))
@@ -202,14 +202,14 @@ impl TableEvents {
     fn rendered(
         &self,
         key: &'static str,
-        template: &Compiled<RowPlace>,
+        template: &Compiled<RowField>,
         event: &ChangeEvent,
         change: &RowChange,
     ) -> Result<Option<Bytes>, Problem> {
-        let places = Places::of_row(&self.names, &self.source_id, change);
+        let places = FieldLookup::of_row(&self.names, &self.source_id, change);
         let mut text = String::new();
         let rendering = template.render(&mut text, |place, name| match places.find(place) {
-            PlaceContent::NotLogged => Err(Problem::KeyNotLogged {
+            FoundField::NotLogged => Err(Problem::KeyNotLogged {
                 key,
                 field: name.to_owned(),
                 remedy: not_logged(event, ErrorKind::Invalid),
@@ -231,13 +231,13 @@ impl TableEvents {
 
     fn topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, Problem> {
         self.look_up(&change.table);
-        let places = Places::of_row(&self.names, &self.source_id, change);
+        let places = FieldLookup::of_row(&self.names, &self.source_id, change);
         let mut remedy = match change.operation {
             Operation::Truncate => Remedy::NoRow,
             _ => Remedy::Text,
         };
-        let text = |place: &RowPlace, name: &str| match places.find(place) {
-            PlaceContent::NotLogged => {
+        let text = |place: &RowField, name: &str| match places.find(place) {
+            FoundField::NotLogged => {
                 remedy = not_logged(event, ErrorKind::Unroutable);
                 Ok(None)
             }

@@ -26,7 +26,7 @@ use super::{ProcessError, ProcessEvent, Step};
 use crate::clients::schema_registry::{Fetched, RegistryAnswer, SchemaId, SchemaQuestion};
 use crate::config::SchemaRegistry;
 use crate::config::payload_schemas::PayloadSchemas;
-use crate::config::pipeline::{self, OnMissingSchema, SchemaPlace};
+use crate::config::pipeline::{self, OnMissingSchema, SchemaStorage};
 use crate::config::syntax::path::{self, EventPath};
 use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
 use crate::config::syntax::schema_version::SchemaVersion;
@@ -135,8 +135,8 @@ impl ValidateProcessor {
         let mut names = Names::default();
         let schemas = config.schemas.as_ref().map(|schemas| SchemaFinder {
             place: match &schemas.place {
-                SchemaPlace::Folder(known) => SchemaSource::Folder(known.clone()),
-                SchemaPlace::Registry(registry) => {
+                SchemaStorage::Folder(known) => SchemaSource::Folder(known.clone()),
+                SchemaStorage::Registry(registry) => {
                     SchemaSource::Registry(Box::new(RegistrySchemas::new(registry, &mut names)))
                 }
             },

@@ -41,7 +41,7 @@ fn with_schemas(on_missing: OnMissingSchema) -> pipeline::Validate {
     known.add("order.created", "2", br#"{"const": true}"#).unwrap();
     pipeline::Validate {
         schemas: Some(pipeline::Schemas {
-            place: SchemaPlace::Folder(known),
+            place: SchemaStorage::Folder(known),
             version: Some(vec!["meta".to_owned(), "version".to_owned()]),
             default_version: "1.0.0".to_owned(),
             on_missing,

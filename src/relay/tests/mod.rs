@@ -18,7 +18,7 @@ mod transactions;
 
 use super::window::WindowLimits;
 use super::*;
-use crate::config::{self, DeadLetterConfig, DeadLetterPlace, ErrorPolicy, OversizedDeadLetter, Pipeline};
+use crate::config::{self, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline};
 use crate::model::acks::{Acks, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -201,7 +201,7 @@ fn start_with_dead_letters(
 
 fn with_dead_letters(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> Pipeline {
     let dead_letter = DeadLetterConfig {
-        place: DeadLetterPlace::Topic("dead".to_owned()),
+        place: DeadLetterStorage::Topic("dead".to_owned()),
         oversized,
         notify: None,
     };

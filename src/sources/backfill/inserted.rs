@@ -8,7 +8,7 @@ use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::RowIdentity;
 use crate::model::row::Value;
-use crate::sources::table_access::{StoredTable, TableError, temporary_database};
+use crate::sources::table_access::{TableDescription, TableError, temporary_database};
 
 #[derive(Debug)]
 pub(super) struct InsertedRows {
@@ -25,7 +25,7 @@ impl InsertedRows {
     }
 
     /// Notes the rows that a batch inserts into these tables.
-    pub(super) fn note(&mut self, batch: &LogBatch, tables: &[&StoredTable]) -> Result<(), TableError> {
+    pub(super) fn note(&mut self, batch: &LogBatch, tables: &[&TableDescription]) -> Result<(), TableError> {
         let mut insert = self.database.prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1)")?;
         for event in &batch.events {
             if let Some(identity) = inserted_identity(&event.change, tables) {
@@ -46,7 +46,7 @@ impl InsertedRows {
 }
 
 /// `None` unless the change inserts a row into one of the tables, and the log has the row's key.
-fn inserted_identity(change: &Change, tables: &[&StoredTable]) -> Option<RowIdentity> {
+fn inserted_identity(change: &Change, tables: &[&TableDescription]) -> Option<RowIdentity> {
     let (in_log, row) = change.inserted()?;
     let logged = format!("{}.{}", in_log.schema, in_log.name);
     let table = tables.iter().find(|table| table.is_logged_as(&logged))?;
@@ -58,7 +58,7 @@ fn inserted_identity(change: &Change, tables: &[&StoredTable]) -> Option<RowIden
 }
 
 /// The identity of the row with this primary key. Event ids are derived from it, so it must never change.
-pub(super) fn identity<'a>(table: &StoredTable, key: impl IntoIterator<Item = &'a Value>) -> RowIdentity {
+pub(super) fn identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a Value>) -> RowIdentity {
     let mut hash = Sha256::new_with_prefix(table.name.as_bytes());
     for value in key {
         if let Value::Text(bytes) | Value::Bytes(bytes) = value {

@@ -7,7 +7,7 @@ use crate::config::TableFields;
 use crate::config::pipeline::find_column;
 use crate::model::event::Selection;
 use crate::sources::SourceError;
-use crate::sources::table_access::{ColumnUse, Dialect, StoredTable, TableConnection, TableError};
+use crate::sources::table_access::{ColumnUse, Dialect, TableConnection, TableDescription, TableError};
 
 /// The most rows that are searched for a doubtful order.
 const MOST_SEARCHED: u64 = 1_000_000;
@@ -23,7 +23,7 @@ pub(super) struct RowOrder {
 
 impl RowOrder {
     /// The order of these columns, and then of the primary key.
-    pub(super) fn by(table: &StoredTable, mut columns: Vec<usize>) -> Result<Self, TableError> {
+    pub(super) fn by(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
         let has_counter = columns.iter().any(|at| is_counter(table, *at));
         let (telling, rest) = (
             columns.len(),
@@ -47,7 +47,7 @@ impl RowOrder {
     /// Takes a counter of the server, or else the time. An application's own numbers may come in blocks, as Hibernate's do.
     pub(super) async fn choose(
         connection: &mut TableConnection,
-        table: &StoredTable,
+        table: &TableDescription,
         time: Option<usize>,
         wanted: &str,
     ) -> Result<Self, SourceError> {
@@ -66,7 +66,7 @@ impl RowOrder {
     pub(super) async fn doubt(
         &self,
         connection: &mut TableConnection,
-        table: &StoredTable,
+        table: &TableDescription,
         fields: &TableFields<'_>,
         wanted: &str,
     ) -> Result<Option<String>, SourceError> {
@@ -127,6 +127,6 @@ impl RowOrder {
     }
 }
 
-fn is_counter(table: &StoredTable, column: usize) -> bool {
+fn is_counter(table: &TableDescription, column: usize) -> bool {
     table.columns[column].usable_as == ColumnUse::Counter { is_in_blocks: false }
 }

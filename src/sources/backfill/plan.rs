@@ -7,7 +7,7 @@ use crate::config::{Backfill, NamePattern, Pipeline, SourceConfig};
 use crate::model::event::Selection;
 use crate::model::position::{BackfillScope, TableCursor, TiedRows};
 use crate::sources::SourceError;
-use crate::sources::table_access::{StoredTable, TableConnection, TableError, TimeColumn, all_of};
+use crate::sources::table_access::{TableConnection, TableDescription, TableError, TimeColumn, all_of};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";
@@ -29,7 +29,7 @@ pub(crate) enum BackfillPurpose {
 
 /// One table of a backfill.
 pub(super) struct PlannedTable {
-    pub(super) table: StoredTable,
+    pub(super) table: TableDescription,
     pub(super) order: RowOrder,
     /// The SQL condition for the table's wanted rows.
     pub(super) wanted: String,
@@ -92,7 +92,7 @@ impl PlannedTable {
     }
 }
 
-pub(super) fn matches(pattern: &NamePattern, stored: &StoredTable) -> bool {
+pub(super) fn matches(pattern: &NamePattern, stored: &TableDescription) -> bool {
     pattern.matches_in(stored.table.name_case, &stored.table.schema, &stored.table.name)
 }
 
@@ -135,7 +135,7 @@ impl BackfillPlan {
     pub(super) async fn tables(
         &self,
         connection: &mut TableConnection,
-        mut tables: Vec<StoredTable>,
+        mut tables: Vec<TableDescription>,
         scope: Option<&BackfillScope>,
         cursor: Option<&TableCursor>,
     ) -> Result<Vec<PlannedTable>, SourceError> {
@@ -168,7 +168,7 @@ impl BackfillPlan {
     async fn table(
         &self,
         connection: &mut TableConnection,
-        table: StoredTable,
+        table: TableDescription,
         cursor: Option<&TableCursor>,
     ) -> Result<PlannedTable, SourceError> {
         table.demand_fit()?;

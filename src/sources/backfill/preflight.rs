@@ -8,7 +8,7 @@ use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::sources::table_access::{StoredTable, TableConnection};
+use crate::sources::table_access::{TableConnection, TableDescription};
 use crate::sources::{OperatorWord, SourceError};
 
 const BACKFILL: &str = "backfill";
@@ -98,7 +98,7 @@ async fn of_backfill(
 /// `None` if the table is not new, is empty, or cannot be read.
 async fn without_backfill(
     connection: &mut TableConnection,
-    stored: &StoredTable,
+    stored: &TableDescription,
     old_rows: &OldRows,
     is_copied: bool,
 ) -> Option<Finding> {

@@ -9,7 +9,7 @@ use crate::model::row::ColumnKind;
 use crate::model::time::moment::TimeForm;
 use crate::sources::chronicle::integer_key;
 use crate::sources::replay::{PipelinePast, ReplayTally, ReplayedTable, whole_second};
-use crate::sources::table_access::{StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of};
+use crate::sources::table_access::{TableConnection, TableDescription, TableError, TimeColumn, TimeRange, all_of};
 use crate::sources::{SourceError, layouts};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
@@ -46,14 +46,14 @@ fn is_behind_commits(history: &OutboxHistory) -> bool {
 }
 
 /// The SQL condition for the rows before this time.
-fn before(table: &StoredTable, time: &TimeColumn, micros: i64) -> String {
+fn before(table: &TableDescription, time: &TimeColumn, micros: i64) -> String {
     let until = Timestamp::from_microsecond(micros).unwrap_or_default();
     table.time_condition(time, TimeRange { since: None, until })
 }
 
 impl RowReplay {
     /// Notes the outboxes that had wanted rows, and are not among these tables.
-    pub(super) fn miss_tables(&self, tables: &[StoredTable]) {
+    pub(super) fn miss_tables(&self, tables: &[TableDescription]) {
         let wanted = self
             .past
             .run
@@ -73,7 +73,7 @@ impl RowReplay {
     }
 
     /// The history of the table, or of its oldest partition; empty if it has none.
-    fn history(&self, table: &StoredTable) -> OutboxHistory {
+    fn history(&self, table: &TableDescription) -> OutboxHistory {
         let own = self
             .past
             .run
@@ -89,7 +89,7 @@ impl RowReplay {
     pub(super) async fn rows_of(
         &self,
         connection: &mut TableConnection,
-        table: &StoredTable,
+        table: &TableDescription,
         fields: &TableFields<'_>,
         time: &TimeColumn,
     ) -> Result<String, SourceError> {
@@ -150,7 +150,7 @@ impl RowReplay {
     async fn has_changed_since_backfill(
         &self,
         connection: &mut TableConnection,
-        table: &StoredTable,
+        table: &TableDescription,
         time: &TimeColumn,
     ) -> Result<bool, SourceError> {
         let condition = self.backfill.as_ref().and_then(|backfill| backfill.condition.clone());
@@ -167,7 +167,7 @@ impl RowReplay {
     async fn is_purged(
         &self,
         connection: &mut TableConnection,
-        table: &StoredTable,
+        table: &TableDescription,
         fields: &TableFields<'_>,
         unpublished: &str,
     ) -> Result<bool, SourceError> {
@@ -199,7 +199,7 @@ impl RowReplay {
     }
 
     /// The SQL condition for the rows from before the table's selection that the pipeline did not publish.
-    fn before_start(&self, table: &StoredTable, fields: &TableFields<'_>, time: &TimeColumn) -> String {
+    fn before_start(&self, table: &TableDescription, fields: &TableFields<'_>, time: &TimeColumn) -> String {
         let (run, history, added_us) = (
             &self.past.run,
             self.history(table),

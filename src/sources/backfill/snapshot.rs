@@ -6,7 +6,7 @@ use super::plan::{BackfillPlan, PlannedTable};
 use crate::model::position::{BackfillPosition, BackfillScope};
 use crate::model::row::NameCase;
 use crate::sources::SourceError;
-use crate::sources::table_access::{LogEnd, StoredTable, TableConnection, TableError};
+use crate::sources::table_access::{LogEnd, TableConnection, TableDescription, TableError};
 
 /// An open snapshot, with the tables that remain to be read.
 pub(super) struct Snapshot {
@@ -21,7 +21,7 @@ impl BackfillPlan {
     pub(super) async fn hidden_table(
         &self,
         connection: &mut TableConnection,
-        seen: &[StoredTable],
+        seen: &[TableDescription],
         scope: Option<&BackfillScope>,
     ) -> Result<Option<TableError>, SourceError> {
         let is_wanted = |table: &String| {

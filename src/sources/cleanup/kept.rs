@@ -11,7 +11,7 @@ use crate::model::position::{Position, ReadBy};
 use crate::model::receipt::Receipt;
 use crate::model::report::error_text::error_chain;
 use crate::sources::SourceError;
-use crate::sources::table_access::{StoredTable, TableConnection};
+use crate::sources::table_access::{TableConnection, TableDescription};
 use crate::status::KeptRows;
 
 /// The most old rows of a table that are compared with the notes one by one.
@@ -115,7 +115,7 @@ impl Sweep {
 
     /// A table whose old rows the pipeline may still publish, although the log does not have them.
     pub(crate) fn new_table(&self, checkpoint: &Position) -> Option<&str> {
-        let is_new = |StoredTable { table, name, .. }: &&StoredTable| {
+        let is_new = |TableDescription { table, name, .. }: &&TableDescription| {
             let is_unknown = |read_by: &ReadBy| !read_by.known().has_table(table.name_case, &table.schema, &table.name);
             checkpoint.read_by().map(AsRef::as_ref).is_some_and(is_unknown)
                 || self.awaiting_copy.iter().any(|copied| **copied == **name)

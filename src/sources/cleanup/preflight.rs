@@ -2,7 +2,7 @@
 
 use super::ago;
 use super::table::CleanedTable;
-use crate::config::{Checkpoint, Cleanup, CommitPolicy, DeadLetterPlace, Pipeline};
+use crate::config::{Checkpoint, Cleanup, CommitPolicy, DeadLetterStorage, Pipeline};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::table_access::{TableConnection, TableError};
@@ -41,7 +41,7 @@ pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
 
 /// A checkpoint on a server suggests a machine whose files do not last.
 fn local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
-    let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterPlace::File(_));
+    let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterStorage::File(_));
     let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy. Remedy: keep that file on storage \
                 that lasts, or keep the dead letters on a server too";
     (is_in_file && !matches!(pipeline.checkpoint, Checkpoint::File)).then(|| Finding::warning(SUBJECT, text))

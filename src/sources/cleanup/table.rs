@@ -11,7 +11,7 @@ use crate::model::event::Selection;
 use crate::model::receipt::RowPrint;
 use crate::model::row::Value;
 use crate::sources::table_access::{
-    Cells, Deletion, StoredTable, TableConnection, TableError, TimeColumn, TimeRange, all_of,
+    Cells, Deletion, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, all_of,
 };
 use crate::sources::{SourceError, layouts};
 
@@ -22,7 +22,7 @@ const MOST_ATTEMPTS: usize = 200;
 
 #[derive(Debug, Clone)]
 pub(super) struct CleanedTable {
-    pub(super) table: StoredTable,
+    pub(super) table: TableDescription,
     pub(super) prints: PrintColumns,
     /// `None` if a row's age is that of its commit.
     pub(super) time: Option<TimeColumn>,
@@ -91,7 +91,7 @@ impl CleanedTable {
         Ok(cleaned)
     }
 
-    fn new(table: StoredTable, fields: &OutboxFields, cleanup: &Cleanup) -> Result<Self, TableError> {
+    fn new(table: TableDescription, fields: &OutboxFields, cleanup: &Cleanup) -> Result<Self, TableError> {
         table.demand_fit()?;
         let own = fields.of_table(&table.table);
         let time = match table.time_column(own.time_column, own.time_form, "correct `cleanup.column`, or remove it") {

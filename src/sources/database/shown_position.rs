@@ -58,7 +58,7 @@ fn of_mysql(position: &MysqlPosition) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::position::{BinlogPlace, ByFile, Lsn, Partial, ServerIdentity};
+    use crate::model::position::{BinlogCoordinates, ByFile, Lsn, Partial, ServerIdentity};
 
     fn text(lines: Vec<(&'static str, String)>) -> String {
         let lines: Vec<String> = lines
@@ -97,7 +97,7 @@ mod tests {
         let position = |base| MysqlPosition {
             server: ServerIdentity { uuid: None, id: 5 },
             base,
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: "binlog.000002".into(),
                 pos: 157,
             },

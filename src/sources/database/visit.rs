@@ -3,7 +3,7 @@
 //! PostgreSQL is read through a temporary slot, and MySQL with a server id that only this visit uses.
 
 use crate::config::{MysqlStart, SlotKind, SourceConfig, Start};
-use crate::model::position::{BinlogPlace, Position};
+use crate::model::position::{BinlogCoordinates, Position};
 
 /// Where a visit begins in the log.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(crate) fn visiting(mut source: SourceConfig, command: &str, start: &VisitSta
             config.start = match start {
                 VisitStart::LogFile(file) => MysqlStart::File {
                     file: file.clone(),
-                    position: BinlogPlace::FILE_START,
+                    position: BinlogCoordinates::FILE_START,
                 },
                 VisitStart::LogEnd | VisitStart::Checkpoint | VisitStart::ReplaySlot => MysqlStart::Latest,
             };

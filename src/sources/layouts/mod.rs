@@ -9,7 +9,7 @@ mod wolverine;
 
 use std::sync::Arc;
 
-use super::table_access::{StoredTable, TableError};
+use super::table_access::{TableDescription, TableError};
 use crate::config::{LayoutOptions, OutboxFields, TableLayout};
 use crate::model::batch::LogBatch;
 use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selection};
@@ -250,7 +250,7 @@ pub(super) fn may_delete_rows(layout: TableLayout) -> bool {
 pub(super) fn deletable_rows(
     layout: TableLayout,
     options: &LayoutOptions,
-    table: &StoredTable,
+    table: &TableDescription,
 ) -> Result<Option<String>, TableError> {
     let column = |name| {
         let found = table.column(name, "correct the layout or the table's name");
@@ -274,7 +274,7 @@ pub(super) fn deletable_rows(
 }
 
 /// The SQL condition for the rows that give no message because the library has marked them as sent; `None` if no row does.
-pub(super) fn spent_rows(layout: TableLayout, table: &StoredTable) -> Option<String> {
+pub(super) fn spent_rows(layout: TableLayout, table: &TableDescription) -> Option<String> {
     let (name, test) = match layout {
         TableLayout::NServiceBus => ("Dispatched", "IS TRUE"),
         TableLayout::Eventuate => ("published", "= 1"),

@@ -10,7 +10,7 @@ use super::rows::{JsonbError, render_json};
 use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::gtid::GtidSet;
-use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition, ServerIdentity};
+use crate::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition, ServerIdentity};
 use crate::sources::select::Selector;
 
 /// Writes a document in MySQL's binary JSON format as text.
@@ -33,9 +33,9 @@ pub fn read(
     let start = MysqlPosition {
         server: ServerIdentity { uuid: None, id: 1 },
         base: MysqlBase::Gtids(GtidSet::new()),
-        place: BinlogPlace {
+        place: BinlogCoordinates {
             file: "binlog.000001".into(),
-            pos: BinlogPlace::FILE_START,
+            pos: BinlogCoordinates::FILE_START,
         },
         partial: Vec::new(),
         reread: None,

@@ -9,7 +9,7 @@ use super::connection::managed;
 use super::rows::{PlanError, RowError, TableMapError};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
-use crate::model::position::{BinlogPlace, MysqlPosition, ServerIdentity};
+use crate::model::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
 use crate::sources::{Hosting, REUSED_IDS, Recovery};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
@@ -26,14 +26,14 @@ pub enum MysqlError {
         "the server's binlog grows, but only heartbeats arrived for {} s, and no event after {place}: tailpost \
          reconnects", waited.as_secs()
     )]
-    NoProgress { place: BinlogPlace, waited: Duration },
+    NoProgress { place: BinlogCoordinates, waited: Duration },
     #[error("nothing could be handed over to the sink for {} s, so tailpost closed the database connection until the \
          in-flight window has room", stalled.as_secs())]
     Stalled { stalled: Duration },
     #[error("the binlog has unexpected content at {place}: found {found}, expected {expected}")]
     Unexpected {
         found: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         expected: &'static str,
     },
     #[error("the server returned `{found}` for {what}: expected {expected}")]
@@ -146,15 +146,15 @@ pub enum MysqlError {
          find a valid position with SHOW BINLOG EVENTS or mysqlbinlog"
     )]
     StartInside {
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         code: u16,
         message: String,
     },
     #[error("the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}")]
     StartPlace {
-        place: BinlogPlace,
-        oldest: BinlogPlace,
-        newest: BinlogPlace,
+        place: BinlogCoordinates,
+        oldest: BinlogCoordinates,
+        newest: BinlogCoordinates,
     },
     #[error(
         "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
@@ -162,28 +162,31 @@ pub enum MysqlError {
          events again. Or run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the \
          next file; the events in the rest of this file are lost. For the future, turn GTIDs on (gtid_mode)"
     )]
-    BeyondProtocol { place: BinlogPlace },
+    BeyondProtocol { place: BinlogCoordinates },
 
     #[error("cannot decode the binlog at {place}")]
     Binlog {
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         source: Box<BinlogError>,
     },
     #[error("cannot decode the TABLE_MAP event at {place}")]
-    TableMap { place: BinlogPlace, source: TableMapError },
+    TableMap {
+        place: BinlogCoordinates,
+        source: TableMapError,
+    },
     #[error("cannot read the XA transaction id at {place}")]
-    Xid { place: BinlogPlace, source: XidError },
+    Xid { place: BinlogCoordinates, source: XidError },
     #[error("cannot decode the rows of table `{table}` at {place}")]
     Plan {
         table: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         source: Box<PlanError>,
     },
     #[error("cannot decode a row of `{table}` in transaction {transaction}, which ends at or after {place}")]
     Row {
         table: String,
         transaction: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         source: Box<RowError>,
     },
     #[error(
@@ -195,7 +198,7 @@ pub enum MysqlError {
     StatementForm {
         verb: String,
         table: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         transaction: String,
     },
     #[error(
@@ -207,7 +210,7 @@ pub enum MysqlError {
     RowIncomplete {
         table: String,
         column: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
     },
     #[error(
         "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
@@ -219,7 +222,7 @@ pub enum MysqlError {
     PartialUpdate {
         table: String,
         column: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         transaction: String,
     },
     #[error(
@@ -234,7 +237,7 @@ pub enum MysqlError {
         table: String,
         column: String,
         bytes: u16,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
     },
     #[error(
         "key column `{column}` of `{table}` at {place} is `{now}` in the database, but was `{before}` when it was \
@@ -248,7 +251,7 @@ pub enum MysqlError {
         column: String,
         before: String,
         now: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
     },
     #[error(
         "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: \
@@ -287,7 +290,7 @@ pub enum MysqlError {
     )]
     RolledBack {
         transaction: String,
-        place: BinlogPlace,
+        place: BinlogCoordinates,
         events: u64,
     },
     #[error(
@@ -300,14 +303,17 @@ pub enum MysqlError {
         "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
          binlog. Remedy: check which changes were lost, then start once with --accept-gap"
     )]
-    Incident { place: BinlogPlace, message: String },
+    Incident { place: BinlogCoordinates, message: String },
     #[error(
         "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), \
          which tailpost cannot read. Remedy: raise binlog_row_event_fragment_threshold above the size of the largest \
          row. If the rows belong to this pipeline, send them by hand. Then start once with --accept-gap, which skips \
          all such rows that are in the binlog at that time"
     )]
-    Fragments { place: BinlogPlace, transaction: String },
+    Fragments {
+        place: BinlogCoordinates,
+        transaction: String,
+    },
 }
 
 impl MysqlError {

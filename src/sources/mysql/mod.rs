@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::config;
-use crate::model::position::{BinlogPlace, Position};
+use crate::model::position::{BinlogCoordinates, Position};
 use crate::model::scope::Scope;
 use crate::sources::select::Selector;
 use crate::sources::{
@@ -69,7 +69,7 @@ pub struct MysqlSource {
 /// The binlog position up to which the operator allows unreadable changes to be skipped. It is the end of the binlog at
 /// the time of the start with `--accept-gap`, and a reconnect does not change it.
 #[derive(Debug, Clone, Default)]
-pub struct AcceptedLog(Arc<OnceLock<BinlogPlace>>);
+pub struct AcceptedLog(Arc<OnceLock<BinlogCoordinates>>);
 
 impl MysqlSource {
     pub fn new(

@@ -6,7 +6,7 @@ use super::{Evidence, OwnershipError, PipelineIdentity};
 use crate::config::Checkpoint;
 use crate::model::position::{Position, ReadBy, SlotIdentity};
 use crate::model::report::finding::Finding;
-use crate::stores::marks::{Mark, MarkPlace, NoteKind};
+use crate::stores::marks::{Mark, MarkOrigin, NoteKind};
 
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl PipelineIdentity {
 
     /// Whether the mark has this pipeline's name and lies in its state folder. Such a mark counts like the checkpoint.
     pub(in crate::sources) fn is_in_own_folder(&self, mark: &Mark) -> bool {
-        mark.pipeline == self.name && matches!(mark.place, MarkPlace::File(_))
+        mark.pipeline == self.name && matches!(mark.place, MarkOrigin::File(_))
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
@@ -73,7 +73,7 @@ impl PipelineIdentity {
     pub(in crate::sources) fn slot_seen_in_use(&self, slot: &str) -> Option<Box<OwnershipError>> {
         let note = self.home.as_ref()?.marks.note(NoteKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
-        let place = MarkPlace::File(note.path).to_string();
+        let place = MarkOrigin::File(note.path).to_string();
         Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
     }
 
@@ -110,8 +110,8 @@ impl PipelineIdentity {
         let import = self.home.as_ref().map(|home| home.command("position import"));
         let import = import.unwrap_or_default();
         match &mark.place {
-            MarkPlace::File(path) => format!("run `{import} --as-this < {}`", path.display()),
-            MarkPlace::Server(_) => format!(
+            MarkOrigin::File(path) => format!("run `{import} --as-this < {}`", path.display()),
+            MarkOrigin::Server(_) => format!(
                 "run `tailpost position export` with the earlier pipeline file, and give its output to `{import} --as-this`"
             ),
         }

@@ -13,12 +13,12 @@ use super::SourceError;
 use super::mysql::{LockWatch, MysqlTables};
 use super::postgres::PostgresTables;
 use crate::config::SourceConfig;
-use crate::model::position::{LogPlace, Lsn, Position, ServerIdentity};
+use crate::model::position::{LogCoordinates, Lsn, Position, ServerIdentity};
 
 pub use error::TableError;
 pub(crate) use sql::TimeRange;
 pub(super) use sql::{Dialect, all_of};
-pub(super) use table::{ColumnUse, StoredColumn, StoredTable, TimeColumn};
+pub(super) use table::{ColumnUse, StoredColumn, TableDescription, TimeColumn};
 
 /// How long the wait for open transactions may take before a warning is logged.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
@@ -55,8 +55,15 @@ pub(super) enum Deletion {
 /// A place in the log. Every transaction that a connection has seen so far is before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LogEnd {
-    Wal { system: u64, timeline: u32, lsn: Lsn },
-    Binlog { server: ServerIdentity, place: LogPlace },
+    Wal {
+        system: u64,
+        timeline: u32,
+        lsn: Lsn,
+    },
+    Binlog {
+        server: ServerIdentity,
+        place: LogCoordinates,
+    },
 }
 
 impl LogEnd {
@@ -95,7 +102,7 @@ impl TableConnection {
     }
 
     /// The selected tables that store rows, in the order of their names.
-    pub(super) async fn tables(&mut self) -> Result<Vec<StoredTable>, SourceError> {
+    pub(super) async fn tables(&mut self) -> Result<Vec<TableDescription>, SourceError> {
         let mut tables = match self {
             Self::Postgres(connection) => connection.tables().await?,
             Self::Mysql(connection) => connection.tables().await?,
@@ -105,7 +112,7 @@ impl TableConnection {
     }
 
     /// The tables that the pipeline file names in full, and that the DSN's user cannot see.
-    pub(super) async fn hidden_tables(&self, seen: &[StoredTable]) -> Result<Vec<String>, SourceError> {
+    pub(super) async fn hidden_tables(&self, seen: &[TableDescription]) -> Result<Vec<String>, SourceError> {
         match self {
             Self::Postgres(_) => Ok(Vec::new()),
             Self::Mysql(connection) => Ok(connection.hidden_tables(seen).await?),
@@ -143,7 +150,7 @@ impl TableConnection {
     /// transaction is in the log a moment before it is visible.
     pub(super) async fn begin_snapshot(
         &mut self,
-        tables: &[&StoredTable],
+        tables: &[&TableDescription],
         since: Option<&Position>,
     ) -> Result<(), SourceError> {
         match self {
@@ -157,7 +164,7 @@ impl TableConnection {
     ///
     /// # Errors
     /// The table was rewritten or replaced since the snapshot began, so the rows that were just read are incomplete.
-    pub(super) async fn release(&mut self, table: &StoredTable) -> Result<(), SourceError> {
+    pub(super) async fn release(&mut self, table: &TableDescription) -> Result<(), SourceError> {
         match self {
             Self::Postgres(connection) => connection.release(table).await,
             Self::Mysql(connection) => connection.release(table).await,
@@ -165,7 +172,7 @@ impl TableConnection {
     }
 
     /// A watch for a migration of these tables. `None` if the server needs none, because [`Self::release`] works there.
-    pub(super) async fn lock_watch(&self, tables: &[&StoredTable]) -> Result<Option<LockWatch>, SourceError> {
+    pub(super) async fn lock_watch(&self, tables: &[&TableDescription]) -> Result<Option<LockWatch>, SourceError> {
         match self {
             Self::Postgres(_) => Ok(None),
             Self::Mysql(connection) => Ok(connection.lock_watch(tables).await?),
@@ -192,14 +199,14 @@ impl TableConnection {
     }
 
     /// Runs a query about `table` that returns one number.
-    pub(super) async fn number(&mut self, table: &StoredTable, statement: &str) -> Result<u64, SourceError> {
+    pub(super) async fn number(&mut self, table: &TableDescription, statement: &str) -> Result<u64, SourceError> {
         let mut cell = None;
         self.each_row(statement, &mut |mut cells| cell = cells.pop().flatten())
             .await?;
         Ok(table.number(cell)?)
     }
 
-    pub(super) async fn count(&mut self, table: &StoredTable, condition: &str) -> Result<u64, SourceError> {
+    pub(super) async fn count(&mut self, table: &TableDescription, condition: &str) -> Result<u64, SourceError> {
         self.number(
             table,
             &format!("SELECT count(*) FROM {} WHERE {condition}", table.quoted),
@@ -210,7 +217,7 @@ impl TableConnection {
     /// Counts the rows of each condition in one scan.
     pub(super) async fn count_each<const N: usize>(
         &mut self,
-        table: &StoredTable,
+        table: &TableDescription,
         conditions: [String; N],
     ) -> Result<[u64; N], SourceError> {
         let sums = conditions
@@ -236,7 +243,7 @@ impl TableConnection {
     /// Like [`Self::count`], but stops at `most`.
     pub(super) async fn count_up_to(
         &mut self,
-        table: &StoredTable,
+        table: &TableDescription,
         condition: &str,
         most: u64,
     ) -> Result<u64, SourceError> {
@@ -253,7 +260,7 @@ impl TableConnection {
     }
 
     /// Whether the server may get rows of these tables from another server.
-    pub(super) async fn replicates(&mut self, tables: &[StoredTable]) -> Result<bool, SourceError> {
+    pub(super) async fn replicates(&mut self, tables: &[TableDescription]) -> Result<bool, SourceError> {
         Ok(match self {
             Self::Postgres(connection) => connection.is_subscriber(tables).await?,
             Self::Mysql(connection) => connection.has_replication_channel().await?,
@@ -261,7 +268,7 @@ impl TableConnection {
     }
 
     /// A foreign key that passes a DELETE of the table's rows on, as `table.key`; `None` if the DSN's user sees none.
-    pub(super) async fn cascading_key(&mut self, table: &StoredTable) -> Result<Option<String>, SourceError> {
+    pub(super) async fn cascading_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
         Ok(match self {
             Self::Postgres(connection) => connection.cascading_key(table).await?,
             Self::Mysql(connection) => connection.cascading_key(table).await?,
@@ -269,7 +276,7 @@ impl TableConnection {
     }
 
     /// Deletes the rows that meet the condition, in a transaction of its own.
-    pub(super) async fn delete(&mut self, table: &StoredTable, condition: &str) -> Result<Deletion, SourceError> {
+    pub(super) async fn delete(&mut self, table: &TableDescription, condition: &str) -> Result<Deletion, SourceError> {
         Ok(match self {
             Self::Postgres(connection) => connection.delete(&table.delete(condition)).await?,
             Self::Mysql(connection) => connection.delete(table, condition).await?,

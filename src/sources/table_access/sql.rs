@@ -5,7 +5,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Cells, ColumnUse, StoredTable, TableError, TimeColumn};
+use super::{Cells, ColumnUse, TableDescription, TableError, TimeColumn};
 use crate::json;
 use crate::model::row::{ColumnKind, Value};
 use crate::model::time::moment::{TimeForm, TimeUnit};
@@ -92,7 +92,7 @@ pub(in crate::sources) fn all_of(conditions: impl IntoIterator<Item = Option<Str
     }
 }
 
-impl StoredTable {
+impl TableDescription {
     /// The quoted names of these columns, joined by commas.
     pub(in crate::sources) fn list(&self, columns: &[usize]) -> String {
         let names: Vec<&str> = columns.iter().map(|at| self.columns[*at].quoted.as_str()).collect();

@@ -10,7 +10,7 @@ use crate::model::time::moment::TimeForm;
 
 /// A selected table, with the columns that the log has too.
 #[derive(Debug, Clone)]
-pub(in crate::sources) struct StoredTable {
+pub(in crate::sources) struct TableDescription {
     pub(in crate::sources) dialect: Dialect,
     /// The name as `schema.table`.
     pub(in crate::sources) name: Arc<str>,
@@ -79,7 +79,7 @@ impl TimeColumn {
     }
 }
 
-impl StoredTable {
+impl TableDescription {
     /// Whether the log has rows of this table under `name`, which is `schema.table`.
     pub(in crate::sources) fn is_logged_as(&self, name: &str) -> bool {
         match self.table.name_case {

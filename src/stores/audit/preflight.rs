@@ -5,11 +5,11 @@ use std::path::Path;
 use super::files::beside;
 use crate::config::{Dispatches, Pipeline};
 use crate::model::report::finding::Finding;
-use crate::stores::disk::{DiskPlace, Needs};
+use crate::stores::disk::{Needs, WrittenPath};
 
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
-    let audit_log = pipeline.audit.as_ref().map(|audit| DiskPlace {
+    let audit_log = pipeline.audit.as_ref().map(|audit| WrittenPath {
         what: "audit log",
         path: state_dir.join(&audit.path),
         opened_with: vec![beside(&state_dir.join(&audit.path), "lock")],
@@ -18,7 +18,7 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
         needs: Needs::FilesBeside,
     });
     let dispatches = match &pipeline.dispatches {
-        Some(Dispatches::File(path)) => Some(DiskPlace {
+        Some(Dispatches::File(path)) => Some(WrittenPath {
             what: "dispatch records",
             path: state_dir.join(path),
             key: "`path` of spec.dispatches",
@@ -27,5 +27,5 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
         }),
         Some(Dispatches::Stdout | Dispatches::Otlp { .. }) | None => None,
     };
-    audit_log.iter().chain(&dispatches).map(DiskPlace::look).collect()
+    audit_log.iter().chain(&dispatches).map(WrittenPath::look).collect()
 }

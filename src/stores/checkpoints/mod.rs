@@ -16,7 +16,7 @@ use crate::config::{Checkpoint, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::finding::Finding;
 use crate::stores::audit::AuditLogError;
-use crate::stores::disk::{DiskPlace, Needs};
+use crate::stores::disk::{Needs, WrittenPath};
 use file::FileStore;
 use kafka::{KafkaStore, WrittenBy};
 use shared::SharedStore;
@@ -57,7 +57,7 @@ pub trait CheckpointStore: Send + 'static {
 /// Checks that the state folder is writable, without creating it. Returns `None` if the pipeline has no checkpoint
 /// file, audit log or dispatch records.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
-    let place = DiskPlace {
+    let place = WrittenPath {
         what: "state folder",
         path: state_dir.to_owned(),
         key: "--state-dir",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{AcceptedGap, CheckpointError, CheckpointStore, Document, DocumentError, Heading};
-use crate::config::SharedPlace;
+use crate::config::SharedStorage;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
 use crate::stores::shared::{SharedState, new_owner};
@@ -59,7 +59,7 @@ pub struct SharedStore {
 }
 
 impl SharedStore {
-    pub fn new(place: &Arc<SharedPlace>, heading: Heading) -> Self {
+    pub fn new(place: &Arc<SharedStorage>, heading: Heading) -> Self {
         Self {
             state: SharedState::new(place, &heading.pipeline),
             heading,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::topic::{self, Meaning};
 use super::{DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, FieldNames, SharedDeadLetters};
-use crate::config::{self, DeadLetterPlace, Pipeline, SharedPlace};
+use crate::config::{self, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::delivery::DeliveryError;
 use crate::status::DeadLetterCounts;
 use crate::stores::shared;
@@ -29,14 +29,14 @@ pub(crate) enum CensusError {
 #[derive(Debug)]
 pub(crate) struct DeadLetterCensus {
     pipeline: String,
-    place: CountedPlace,
+    place: CountedStore,
 }
 
 #[derive(Debug)]
-enum CountedPlace {
+enum CountedStore {
     File(PathBuf),
     Topic(Box<CountedTopic>),
-    Shared(Arc<SharedPlace>),
+    Shared(Arc<SharedStorage>),
 }
 
 #[derive(Debug)]
@@ -53,9 +53,9 @@ impl DeadLetterCensus {
     /// Returns `None` if the pipeline has no store for dead letters.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let place = match &pipeline.dead_letter.as_ref()?.place {
-            DeadLetterPlace::File(file) => CountedPlace::File(file.in_folder(state_dir).path),
-            DeadLetterPlace::Shared(place) => CountedPlace::Shared(Arc::clone(place)),
-            DeadLetterPlace::Topic(name) => CountedPlace::Topic(Box::new(CountedTopic {
+            DeadLetterStorage::File(file) => CountedStore::File(file.in_folder(state_dir).path),
+            DeadLetterStorage::Shared(place) => CountedStore::Shared(Arc::clone(place)),
+            DeadLetterStorage::Topic(name) => CountedStore::Topic(Box::new(CountedTopic {
                 kafka: pipeline.sink.kafka()?.clone(),
                 name: name.clone(),
                 next: BTreeMap::new(),
@@ -68,17 +68,17 @@ impl DeadLetterCensus {
 
     /// Whether the dead letters are on a server, so that each count opens connections.
     pub(crate) fn is_remote(&self) -> bool {
-        !matches!(self.place, CountedPlace::File(_))
+        !matches!(self.place, CountedStore::File(_))
     }
 
     /// Counts the stored dead letters, with blocking I/O. A file or topic that does not exist yet counts as empty.
     pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, CensusError> {
         match &mut self.place {
-            CountedPlace::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
-            CountedPlace::Shared(place) => Ok(shared::blocking(async {
+            CountedStore::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
+            CountedStore::Shared(place) => Ok(shared::blocking(async {
                 SharedDeadLetters::new(place, &self.pipeline).count().await
             })?),
-            CountedPlace::Topic(topic) => Ok(topic.count(&self.pipeline)?),
+            CountedStore::Topic(topic) => Ok(topic.count(&self.pipeline)?),
         }
     }
 }

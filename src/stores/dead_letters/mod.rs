@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::config::{DeadLetterPlace, Pipeline};
+use crate::config::{DeadLetterStorage, Pipeline};
 use crate::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as names};
 use crate::model::record::{About, Header, OrderingKey, Record};
 use crate::model::report::finding::Finding;
 use crate::model::time::calendar::rfc3339;
-use crate::stores::disk::DiskPlace;
+use crate::stores::disk::WrittenPath;
 
 pub(crate) use census::DeadLetterCensus;
 pub(crate) use shared::SharedDeadLetters;
@@ -28,11 +28,11 @@ pub(crate) use topic::{DeadLetterTopicError, FieldNames, TopicContents, marker, 
 /// Checks that the pipeline's dead-letter file can be written, without creating it. Returns `None` if the pipeline has
 /// no such file.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
-    let DeadLetterPlace::File(file) = &pipeline.dead_letter.as_ref()?.place else {
+    let DeadLetterStorage::File(file) = &pipeline.dead_letter.as_ref()?.place else {
         return None;
     };
     let path = file.in_folder(state_dir).path;
-    Some(DiskPlace::of_sqlite("dead letters", path, "`path` of spec.dead_letter").look())
+    Some(WrittenPath::of_sqlite("dead letters", path, "`path` of spec.dead_letter").look())
 }
 
 /// The replay outcome of a dead letter that its target has acknowledged.

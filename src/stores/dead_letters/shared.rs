@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::store::{StoredBytes, StoredHeader};
 use super::{DeadLetterId, ListedDeadLetter, PUBLISHED, Replay, StoredDeadLetter};
-use crate::config::SharedPlace;
+use crate::config::SharedStorage;
 use crate::model::delivery::DeliveryError;
 use crate::model::time::calendar::rfc3339;
 use crate::status::DeadLetterCounts;
@@ -57,7 +57,7 @@ struct ReplayDocument {
 pub(crate) struct SharedDeadLetters(SharedState);
 
 impl SharedDeadLetters {
-    pub(crate) fn new(place: &Arc<SharedPlace>, pipeline: &str) -> Self {
+    pub(crate) fn new(place: &Arc<SharedStorage>, pipeline: &str) -> Self {
         Self(SharedState::new(place, pipeline))
     }
 

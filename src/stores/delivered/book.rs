@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::note::{BLOCK_BYTES, DeliveryNote, NoteId};
-use super::storage::NotePlace;
+use super::storage::NoteStorage;
 use crate::config::{Cleanup, Pipeline};
 use crate::model::delivery::DeliveryError;
 
@@ -19,7 +19,7 @@ const NO_ROOM: &str = "the notes take half of the room that their server had lef
                        raise the server's limit, or lower `cleanup.after`";
 
 pub(super) struct NoteBook {
-    places: Vec<UsedPlace>,
+    places: Vec<UsedStorage>,
     /// Each note, with the index of its place.
     notes: BTreeMap<NoteId, usize>,
     pub(super) bytes: u64,
@@ -36,15 +36,15 @@ pub(super) struct NoteBook {
     pub(super) failure: Option<DeliveryError>,
 }
 
-struct UsedPlace {
-    place: NotePlace,
+struct UsedStorage {
+    place: NoteStorage,
     is_listed: bool,
     rests_until: Instant,
     /// Until this time, the place counts as one without a limit.
     unlimited_until: Instant,
 }
 
-impl UsedPlace {
+impl UsedStorage {
     async fn free_bytes(&mut self) -> Option<u64> {
         if self.unlimited_until > Instant::now() {
             return None;
@@ -65,8 +65,8 @@ struct OpenNote {
 
 impl NoteBook {
     pub(super) fn new(pipeline: &Pipeline, cleanup: &Cleanup, state_dir: &Path) -> Self {
-        let places = NotePlace::all(pipeline, state_dir).into_iter();
-        let used = |place| UsedPlace {
+        let places = NoteStorage::all(pipeline, state_dir).into_iter();
+        let used = |place| UsedStorage {
             place,
             is_listed: false,
             rests_until: Instant::now(),

@@ -10,14 +10,14 @@ use crate::model::delivery::DeliveryError;
 use crate::stores::checkpoints::file;
 use crate::stores::shared::{SharedState, Shelf};
 
-pub(super) enum NotePlace {
+pub(super) enum NoteStorage {
     /// A folder with one file for each note.
     Folder(PathBuf),
     Shared(SharedState),
     Topic(NoteTopic),
 }
 
-impl NotePlace {
+impl NoteStorage {
     /// The pipeline's places, the best one first.
     pub(super) fn all(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
         let on_server = match &pipeline.checkpoint {

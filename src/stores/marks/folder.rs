@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::{Mark, MarkPlace, MarkSearch, Marks, NoteKind};
+use super::{Mark, MarkOrigin, MarkSearch, Marks, NoteKind};
 use crate::stores::checkpoints::Document;
 
 /// A checkpoint, its copy, and a checkpoint that `position import` has moved to a server.
@@ -28,7 +28,7 @@ pub(super) fn find(search: &MarkSearch, marks: &mut Marks) {
             continue;
         };
         let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_neighbour(name);
-        let place = MarkPlace::File(path.clone());
+        let place = MarkOrigin::File(path.clone());
         let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == NoteKind::StoodBy.ending();
         match is_checkpoint.then(|| document(&path)).flatten() {
             Some(document) => marks.found.push(Mark::of_checkpoint(document, place, pipeline)),

@@ -21,7 +21,7 @@ pub(crate) use notes::{NoteKind, StateNote};
 #[derive(Debug, Clone)]
 pub(crate) struct Mark {
     pub(crate) pipeline: String,
-    pub(crate) place: MarkPlace,
+    pub(crate) place: MarkOrigin,
     pub(crate) read_by: Option<Arc<ReadBy>>,
     /// `None` if the mark only shows that the pipeline has run.
     pub(crate) checkpoint: Option<MarkedCheckpoint>,
@@ -39,14 +39,14 @@ pub(crate) struct MarkedCheckpoint {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum MarkPlace {
+pub(crate) enum MarkOrigin {
     /// A file in the state folder.
     File(PathBuf),
     /// A place on a server, in words.
     Server(String),
 }
 
-impl fmt::Display for MarkPlace {
+impl fmt::Display for MarkOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => write!(f, "`{}`", path.display()),
@@ -56,7 +56,7 @@ impl fmt::Display for MarkPlace {
 }
 
 impl Mark {
-    fn of_checkpoint(document: Document, place: MarkPlace, finder: &Pipeline) -> Self {
+    fn of_checkpoint(document: Document, place: MarkOrigin, finder: &Pipeline) -> Self {
         let can_resume = !finder.sink.is_exactly_once();
         Self {
             pipeline: document.pipeline,
@@ -71,7 +71,7 @@ impl Mark {
         }
     }
 
-    fn of_run(pipeline: &Pipeline, place: MarkPlace) -> Self {
+    fn of_run(pipeline: &Pipeline, place: MarkOrigin) -> Self {
         Self {
             pipeline: pipeline.name.clone(),
             place,

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::{Mark, MarkPlace, Marks};
+use super::{Mark, MarkOrigin, Marks};
 use crate::config::pipeline::NatsBucket;
 use crate::config::{
-    self, Checkpoint, CheckpointTopic, DeadLetterPlace, Pipeline, QueueTarget, SharedPlace, SinkConfig,
+    self, Checkpoint, CheckpointTopic, DeadLetterStorage, Pipeline, QueueTarget, SharedStorage, SinkConfig,
 };
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::{Document, kafka};
@@ -22,11 +22,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 enum SearchedStore {
     Topic(Arc<config::Kafka>, String),
-    Shared(Arc<SharedPlace>),
+    Shared(Arc<SharedStorage>),
     /// The table with the default name in the source's database, which the source's user may have no right to read.
-    SourceTable(Arc<SharedPlace>),
+    SourceTable(Arc<SharedStorage>),
     /// The pipeline's own store, in which it may have had another name.
-    Own(Arc<SharedPlace>),
+    Own(Arc<SharedStorage>),
     DeadLetters,
 }
 
@@ -66,8 +66,8 @@ fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
     }
     for target in pipeline.sinks().filter_map(SinkConfig::queue_target) {
         shared.extend(match target {
-            QueueTarget::Redis(redis) => Some(SharedPlace::Redis(redis.clone())),
-            QueueTarget::Nats(nats) => Some(SharedPlace::Nats {
+            QueueTarget::Redis(redis) => Some(SharedStorage::Redis(redis.clone())),
+            QueueTarget::Nats(nats) => Some(SharedStorage::Nats {
                 nats: nats.clone(),
                 bucket: NatsBucket::default(),
             }),
@@ -76,14 +76,14 @@ fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
     }
     if let Some(dead_letter) = &pipeline.dead_letter {
         stores.push(SearchedStore::DeadLetters);
-        if let DeadLetterPlace::Shared(place) = &dead_letter.place {
+        if let DeadLetterStorage::Shared(place) = &dead_letter.place {
             shared.push(place.as_ref().clone());
         }
     }
     if let Checkpoint::Shared(own) = &pipeline.checkpoint {
         stores.push(SearchedStore::Own(Arc::clone(own)));
     }
-    let is_other = |place: &SharedPlace| !matches!(&pipeline.checkpoint, Checkpoint::Shared(own) if **own == *place);
+    let is_other = |place: &SharedStorage| !matches!(&pipeline.checkpoint, Checkpoint::Shared(own) if **own == *place);
     let others = shared.into_iter().filter(is_other);
     stores.extend(others.map(|place| SearchedStore::Shared(Arc::new(place))));
     let in_source = pipeline.source.default_state_table().filter(is_other);
@@ -92,12 +92,12 @@ fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
 }
 
 impl SearchedStore {
-    fn place(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkPlace {
-        MarkPlace::Server(match self {
+    fn place(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkOrigin {
+        MarkOrigin::Server(match self {
             Self::Topic(_, topic) => format!("Kafka topic `{topic}`"),
             Self::Shared(place) | Self::SourceTable(place) | Self::Own(place) => place.to_string(),
             Self::DeadLetters => match pipeline.dead_letter.as_ref().map(|config| &config.place) {
-                Some(DeadLetterPlace::File(file)) => return MarkPlace::File(file.in_folder(state_dir).path),
+                Some(DeadLetterStorage::File(file)) => return MarkOrigin::File(file.in_folder(state_dir).path),
                 _ => "the store of dead letters".to_owned(),
             },
         })

@@ -18,7 +18,7 @@ use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::stores::disk::DiskPlace;
+use crate::stores::disk::WrittenPath;
 
 pub(crate) use checkpoint::WithSequences;
 pub(crate) use numbers::{Consequence, Numbers, OutOfSequence};
@@ -74,7 +74,7 @@ fn path_in(state_dir: &Path, pipeline: &str) -> PathBuf {
 /// Checks that the file for sequence numbers can be written, if a processor needs it. The check creates nothing.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
     let path = path_in(state_dir, &pipeline.name);
-    let place = DiskPlace::of_sqlite("sequence numbers", path, "--state-dir");
+    let place = WrittenPath::of_sqlite("sequence numbers", path, "--state-dir");
     pipeline.keeps_sequences().then(|| place.look())
 }
 

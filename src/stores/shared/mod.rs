@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::config::{Checkpoint, DeadLetterPlace, Pipeline, SharedPlace};
+use crate::config::{Checkpoint, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::finding::Finding;
 
@@ -115,14 +115,14 @@ enum AnyStateServer {
 }
 
 impl AnyStateServer {
-    async fn connect(place: &SharedPlace, pipeline: &str) -> Result<Self, DeliveryError> {
+    async fn connect(place: &SharedStorage, pipeline: &str) -> Result<Self, DeliveryError> {
         Ok(match place {
-            SharedPlace::Postgres { dsn, table } => {
+            SharedStorage::Postgres { dsn, table } => {
                 Self::Postgres(postgres::PostgresState::connect(dsn, table, pipeline).await?)
             }
-            SharedPlace::Mysql { dsn, table } => Self::Mysql(mysql::MysqlState::connect(dsn, table, pipeline).await?),
-            SharedPlace::Redis(config) => Self::Redis(redis::RedisState::new(config, pipeline)),
-            SharedPlace::Nats { nats, bucket } => Self::Nats(nats::NatsState::connect(nats, bucket, pipeline).await?),
+            SharedStorage::Mysql { dsn, table } => Self::Mysql(mysql::MysqlState::connect(dsn, table, pipeline).await?),
+            SharedStorage::Redis(config) => Self::Redis(redis::RedisState::new(config, pipeline)),
+            SharedStorage::Nats { nats, bucket } => Self::Nats(nats::NatsState::connect(nats, bucket, pipeline).await?),
         })
     }
 }
@@ -130,7 +130,7 @@ impl AnyStateServer {
 /// One pipeline's shared state. It connects when it is used, and again after a failure.
 #[derive(Debug)]
 pub(crate) struct SharedState {
-    place: Arc<SharedPlace>,
+    place: Arc<SharedStorage>,
     pipeline: String,
     server: Option<Box<AnyStateServer>>,
 }
@@ -171,7 +171,7 @@ macro_rules! operation {
 }
 
 impl SharedState {
-    pub(crate) fn new(place: &Arc<SharedPlace>, pipeline: &str) -> Self {
+    pub(crate) fn new(place: &Arc<SharedStorage>, pipeline: &str) -> Self {
         Self {
             place: Arc::clone(place),
             pipeline: pipeline.to_owned(),
@@ -179,7 +179,7 @@ impl SharedState {
         }
     }
 
-    pub(crate) fn place(&self) -> &SharedPlace {
+    pub(crate) fn place(&self) -> &SharedStorage {
         &self.place
     }
 
@@ -217,7 +217,7 @@ fn stores_of(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
     if let Checkpoint::Shared(place) = &pipeline.checkpoint {
         stores.push((StoreContent::Checkpoint, SharedState::new(place, &pipeline.name)));
     }
-    if let Some(DeadLetterPlace::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {
+    if let Some(DeadLetterStorage::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {
         stores.push((StoreContent::DeadLetters, SharedState::new(place, &pipeline.name)));
     }
     stores
@@ -250,7 +250,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
 /// Logs the settings under which a store forgets. Only NATS has such settings of its own.
 pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
     for (content, mut state) in stores_of(&pipeline) {
-        if matches!(*state.place, SharedPlace::Nats { .. }) {
+        if matches!(*state.place, SharedStorage::Nats { .. }) {
             state.risks(content).await.iter().flatten().for_each(Finding::log);
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::kafka::Record;
 use crate::support::load::{Account, Committed, identity};
-use crate::support::place::Place;
+use crate::support::relay::event_position::Place;
 
 use super::world::{Happened, Rewind};
 

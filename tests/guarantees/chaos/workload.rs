@@ -10,7 +10,7 @@ use rand::distr::Alphanumeric;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::support::app::{App, AppError, Door};
+use crate::support::beds::app::{App, AppError, Door};
 use crate::support::load::{Committed, Written, event};
 use crate::support::{Db, Event};
 

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rustix::process::Signal;
 use tailpost::model::position::Position;
 
-use crate::support::any_bed::LogEnd;
+use crate::support::beds::any::LogEnd;
+use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
-use crate::support::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually};

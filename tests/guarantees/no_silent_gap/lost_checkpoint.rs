@@ -4,9 +4,10 @@ use std::fs;
 
 use super::{ADVANCE_SLOT, CREATE_SLOT, as_admin, insert, make_table, selecting};
 use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, lose_state, renamed, run_once_with, write};
+use crate::support::faults::remedy;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each, remedy};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each};
 
 const HAS_RUN: &str = "has run before";
 const FIRST_START: &str = "this is a first start";

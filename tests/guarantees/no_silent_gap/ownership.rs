@@ -162,7 +162,7 @@ fn a_changed_slot_halts_with_both_names_and_its_remedy_loses_nothing() {
     relay.start_with(&["--accept-gap"]);
     relay.wait_halted(&texts);
 
-    let copy = crate::support::remedy::between(&line, "run SELECT ", "),").unwrap();
+    let copy = crate::support::faults::remedy::between(&line, "run SELECT ", "),").unwrap();
     postgres(&bed)
         .admin()
         .batch_execute(&format!("SELECT {copy})"))

@@ -6,10 +6,12 @@ use super::{
     IN_KAFKA, as_admin, assert_arrived, assert_halts, at_latest, deliver, drop_slot, for_table, insert, make_table,
     run_once_with, write,
 };
+use crate::support::faults::remedy;
 use crate::support::kafka::positions::Positions;
+use crate::support::mysql::binlog;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, binlog, eventually, over_each, remedy};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, over_each};
 
 /// Checks that the line names `first` before it names a flag.
 fn assert_comes_first(line: &str, first: &str) {

@@ -2,7 +2,7 @@
 
 use super::{ADVANCE_SLOT, CREATE_SLOT, as_admin, drop_slot, for_table, insert, make_table, with_publication};
 use super::{IN_KAFKA, assert_arrived, assert_halts, deliver, lose_state, run_once_with, write};
-use crate::support::disk_copy::DiskCopy;
+use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 

@@ -2,8 +2,9 @@
 
 use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, run_once_with, selecting, write};
 use crate::support::cli::tailpost;
+use crate::support::faults::remedy;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches, remedy};
+use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches};
 
 const LESS: &str = "selects less than before";
 

@@ -4,8 +4,8 @@ mod random;
 
 use serde_json::{Value, json};
 
-use crate::support::binlog::{purge_all, wait_for_the_next_second};
-use crate::support::mysql_bed::MysqlBed;
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::mysql::binlog::{purge_all, wait_for_the_next_second};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each};

@@ -5,9 +5,9 @@ use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
 use super::{Outbox, ordinary, rows};
-use crate::support::binlog::purge_all;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
+use crate::support::mysql::binlog::purge_all;
 use crate::support::{DEAD_LETTERS, Db, ordinary_tables, over_each};
 
 const NAMES: [&str; 7] = ["a", "b", "c", "d", "first", "after", "é"];

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::{OUTBOXES, TABLES, bed, envelopes, keys, only, relayed};
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::{DEADLINE, Db, over_each};
 
 /// The values that were sent up to now.

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::Script;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::relay::Relay;
 use crate::support::{DEADLINE, Db};
 

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::{OUTBOXES, TABLES, after, bed, catch_up, envelopes, keys, only, relayed, run};
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::{Flavor, Script, connect};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, Db, over_each};
 

@@ -1,9 +1,10 @@
 //! A backfill is complete only when the target has every row.
 
 use super::{ALL, assert_completed, held};
+use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches, stored};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches};
 
 over_each!(a_table_swap_loses_no_row: postgres + mysql, mariadb);
 fn a_table_swap_loses_no_row(db: Db) {
@@ -19,10 +20,10 @@ fn a_table_swap_loses_no_row(db: Db) {
 
 #[test]
 fn a_count_that_differs_halts_also_after_a_restart() {
-    let bed = stored::bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..10);
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..10);
     // Only the query that counts sees all rows.
-    let mut relay = stored::relay(
+    let mut relay = kept_rows::relay(
         &bed,
         "{backfill: {where: \"seq > 3 OR current_query() LIKE 'SELECT count%'\"}}",
         "",
@@ -36,10 +37,10 @@ fn a_count_that_differs_halts_also_after_a_restart() {
 
 #[test]
 fn complete_waits_for_the_target_and_rows_that_vanish_are_counted() {
-    let bed = stored::bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..100);
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..100);
     let target = Target::new(|_, _| Answer::Hold);
-    let mut relay = stored::relay_to(&bed, &target, ALL, "delivery: {drain_timeout: 0s}");
+    let mut relay = kept_rows::relay_to(&bed, &target, ALL, "delivery: {drain_timeout: 0s}");
     relay.start();
     target.wait(1);
     reaches(100, "counted rows", || {
@@ -54,39 +55,39 @@ fn complete_waits_for_the_target_and_rows_that_vanish_are_counted() {
 
 #[test]
 fn a_key_whose_operators_are_outside_the_search_path_loses_no_row() {
-    let bed = stored::bed(Db::Postgres);
+    let bed = kept_rows::bed(Db::Postgres);
     bed.admin()
         .run("CREATE SCHEMA more; GRANT USAGE ON SCHEMA more TO PUBLIC; CREATE EXTENSION citext SCHEMA more");
-    stored::insert(&mut bed.app(), 0..17_000);
+    kept_rows::insert(&mut bed.app(), 0..17_000);
     bed.app().run(
         "UPDATE events SET id = upper(id) WHERE seq % 3 = 0; \
          ALTER TABLE events DROP seq, DROP created_at, ALTER id TYPE more.citext COLLATE \"C\", ADD PRIMARY KEY (id)",
     );
-    stored::relay(&bed, ALL, "").run_once();
+    kept_rows::relay(&bed, ALL, "").run_once();
     let values = std::collections::BTreeSet::from_iter(bed.values(17_000));
     assert_eq!(values.len(), 17_000);
 }
 
 #[test]
 fn a_large_json_payload_does_not_go_through_the_sort_buffer() {
-    let bed = stored::bed(Db::Mysql);
+    let bed = kept_rows::bed(Db::Mysql);
     let mut app = bed.app();
-    stored::insert(&mut app, 0..300);
+    kept_rows::insert(&mut app, 0..300);
     app.run("ALTER TABLE events DROP seq, MODIFY payload json, ADD PRIMARY KEY (id)");
     app.run("UPDATE events SET payload = JSON_SET(payload, '$.text', repeat('x', 400000)) WHERE id = 'e150'");
-    stored::relay(&bed, ALL, "").run_once();
+    kept_rows::relay(&bed, ALL, "").run_once();
     bed.values(300);
 }
 
 over_each!(a_hidden_table_halts_and_a_prepared_transaction_is_awaited: mariadb, mysql);
 fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
     let server = OwnServer::of(db, "");
-    let bed = stored::with_table(Bed::on(db, &server));
+    let bed = kept_rows::with_table(Bed::on(db, &server));
     let (mut app, mut admin) = (bed.app(), bed.admin());
-    stored::insert(&mut app, 0..1);
+    kept_rows::insert(&mut app, 0..1);
     admin.run("REVOKE SELECT ON *.* FROM tailpost@'%'; /*!80000 GRANT XA_RECOVER_ADMIN ON *.* TO tailpost@'%' */");
     admin.run("GRANT SELECT ON outbox TO tailpost@'%'");
-    let mut hidden = stored::relay(&bed, ALL, "");
+    let mut hidden = kept_rows::relay(&bed, ALL, "");
     hidden.start();
     hidden.wait_halted(&["cannot see table", "GRANT SELECT ON"]);
     admin.run("GRANT SELECT (seq, id, payload) ON events TO tailpost@'%'");
@@ -94,23 +95,23 @@ fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
     admin.run("GRANT SELECT ON *.* TO tailpost@'%'");
 
     app.run("XA START 'x'");
-    stored::insert(&mut app, 1..2);
+    kept_rows::insert(&mut app, 1..2);
     app.run("XA END 'x'; XA PREPARE 'x'");
-    let mut relay = stored::relay(&bed, ALL, "");
+    let mut relay = kept_rows::relay(&bed, ALL, "");
     relay.start();
     relay.wait_log("the backfill waits for");
     app.run("XA COMMIT 'x'");
     relay.wait_log("backfill complete");
-    stored::account(2, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::account(2, bed.reader(&["events"]).all()).assert_exact();
 }
 
 #[test]
 fn a_limit_of_the_server_does_not_cut_the_queries() {
     let server = OwnServer::of(Db::Mariadb, "");
-    let bed = stored::with_table(Bed::on(Db::Mariadb, &server));
-    stored::insert(&mut bed.app(), 0..4000);
+    let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
+    kept_rows::insert(&mut bed.app(), 0..4000);
     bed.admin().run("SET GLOBAL sql_select_limit = 1000");
-    let mut relay = stored::relay(&bed, ALL, "");
+    let mut relay = kept_rows::relay(&bed, ALL, "");
     relay.run_once();
     assert_eq!(
         (relay.count_log("backfill started"), bed.reader(&["events"]).all().len()),
@@ -120,10 +121,10 @@ fn a_limit_of_the_server_does_not_cut_the_queries() {
 
 #[test]
 fn row_level_security_is_named_with_its_remedy() {
-    let bed = stored::bed(Db::Postgres);
+    let bed = kept_rows::bed(Db::Postgres);
     bed.app()
         .run("ALTER TABLE events ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY");
-    let said = stored::relay(&bed, ALL, "cleanup: {after: 0s}").checked(1, &["BYPASSRLS"]);
+    let said = kept_rows::relay(&bed, ALL, "cleanup: {after: 0s}").checked(1, &["BYPASSRLS"]);
     assert!(!said.contains("GRANT SELECT"), "{said}");
 }
 
@@ -133,7 +134,7 @@ fn a_masked_key_is_not_in_the_checkpoint_and_the_backfill_resumes() {
     bed.app()
         .run("CREATE TABLE users AS SELECT n || '@example.org' AS email FROM generate_series(1, 1000) n");
     bed.app().run("ALTER TABLE users ADD PRIMARY KEY (email)");
-    let pipeline = stored::exactly_once(&stored::with_start(&bed, &ordinary_tables("public.users"), ALL))
+    let pipeline = kept_rows::exactly_once(&kept_rows::with_start(&bed, &ordinary_tables("public.users"), ALL))
         + "  processors: [{type: mask, rules: [{path: email, action: hash, key: a key of sixteen bytes}]}]\n\
            \x20 delivery: {max_in_flight_events: 100}\n";
     let mut relay = bed.relay(&pipeline);
@@ -155,10 +156,10 @@ fn a_masked_key_is_not_in_the_checkpoint_and_the_backfill_resumes() {
 
 #[test]
 fn a_wider_condition_in_the_middle_halts_until_the_backfill_begins_anew() {
-    let bed = stored::bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..600);
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..600);
     let with = |start| {
-        bed.fill(&stored::exactly_once(&stored::pipeline(
+        bed.fill(&kept_rows::exactly_once(&kept_rows::pipeline(
             &bed,
             start,
             "delivery: {max_in_flight_events: 20}",
@@ -178,11 +179,11 @@ fn a_wider_condition_in_the_middle_halts_until_the_backfill_begins_anew() {
 
 over_each!(a_byte_that_is_no_character_is_not_sent_as_a_question_mark: mysql + mariadb);
 fn a_byte_that_is_no_character_is_not_sent_as_a_question_mark(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     bed.app().run("ALTER TABLE events MODIFY payload text CHARSET cp1250");
     bed.app()
         .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('a', 'k', X'41C58142'), ('b', 'k', X'A33F')");
-    let mut relay = stored::relay(&bed, ALL, DEAD_LETTERS.trim());
+    let mut relay = kept_rows::relay(&bed, ALL, DEAD_LETTERS.trim());
     relay.run_once();
     assert_eq!(bed.values(1), ["Ł?"]);
     assert_eq!(relay.count_log("is not valid in its character set"), 1);

@@ -1,6 +1,7 @@
 //! `existing_rows` says whether the rows are sent that a newly selected table already has.
 
-use crate::support::{Db, over_each, stored};
+use crate::support::beds::kept_rows;
+use crate::support::{Db, over_each};
 
 over_each!(the_file_decides_about_a_table_that_is_selected_later: postgres + mysql, mariadb);
 fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
@@ -10,10 +11,10 @@ fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
         ("existing_rows: skip", 1),
         ("", by_default),
     ] {
-        let bed = stored::bed(db);
+        let bed = kept_rows::bed(db);
         bed.create_like("other", "events");
-        stored::insert(&mut bed.app(), 0..20);
-        let pipeline = stored::pipeline(&bed, "latest", key)
+        kept_rows::insert(&mut bed.app(), 0..20);
+        let pipeline = kept_rows::pipeline(&bed, "latest", key)
             + if db == Db::Postgres {
                 "  replay: {keep: 1h}\n"
             } else {
@@ -26,7 +27,7 @@ fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
         relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
         relay.checked(0, &["existing rows", "20 rows"]);
         relay.start_ready();
-        stored::insert(&mut bed.app(), 20..21);
+        kept_rows::insert(&mut bed.app(), 20..21);
         relay.wait_published(records);
         if db == Db::Postgres && key.ends_with("publish") {
             let replayed = relay.command(&["replay"], &["--since", &first_started, "--dry-run"]);
@@ -43,32 +44,32 @@ fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
 
 #[test]
 fn a_backfilled_table_is_not_copied_when_it_joins_the_publication() {
-    let bed = stored::bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..100);
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..100);
     let Some(role) = bed.fill("<dsn>").split([':', '/']).nth(3).map(str::to_owned) else {
         panic!("a DSN with a role")
     };
     bed.admin().run(&bed.fill(&format!(
         "SET ROLE {role}; CREATE PUBLICATION <publication> WITH (publish = 'insert', publish_via_partition_root)"
     )));
-    let mut relay = bed.relay(&stored::exactly_once(&stored::pipeline(
+    let mut relay = bed.relay(&kept_rows::exactly_once(&kept_rows::pipeline(
         &bed,
         "{backfill: {where: seq <= 10}}",
         "",
     )));
     relay.run_once();
-    stored::insert(&mut bed.app(), 10..11);
+    kept_rows::insert(&mut bed.app(), 10..11);
     relay.run_once();
-    stored::account(11, bed.committed_reader(&["events"]).exactly(11)).assert_exact();
+    kept_rows::account(11, bed.committed_reader(&["events"]).exactly(11)).assert_exact();
 }
 
 over_each!(a_table_stays_new_when_an_operator_confirms_the_selection: postgres + mariadb, mysql);
 fn a_table_stays_new_when_an_operator_confirms_the_selection(db: Db) {
     for (key, records) in [("existing_rows: publish", 4), ("existing_rows: skip", 1)] {
-        let bed = stored::bed(db);
+        let bed = kept_rows::bed(db);
         bed.create_like("other", "events");
-        stored::insert(&mut bed.app(), 0..3);
-        let pipeline = stored::pipeline(&bed, "latest", key);
+        kept_rows::insert(&mut bed.app(), 0..3);
+        let pipeline = kept_rows::pipeline(&bed, "latest", key);
         let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
         relay.run_once();
         relay.rewrite(&bed.fill(&pipeline));
@@ -79,7 +80,7 @@ fn a_table_stays_new_when_an_operator_confirms_the_selection(db: Db) {
             0
         );
         relay.run_once();
-        stored::insert(&mut bed.app(), 3..4);
+        kept_rows::insert(&mut bed.app(), 3..4);
         relay.run_once();
         assert_eq!(bed.reader(&["events"]).all().len(), records, "{key}");
     }
@@ -87,19 +88,19 @@ fn a_table_stays_new_when_an_operator_confirms_the_selection(db: Db) {
 
 #[test]
 fn a_position_that_an_operator_sets_cancels_no_backfill() {
-    let bed = stored::bed(Db::Postgres);
+    let bed = kept_rows::bed(Db::Postgres);
     bed.create_like("other", "events");
-    stored::insert(&mut bed.app(), 0..20);
-    let pipeline = stored::pipeline(&bed, "", "existing_rows: publish");
+    kept_rows::insert(&mut bed.app(), 0..20);
+    let pipeline = kept_rows::pipeline(&bed, "", "existing_rows: publish");
     let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
     relay.run_once();
     relay.rewrite(&bed.fill(&pipeline.replace("<schema>.events", "<schema>.other, <schema>.events")));
-    stored::skip_the_log(&bed, &relay);
+    kept_rows::skip_the_log(&bed, &relay);
     relay.arm(Some("send:1"));
     relay.start();
     relay.wait_killed();
     relay.arm(None);
-    stored::skip_the_log(&bed, &relay);
+    kept_rows::skip_the_log(&bed, &relay);
     relay.run_once();
     assert_eq!(relay.count_log("backfill complete rows=20"), 1);
 }

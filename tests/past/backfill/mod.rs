@@ -9,8 +9,8 @@ use std::thread;
 
 use serde_json::{Value, json};
 
+use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::relay::Relay;
-use crate::support::stored::{self, Writer};
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, eventually, found, heavy, ordinary_tables, over_each, reaches};
 
@@ -25,11 +25,11 @@ fn rows_done(relay: &Relay) -> Option<u64> {
 /// Kills the relay three times in a backfill of this many rows, while the application writes and deletes more.
 fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
     let _heavy = heavy();
-    let bed = stored::bed(db);
-    stored::insert(&mut bed.app(), 0..rows);
-    let mut pipeline = stored::pipeline(&bed, ALL, "");
+    let bed = kept_rows::bed(db);
+    kept_rows::insert(&mut bed.app(), 0..rows);
+    let mut pipeline = kept_rows::pipeline(&bed, ALL, "");
     if exactly_once {
-        pipeline = stored::exactly_once(&pipeline);
+        pipeline = kept_rows::exactly_once(&pipeline);
     }
     let mut relay = bed.relay(&pipeline);
     let mut writer = None;
@@ -56,7 +56,7 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
     let peak = relay.peak_rss() - relay.resident_code();
     relay.stop();
     relay.run_once();
-    let account = stored::account(written, reader.all());
+    let account = kept_rows::account(written, reader.all());
     println!(
         "{db:?}, exactly once {exactly_once}: {written} rows, {} MB of data at the peak\n{account}",
         peak >> 20
@@ -92,9 +92,9 @@ fn a_million_rows_survive_three_kills() {
 over_each!(commits_during_the_first_start_do_not_halt_the_pipeline: mariadb + mysql, postgres);
 fn commits_during_the_first_start_do_not_halt_the_pipeline(db: Db) {
     const STARTS: usize = 10;
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let mut app = bed.app();
-    stored::insert(&mut app, 0..1);
+    kept_rows::insert(&mut app, 0..1);
     app.run("CREATE TABLE other (n int)");
     thread::scope(|scope| {
         // The writer ends when `_running` is dropped, also after a failure.
@@ -105,8 +105,8 @@ fn commits_during_the_first_start_do_not_halt_the_pipeline(db: Db) {
             }
         });
         for _ in 0..STARTS {
-            stored::relay(&bed, ALL, "").run_once();
-            let mut latest = stored::relay(&bed, "latest", "");
+            kept_rows::relay(&bed, ALL, "").run_once();
+            let mut latest = kept_rows::relay(&bed, "latest", "");
             latest.run_once();
             latest.run_once();
         }
@@ -142,7 +142,7 @@ fn a_backfilled_row_has_the_values_that_the_log_has(db: Db) {
     app.run(&format!("CREATE TABLE kinds (n int PRIMARY KEY, {columns})"));
     app.run(&format!("INSERT INTO kinds VALUES (1, {row})"));
     let pipeline = ordinary_tables("<schema>.kinds").replace("id: k1,", "id: k1, envelope: {type: debezium},");
-    let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, ALL));
+    let mut relay = bed.relay(&kept_rows::with_start(&bed, &pipeline, ALL));
     relay.run_once();
     app.run(&format!("DELETE FROM kinds; INSERT INTO kinds VALUES (1, {row})"));
     relay.run_once();
@@ -184,7 +184,7 @@ fn rows_with_random_keys_arrive_in_time_order_and_obey_the_filter(db: Db) {
         .map(row)
         .collect();
     app.run(&format!("INSERT INTO events VALUES {}", rows.join(", ")));
-    let mut relay = stored::relay(&bed, "{backfill: {where: \"payload <> '7' -- not this one\"}}", "");
+    let mut relay = kept_rows::relay(&bed, "{backfill: {where: \"payload <> '7' -- not this one\"}}", "");
     relay.checked(0, &["is read in the order of created_at, id"]);
     relay.run_once();
     let expected: Vec<Value> = (0..500).filter(|n| *n != 7).map(Value::from).collect();
@@ -193,13 +193,13 @@ fn rows_with_random_keys_arrive_in_time_order_and_obey_the_filter(db: Db) {
 
 /// A relay whose backfill of 30,000 rows waits for a target that holds its first request.
 fn held(db: Db, more: &str) -> (Bed, Target, Relay) {
-    let bed = stored::bed(db);
-    stored::insert(&mut bed.app(), 0..30_000);
+    let bed = kept_rows::bed(db);
+    kept_rows::insert(&mut bed.app(), 0..30_000);
     // An online schema change has begun its copy.
     bed.create_like("ghost", "events");
     let target = Target::new(|_, _| Answer::Hold);
     let delivery = format!("delivery: {{max_in_flight_events: 500{more}}}");
-    let mut relay = stored::relay_to(&bed, &target, ALL, &delivery);
+    let mut relay = kept_rows::relay_to(&bed, &target, ALL, &delivery);
     relay.start();
     target.wait(1);
     (bed, target, relay)
@@ -261,10 +261,10 @@ fn a_backfill_is_given_up_only_by_the_operator() {
             .stdout
             .contains("0 rows are done")
     );
-    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", "")));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
     relay.start();
     relay.wait_halted(&["the checkpoint is in a backfill", "--accept-gap"]);
-    stored::insert(&mut bed.app(), 30_000..30_001);
+    kept_rows::insert(&mut bed.app(), 30_000..30_001);
     relay.start_with(&["--accept-gap", "--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     assert_eq!(values(&bed, 1)[0]["n"], 30_000);
@@ -272,22 +272,22 @@ fn a_backfill_is_given_up_only_by_the_operator() {
 
 over_each!(a_table_that_cannot_be_read_in_order_is_refused: postgres + mysql, mariadb);
 fn a_table_that_cannot_be_read_in_order_is_refused(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let mut app = bed.app();
-    stored::insert(&mut app, 0..2);
-    stored::relay(&bed, "{backfill: {where: nothing = 1}}", "").checked(1, &["FAIL  backfill", "nothing"]);
-    stored::relay(&bed, "{backfill: {tables: [other]}}", "").checked(1, &["`other` in `start.backfill.tables`"]);
+    kept_rows::insert(&mut app, 0..2);
+    kept_rows::relay(&bed, "{backfill: {where: nothing = 1}}", "").checked(1, &["FAIL  backfill", "nothing"]);
+    kept_rows::relay(&bed, "{backfill: {tables: [other]}}", "").checked(1, &["`other` in `start.backfill.tables`"]);
     app.run("UPDATE events SET aggregate_id = NULL WHERE id = 'e1'");
-    let mut relay = stored::relay(&bed, "{backfill: {order_by: [aggregate_id]}}", "");
+    let mut relay = kept_rows::relay(&bed, "{backfill: {order_by: [aggregate_id]}}", "");
     relay.start();
     relay.wait_halted(&["1 rows of", "have NULL", "order_by"]);
     app.run("ALTER TABLE events DROP COLUMN seq");
-    stored::relay(&bed, ALL, "").checked(1, &["has no primary key"]);
+    kept_rows::relay(&bed, ALL, "").checked(1, &["has no primary key"]);
 }
 
 over_each!(a_row_above_the_size_limit_halts_until_the_limit_is_raised: mysql, postgres, mariadb);
 fn a_row_above_the_size_limit_halts_until_the_limit_is_raised(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let mut app = bed.app();
     if db != Db::Postgres {
         app.run("ALTER TABLE events ADD more longtext, MODIFY payload longtext");
@@ -296,10 +296,10 @@ fn a_row_above_the_size_limit_halts_until_the_limit_is_raised(db: Db) {
     }
     // The row needs two packets of MySQL's protocol.
     app.run("INSERT INTO events (id, payload, more) VALUES ('large', repeat('x', 9000000), repeat('y', 9000000))");
-    stored::insert(&mut app, 0..3);
+    kept_rows::insert(&mut app, 0..3);
     let limited = |limit: &str| {
         let start = format!("{ALL}, max_message_bytes: {limit}");
-        stored::pipeline(&bed, &start, "dead_letter: {type: sqlite, config: {path: dead.sqlite}}")
+        kept_rows::pipeline(&bed, &start, "dead_letter: {type: sqlite, config: {path: dead.sqlite}}")
     };
     let mut relay = bed.relay(&limited("1MiB"));
     relay.start();
@@ -307,7 +307,7 @@ fn a_row_above_the_size_limit_halts_until_the_limit_is_raised(db: Db) {
     // The row is now read, but it is too large for Kafka.
     relay.rewrite(&bed.fill(&limited("32MiB")));
     relay.run_once();
-    stored::account(3, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::account(3, bed.reader(&["events"]).all()).assert_exact();
     let listed = relay.command(&["dlq", "list"], &[]).stdout;
     assert!(
         relay.letters("dead.sqlite").len() == 1 && listed.contains("backfill-"),

@@ -1,7 +1,8 @@
 //! A backfill keeps the order of writing where the database can tell it, and warns otherwise.
 
 use super::ALL;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
+use crate::support::beds::kept_rows;
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
 fn bed_with_key(db: Db, key_type: &str) -> Bed {
     let bed = Bed::new(db);
@@ -22,7 +23,7 @@ fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() 
         };
         app.run(&(first..first + 100).step_by(5).map(insert).collect::<String>());
     }
-    let mut relay = bed.relay(&stored::exactly_once(&stored::pipeline(
+    let mut relay = bed.relay(&kept_rows::exactly_once(&kept_rows::pipeline(
         &bed,
         ALL,
         "delivery: {max_in_flight_events: 15}",
@@ -48,7 +49,7 @@ fn an_update_and_a_statement_that_fills_several_pages_put_the_order_in_doubt() {
     for change in ["UPDATE events SET aggregate_id = 'j'".to_owned(), undone, insert(500)] {
         let bed = bed_with_key(Db::Postgres, "uuid");
         bed.app().run(&insert(5));
-        let relay = stored::relay(&bed, ALL, "");
+        let relay = kept_rows::relay(&bed, ALL, "");
         let warns = || relay.checked(0, &[]).contains("may not be the order");
         assert!(!warns());
         // The server publishes a connection's count of updates when the connection ends.
@@ -75,7 +76,7 @@ fn ids_in_blocks_give_way_to_the_time_and_ties_are_counted(db: Db) {
             "INSERT INTO events VALUES ({id}, '{aggregate}', '{n}', '2026-01-01 00:00:0{second}')"
         ));
     }
-    let mut relay = stored::relay(&bed, ALL, "");
+    let mut relay = kept_rows::relay(&bed, ALL, "");
     relay.checked(0, &["warn  backfill", "for at least 2 aggregates"]);
     relay.run_once();
     assert_eq!(relay.count_log("for at least 2 aggregates"), 1);
@@ -93,5 +94,5 @@ fn a_time_that_each_update_sets_puts_the_order_in_doubt(db: Db) {
     let bed = bed_with_key(db, "char(36)");
     bed.app()
         .run("ALTER TABLE events MODIFY created_at timestamp DEFAULT now() ON UPDATE now()");
-    stored::relay(&bed, ALL, "").checked(0, &["warn  backfill", "which each UPDATE changes"]);
+    kept_rows::relay(&bed, ALL, "").checked(0, &["warn  backfill", "which each UPDATE changes"]);
 }

@@ -1,54 +1,55 @@
 //! The clean-up leaves the application's own rows and transactions alone.
 
 use super::{AT_ONCE, bed};
+use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
 over_each!(a_cascading_foreign_key_needs_the_files_consent: postgres + mysql + mariadb);
 fn a_cascading_foreign_key_needs_the_files_consent(db: Db) {
     let bed = bed(db);
     let mut app = bed.app();
-    stored::insert(&mut app, 0..1);
+    kept_rows::insert(&mut app, 0..1);
     app.run("CREATE TABLE jobs (seq bigint, FOREIGN KEY (seq) REFERENCES events (seq) ON DELETE CASCADE); INSERT INTO jobs VALUES (1)");
-    let mut relay = stored::relay(&bed, "{backfill: true}", AT_ONCE);
+    let mut relay = kept_rows::relay(&bed, "{backfill: true}", AT_ONCE);
     relay.checked(1, &["FAIL  clean-up", "foreign key jobs."]);
     relay.start_ready();
     relay.wait_log("cleanup.cascade");
     relay.stop();
-    assert_eq!(stored::count(&mut app, "jobs"), 1);
-    relay.rewrite(&bed.fill(&stored::pipeline(
+    assert_eq!(kept_rows::count(&mut app, "jobs"), 1);
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(
         &bed,
         "{backfill: true}",
         "cleanup: {after: 0s, cascade: true}",
     )));
     relay.start();
-    stored::wait_rows(&bed, "jobs", 0);
+    kept_rows::wait_rows(&bed, "jobs", 0);
 }
 
 over_each!(a_row_that_a_foreign_key_or_a_trigger_keeps_holds_back_no_other: postgres + mysql, mariadb);
 fn a_row_that_a_foreign_key_or_a_trigger_keeps_holds_back_no_other(db: Db) {
     let bed = bed(db);
-    stored::insert(&mut bed.app(), 0..1200);
+    kept_rows::insert(&mut bed.app(), 0..1200);
     bed.app()
         .run("CREATE TABLE jobs (seq bigint, FOREIGN KEY (seq) REFERENCES events (seq)); INSERT INTO jobs VALUES (7)");
-    let mut relay = stored::relay(&bed, "{backfill: true}", AT_ONCE);
+    let mut relay = kept_rows::relay(&bed, "{backfill: true}", AT_ONCE);
     bed.admin().run(match db {
         Db::Postgres => "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'kept'; END $$; \
              CREATE TRIGGER keep BEFORE DELETE ON events FOR EACH ROW WHEN (OLD.seq = 9) EXECUTE FUNCTION keep()",
         _ => "CREATE TRIGGER keep BEFORE DELETE ON events FOR EACH ROW IF OLD.seq = 9 THEN SIGNAL SQLSTATE '45000'; END IF",
     });
     relay.start();
-    stored::wait_rows(&bed, "events", 2);
+    kept_rows::wait_rows(&bed, "events", 2);
     relay.wait_log("the clean-up failed");
 }
 
 #[test]
 fn a_delete_without_an_effect_is_reported() {
     let bed = bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..5);
+    kept_rows::insert(&mut bed.app(), 0..5);
     bed.app()
         .run("CREATE RULE append_only AS ON DELETE TO events DO INSTEAD NOTHING");
-    let mut relay = stored::relay(&bed, "{backfill: true}", "cleanup: {after: 0s, batch_size: 1}");
+    let mut relay = kept_rows::relay(&bed, "{backfill: true}", "cleanup: {after: 0s, batch_size: 1}");
     relay.start();
     relay.wait_log("remove the trigger or rule");
 }
@@ -60,9 +61,9 @@ fn the_application_never_loses_a_deadlock(db: Db) {
         "INSERT IGNORE INTO events (id) VALUES ('e?')",
     ] {
         let bed = bed(db);
-        let (mut relay, mut app) = (stored::relay(&bed, "", AT_ONCE), bed.app());
+        let (mut relay, mut app) = (kept_rows::relay(&bed, "", AT_ONCE), bed.app());
         app.run("ALTER TABLE events ADD UNIQUE (id)");
-        stored::insert(&mut app, 0..100);
+        kept_rows::insert(&mut app, 0..100);
         relay.run_once();
         app.run(&format!("BEGIN; {}", lock.replace('?', "99")));
         relay.start_ready();
@@ -70,25 +71,25 @@ fn the_application_never_loses_a_deadlock(db: Db) {
         let mut rows = (2..99).rev();
         eventually(DEADLINE, "a round of the clean-up", || {
             app.run(&lock.replace('?', &rows.next().unwrap_or(1).to_string()));
-            stored::kept(&relay).is_some()
+            kept_rows::kept(&relay).is_some()
         });
         app.commit();
-        stored::wait_rows(&bed, "events", 0);
+        kept_rows::wait_rows(&bed, "events", 0);
     }
 }
 
 #[test]
 fn a_table_that_the_user_cannot_see_is_reported_and_empties_after_the_grant() {
     let server = OwnServer::of(Db::Mariadb, "");
-    let bed = stored::with_table(Bed::on(Db::Mariadb, &server));
+    let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
     let mut admin = bed.admin();
     admin.run("REVOKE SELECT ON *.* FROM tailpost@'%'; GRANT SELECT ON outbox TO tailpost@'%'");
     let mut relay = bed.relay(
-        &stored::pipeline(&bed, "latest", "cleanup: {after: 0s}").replace("<schema>.events", "'<schema>.even*'"),
+        &kept_rows::pipeline(&bed, "latest", "cleanup: {after: 0s}").replace("<schema>.events", "'<schema>.even*'"),
     );
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..3);
+    kept_rows::insert(&mut bed.app(), 0..3);
     relay.wait_log("cannot see that table");
     admin.run("GRANT SELECT, DELETE ON events TO tailpost@'%'");
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::wait_rows(&bed, "events", 0);
 }

@@ -1,46 +1,48 @@
 //! A row stays and is counted, unless that very row was delivered.
 
 use super::{AT_ONCE, bed};
+use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
+use crate::support::faults::remedy;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, over_each, remedy, stored};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, over_each};
 
 /// Writes one row, and checks that the clean-up deletes it and keeps this many others.
 fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
     bed.app()
         .run("INSERT INTO events (seq, id, payload) VALUES (9999, 'last', '1')");
-    stored::wait_rows(bed, "events WHERE id = 'last'", 0);
-    stored::wait_kept(relay, rows);
-    assert_eq!(stored::count(&mut bed.app(), "events"), rows);
+    kept_rows::wait_rows(bed, "events WHERE id = 'last'", 0);
+    kept_rows::wait_kept(relay, rows);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
 }
 
 over_each!(the_alert_names_the_commands_that_send_and_delete_older_rows: postgres + mysql, mariadb);
 fn the_alert_names_the_commands_that_send_and_delete_older_rows(db: Db) {
     let bed = bed(db);
-    stored::insert(&mut bed.app(), 0..30);
+    kept_rows::insert(&mut bed.app(), 0..30);
     bed.app().run("ALTER TABLE events DROP COLUMN created_at");
     // Like a version before the notes, the first run has left only its checkpoint.
-    let mut relay = stored::relay(&bed, "latest", "");
+    let mut relay = kept_rows::relay(&bed, "latest", "");
     relay.run_once();
-    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "latest", AT_ONCE)));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "latest", AT_ONCE)));
     relay.start_ready();
-    stored::insert(&mut bed.app(), 30..40);
-    stored::wait_rows(&bed, "events", 30);
-    stored::wait_kept(&relay, 30);
+    kept_rows::insert(&mut bed.app(), 30..40);
+    kept_rows::wait_rows(&bed, "events", 30);
+    kept_rows::wait_kept(&relay, 30);
     assert_eq!(relay.metric("tailpost_cleanup_kept_rows", &[]), 30.0);
     let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &relay.http()]);
     assert!(alerts.code != 0 && alerts.stdout.contains("kept_rows"), "{alerts:?}");
 
     remedy::run_command(&alerts.stdout, "tailpost replay");
-    stored::account(40, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::account(40, bed.reader(&["events"]).all()).assert_exact();
     assert!(relay.command(&["cleanup"], &[]).stdout.contains("would delete 30 rows"));
     relay.stop();
-    stored::insert(&mut bed.app(), 40..42);
+    kept_rows::insert(&mut bed.app(), 40..42);
     assert_eq!(relay.command(&["cleanup"], &["--yes", "--table", "a.b"]).code, 2);
     let ended = relay.command(&["cleanup"], &["--yes"]);
     assert!(ended.code == 0 && ended.stdout.contains("deleted 30 rows"), "{ended:?}");
     assert_eq!(
-        stored::count(&mut bed.app(), "events"),
+        kept_rows::count(&mut bed.app(), "events"),
         2,
         "the pipeline has still to publish these"
     );
@@ -49,9 +51,9 @@ fn the_alert_names_the_commands_that_send_and_delete_older_rows(db: Db) {
 over_each!(a_row_from_outside_the_log_stays_even_with_the_key_of_a_delivered_row: postgres + mariadb, mysql);
 fn a_row_from_outside_the_log_stays_even_with_the_key_of_a_delivered_row(db: Db) {
     let bed = bed(db);
-    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
     relay.run_once();
-    stored::insert(&mut bed.app(), 0..3);
+    kept_rows::insert(&mut bed.app(), 0..3);
     relay.run_once();
     let restore =
         "DELETE FROM events WHERE seq = 1; INSERT INTO events (seq, id, payload) VALUES (1, 'a', '1'), (50, 'b', '2')";
@@ -67,7 +69,7 @@ fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
     app.run("CREATE TABLE events (seq int PRIMARY KEY, id text, payload text) PARTITION BY RANGE (seq)");
     bed.admin()
         .run(&bed.fill("CREATE PUBLICATION <publication> FOR ALL TABLES WITH (publish_via_partition_root)"));
-    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
     relay.run_once();
     app.run("CREATE TABLE staged (LIKE events); INSERT INTO staged VALUES (1, 'a', 'moved')");
     app.run("ALTER TABLE events ATTACH PARTITION staged FOR VALUES FROM (0) TO (MAXVALUE)");
@@ -79,12 +81,12 @@ fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
 #[test]
 fn delete_unpublished_covers_the_first_rows_and_no_later_gap() {
     let bed = bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..5);
-    let mut relay = stored::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
+    kept_rows::insert(&mut bed.app(), 0..5);
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
     relay.start_ready();
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::wait_rows(&bed, "events", 0);
     relay.stop();
-    stored::insert(&mut bed.app(), 5..12);
+    kept_rows::insert(&mut bed.app(), 5..12);
     bed.drop_log();
     relay.start();
     relay.wait_halted(&["--accept-gap", "tailpost replay"]);
@@ -101,7 +103,7 @@ fn the_row_of_a_stub_stays_and_the_row_of_a_whole_dead_letter_goes() {
     let bed = bed(Db::Postgres);
     bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "2000")]);
     let more = format!("{AT_ONCE}\n  dead_letter: {{type: kafka, config: {{topic: '<name>.dead', oversized: stub}}}}");
-    let mut relay = stored::relay(&bed, "earliest, max_message_bytes: 1MiB", &more);
+    let mut relay = kept_rows::relay(&bed, "earliest, max_message_bytes: 1MiB", &more);
     relay.start_ready();
     bed.app().run(
         "INSERT INTO events (id, payload) VALUES ('stub', repeat('x', 2000000)), \
@@ -116,8 +118,8 @@ over_each!(the_command_refuses_a_table_whose_backfill_has_not_begun: mysql, post
 fn the_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
     let bed = bed(db);
     bed.create_like("other", "events");
-    stored::insert(&mut bed.app(), 0..3);
-    let pipeline = stored::pipeline(&bed, "latest", AT_ONCE) + "  existing_rows: publish\n";
+    kept_rows::insert(&mut bed.app(), 0..3);
+    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE) + "  existing_rows: publish\n";
     let mut relay = bed.relay(&pipeline.replace(".events]", ".other]"));
     relay.run_once();
     relay.rewrite(&bed.fill(&pipeline.replace(".events]", ".events, <schema>.other]")));
@@ -126,16 +128,16 @@ fn the_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
         ended.code == 1 && ended.stderr.contains("is new to the pipeline"),
         "{ended:?}"
     );
-    assert_eq!(stored::count(&mut bed.app(), "events"), 3);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 3);
 }
 
 #[test]
 fn delete_unpublished_stays_used_up_when_an_operator_sets_the_position() {
     let bed = bed(Db::Postgres);
-    let mut relay = stored::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
     relay.run_once();
-    stored::insert(&mut bed.app(), 0..3);
-    stored::skip_the_log(&bed, &relay);
+    kept_rows::insert(&mut bed.app(), 0..3);
+    kept_rows::skip_the_log(&bed, &relay);
     assert_eq!(
         relay
             .command(&["position", "set"], &["--selection", "--accept-gap"])
@@ -160,12 +162,12 @@ fn a_row_stays_if_it_was_refused_or_filtered_without_a_column_that_the_log_lacks
         bed.admin().run(&bed.fill(&format!(
             "CREATE PUBLICATION <publication> FOR TABLE events (seq, id, aggregate_id{more}) WITH (publish = 'insert')"
         )));
-        let pipeline = stored::pipeline(&bed, "", AT_ONCE) + DEAD_LETTERS;
+        let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE) + DEAD_LETTERS;
         let mut relay = bed.relay(&pipeline.replace("processors: [", &format!("processors: [{processor}")));
         relay.start_ready();
-        stored::insert(&mut bed.app(), 0..2);
-        stored::wait_kept(&relay, 2);
-        assert_eq!(stored::count(&mut bed.app(), "events"), 2);
+        kept_rows::insert(&mut bed.app(), 0..2);
+        kept_rows::wait_kept(&relay, 2);
+        assert_eq!(kept_rows::count(&mut bed.app(), "events"), 2);
     }
 }
 
@@ -174,7 +176,7 @@ fn a_kept_row_is_replayed_although_a_dead_letter_has_its_id_and_key() {
     let bed = bed(Db::Postgres);
     let insert = "INSERT INTO events (id, aggregate_id, payload) VALUES ('1', 'a',";
     bed.app().run(&format!("{insert} '7')"));
-    let pipeline = stored::pipeline(&bed, "", "cleanup: {after: 1h}") + DEAD_LETTERS;
+    let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 1h}") + DEAD_LETTERS;
     let mut relay = bed.relay(&pipeline.replace(
         "processors: [",
         "processors: [{type: validate, require_fields: [payload]}, ",
@@ -201,7 +203,7 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
         } else {
             "{type: sqlite, config: {path: dead.sqlite}}".to_owned()
         };
-        let pipeline = stored::pipeline(&bed, "{backfill: true}", &format!("dead_letter: {store}"));
+        let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", &format!("dead_letter: {store}"));
         let mut relay = bed.relay(&pipeline.replace(
             "processors: [",
             "processors: [{type: validate, require_fields: [aggregate_id]}, ",
@@ -227,7 +229,7 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
 #[test]
 fn check_warns_of_dead_letters_that_do_not_travel_with_the_checkpoint() {
     let bed = bed(Db::Postgres);
-    let pipeline = stored::pipeline(&bed, "", AT_ONCE) + stored::IN_A_TOPIC + DEAD_LETTERS;
+    let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE) + kept_rows::IN_A_TOPIC + DEAD_LETTERS;
     bed.relay(&pipeline)
         .checked(0, &["the SQLite file then has the only copy"]);
 }

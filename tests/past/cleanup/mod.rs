@@ -5,9 +5,9 @@ mod kept;
 mod notes;
 mod partitions;
 
+use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::stored::{self, Writer};
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each, reaches};
 
@@ -15,8 +15,8 @@ const AT_ONCE: &str = "cleanup: {after: 0s}";
 
 /// A bed with the table `events`, whose rows the relay may delete.
 fn bed(db: Db) -> Bed {
-    let bed = stored::bed(db);
-    stored::allow_deletes(&bed);
+    let bed = kept_rows::bed(db);
+    kept_rows::allow_deletes(&bed);
     bed
 }
 
@@ -28,7 +28,7 @@ over_each!(while_the_target_is_away_no_undelivered_row_is_deleted: postgres + my
 fn while_the_target_is_away_no_undelivered_row_is_deleted(db: Db) {
     let bed = bed(db);
     let target = Target::new(|_, _| Answer::Status(200));
-    let mut relay = stored::relay_to(&bed, &target, "", "cleanup: {after: 0s}");
+    let mut relay = kept_rows::relay_to(&bed, &target, "", "cleanup: {after: 0s}");
     relay.start_ready();
     let (writer, mut app) = (Writer::start(&bed, 0, false), bed.app());
     reaches(500, "deleted rows", || cleaned(&relay));
@@ -39,20 +39,20 @@ fn while_the_target_is_away_no_undelivered_row_is_deleted(db: Db) {
     eventually(DEADLINE, "5,000 more rows", || {
         let committed = writer.next();
         let rest = format!("events WHERE seq > {first_undelivered}");
-        assert!(stored::count(&mut app, &rest) >= committed.saturating_sub(first_undelivered));
+        assert!(kept_rows::count(&mut app, &rest) >= committed.saturating_sub(first_undelivered));
         committed >= goal
     });
     target.behave(|_, _| Answer::Status(200));
     target.let_go();
     let written = writer.stop();
     reaches(written, "deleted rows", || cleaned(&relay));
-    assert_eq!((stored::count(&mut app, "events"), relay.published()), (0, written));
+    assert_eq!((kept_rows::count(&mut app, "events"), relay.published()), (0, written));
 }
 
 over_each!(young_and_locked_rows_stay: postgres + mariadb, mysql);
 fn young_and_locked_rows_stay(db: Db) {
     let bed = bed(db);
-    let mut relay = stored::relay(&bed, "", "cleanup: {after: 10s, batch_size: 1}");
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 10s, batch_size: 1}");
     relay.checked(0, &["delivered rows of", "by `created_at`"]);
     relay.start_ready();
     let (mut app, mut holder) = (bed.app(), bed.app());
@@ -69,7 +69,7 @@ fn young_and_locked_rows_stay(db: Db) {
     assert_eq!(
         (
             app.text("SELECT min(id) FROM events"),
-            stored::count(&mut app, "events")
+            kept_rows::count(&mut app, "events")
         ),
         ("young".to_owned(), 1)
     );
@@ -79,12 +79,12 @@ fn young_and_locked_rows_stay(db: Db) {
 over_each!(backfilled_and_filtered_rows_are_deleted: postgres, mysql, mariadb);
 fn backfilled_and_filtered_rows_are_deleted(db: Db) {
     let bed = bed(db);
-    stored::insert(&mut bed.app(), 0..300);
+    kept_rows::insert(&mut bed.app(), 0..300);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e299}}}, ";
-    let mut relay = bed.relay(&stored::pipeline(&bed, "{backfill: true}", AT_ONCE).replace("processors: [", filter));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "{backfill: true}", AT_ONCE).replace("processors: [", filter));
     relay.start_ready();
     reaches(300, "deleted rows", || cleaned(&relay));
-    stored::account(299, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::account(299, bed.reader(&["events"]).all()).assert_exact();
 }
 
 over_each!(a_key_with_latin1_text_is_found_beside_an_open_insert: mariadb, mysql);
@@ -92,7 +92,7 @@ fn a_key_with_latin1_text_is_found_beside_an_open_insert(db: Db) {
     let bed = bed(db);
     let (mut app, mut open) = (bed.app(), bed.app());
     app.run("ALTER TABLE events MODIFY id varchar(40) CHARSET latin1, DROP PRIMARY KEY, ADD PRIMARY KEY (seq, id)");
-    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
     relay.start_ready();
     open.run("BEGIN; INSERT INTO events (id, payload) VALUES ('open', '0')");
     app.run("INSERT INTO events (id, payload) VALUES ('é', '1'), ('ü', '2'), ('a', '3')");
@@ -102,8 +102,8 @@ fn a_key_with_latin1_text_is_found_beside_an_open_insert(db: Db) {
 over_each!(nothing_is_deleted_on_a_replica_unless_the_file_allows_it: mariadb, mysql, postgres);
 fn nothing_is_deleted_on_a_replica_unless_the_file_allows_it(db: Db) {
     let server = OwnServer::of(db, "");
-    let bed = stored::with_table(Bed::on(db, &server));
-    stored::allow_deletes(&bed);
+    let bed = kept_rows::with_table(Bed::on(db, &server));
+    kept_rows::allow_deletes(&bed);
     // The replication is only set up, and never started.
     let mut admin = bed.admin();
     admin.run(match db {
@@ -117,18 +117,18 @@ fn nothing_is_deleted_on_a_replica_unless_the_file_allows_it(db: Db) {
             own.postgres.admin_url
         ));
     }
-    let mut relay = stored::relay(&bed, "", AT_ONCE);
+    let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
     relay.checked(1, &["FAIL  clean-up", "on_replica"]);
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..3);
+    kept_rows::insert(&mut bed.app(), 0..3);
     relay.wait_published(3);
     let failures = || relay.metric("tailpost_cleanup_failures_total", &[]) as u64;
     reaches(failures() + 2, "refused rounds", failures);
     relay.stop();
-    assert_eq!(stored::count(&mut admin, "events"), 3);
-    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", "cleanup: {after: 0s, on_replica: true}")));
+    assert_eq!(kept_rows::count(&mut admin, "events"), 3);
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "cleanup: {after: 0s, on_replica: true}")));
     relay.start_ready();
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::wait_rows(&bed, "events", 0);
     if db == Db::Postgres {
         admin.run("DROP SUBSCRIPTION ours");
     }
@@ -142,12 +142,14 @@ fn a_row_waits_for_a_second_sink_unless_that_sink_is_optional() {
             "{{type: http, config: {{id: second, url: '{}/in', required: {is_required}}}}}",
             target.url()
         );
-        bed.relay(&stored::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}]", &format!("'<brokers>'}}}}, {sink}]")))
+        bed.relay(
+            &kept_rows::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}]", &format!("'<brokers>'}}}}, {sink}]")),
+        )
     };
     with_second_sink(false).checked(0, &["warn  clean-up", "even if an optional sink (`second`) lacks it"]);
     let mut relay = with_second_sink(true);
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..1);
+    kept_rows::insert(&mut bed.app(), 0..1);
     target.wait(1);
     bed.values(1);
     let refused = relay.command(&["replay"], &["--kept"]);
@@ -157,18 +159,19 @@ fn a_row_waits_for_a_second_sink_unless_that_sink_is_optional() {
     );
     let counted = relay.command(&["cleanup"], &["--yes"]);
     assert_eq!(
-        (counted.code, stored::count(&mut bed.app(), "events")),
+        (counted.code, kept_rows::count(&mut bed.app(), "events")),
         (0, 1),
         "{counted:?}"
     );
     target.let_go();
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::wait_rows(&bed, "events", 0);
 }
 
 #[test]
 fn check_tells_of_a_missing_privilege_or_time_column() {
-    let bed = stored::bed(Db::Mysql);
-    stored::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  clean-up: run GRANT SELECT, DELETE ON"]);
-    stored::relay(&bed, "", "cleanup: {after: 1h, column: at}").checked(1, &["has no column `at`", "cleanup.column"]);
-    stored::relay(&bed, "", "cleanup: {after: 1h, column: id}").checked(1, &["is neither a time nor an integer"]);
+    let bed = kept_rows::bed(Db::Mysql);
+    kept_rows::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  clean-up: run GRANT SELECT, DELETE ON"]);
+    kept_rows::relay(&bed, "", "cleanup: {after: 1h, column: at}")
+        .checked(1, &["has no column `at`", "cleanup.column"]);
+    kept_rows::relay(&bed, "", "cleanup: {after: 1h, column: id}").checked(1, &["is neither a time nor an integer"]);
 }

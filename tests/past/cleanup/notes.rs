@@ -2,12 +2,13 @@
 
 use super::{AT_ONCE, bed};
 use crate::guarantees::group::{Machine, wait_spread};
+use crate::support::beds::kept_rows;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
 /// With this clean-up, an instance writes notes and deletes nothing during a test.
 const LATER: &str = "cleanup: {after: 1h}";
@@ -30,7 +31,7 @@ fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&
     let mut relay = bed.relay(&pipeline.replace(AT_ONCE, LATER));
     relay.run_once();
     for number in 0..4 {
-        stored::insert(&mut bed.app(), number..number + 1);
+        kept_rows::insert(&mut bed.app(), number..number + 1);
         relay.run_once();
     }
     relay.rewrite(&bed.fill(pipeline));
@@ -45,20 +46,20 @@ fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
     first.start_ready();
     second.start();
     second.wait_log("standing by");
-    stored::insert(&mut bed.app(), 0..500);
+    kept_rows::insert(&mut bed.app(), 0..500);
     first.wait_published(500);
     first.stop();
-    stored::wait_rows(bed, "events", 0);
+    kept_rows::wait_rows(bed, "events", 0);
     assert_eq!(second.published(), 0);
 }
 
 over_each!(a_stand_by_finds_the_notes_in_a_table_of_an_idle_server: postgres, mysql, mariadb);
 fn a_stand_by_finds_the_notes_in_a_table_of_an_idle_server(db: Db) {
     let server = OwnServer::of(db, "");
-    let bed = stored::with_table(Bed::on(db, &server));
-    stored::allow_deletes(&bed);
+    let bed = kept_rows::with_table(Bed::on(db, &server));
+    kept_rows::allow_deletes(&bed);
     let more = format!("{AT_ONCE}\n  checkpoint: {}", bed.state_table());
-    a_stand_by_empties_the_table(&bed, &stored::pipeline(&bed, "", &more));
+    a_stand_by_empties_the_table(&bed, &kept_rows::pipeline(&bed, "", &more));
 }
 
 #[test]
@@ -74,28 +75,29 @@ fn a_stand_by_finds_the_notes_in_redis_and_in_nats() {
 fn the_next_machine_of_a_group_finds_the_notes_in_their_topic() {
     let bed = bed(Db::Postgres);
     let [mut first, mut second] = [("a", LATER), ("b", AT_ONCE)].map(|(name, cleanup)| {
-        let text = bed.fill(&(stored::pipeline(&bed, "", cleanup) + stored::IN_A_TOPIC));
+        let text = bed.fill(&(kept_rows::pipeline(&bed, "", cleanup) + kept_rows::IN_A_TOPIC));
         Machine::new(&bed, name, &[("p".to_owned(), text)])
     });
     first.start();
     wait_spread(&[&first], 1);
-    stored::insert(&mut bed.app(), 0..500);
+    kept_rows::insert(&mut bed.app(), 0..500);
     first.relay.wait_published(500);
     second.start();
     first.relay.stop();
-    stored::wait_rows(&bed, "events", 0);
-    stored::account(500, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::wait_rows(&bed, "events", 0);
+    kept_rows::account(500, bed.reader(&["events"]).all()).assert_exact();
 }
 
 over_each!(new_pods_empty_the_table_after_kills_around_an_exactly_once_commit: mysql, postgres, mariadb);
 fn new_pods_empty_the_table_after_kills_around_an_exactly_once_commit(db: Db) {
     let bed = bed(db);
-    let new_pod = || bed.relay(&stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)));
+    let new_pod = || bed.relay(&kept_rows::exactly_once(&kept_rows::pipeline(&bed, "", AT_ONCE)));
     for (first, failpoint) in [(0, "after_commit:3"), (2_000, "send:700")] {
         new_pod().run_once();
-        stored::insert(&mut bed.app(), first..first + 2_000);
+        kept_rows::insert(&mut bed.app(), first..first + 2_000);
         let mut pod = bed.relay(
-            &(stored::exactly_once(&stored::pipeline(&bed, "", AT_ONCE)) + "  delivery: {max_in_flight_events: 200}\n"),
+            &(kept_rows::exactly_once(&kept_rows::pipeline(&bed, "", AT_ONCE))
+                + "  delivery: {max_in_flight_events: 200}\n"),
         );
         pod.arm(Some(failpoint));
         pod.start();
@@ -103,39 +105,39 @@ fn new_pods_empty_the_table_after_kills_around_an_exactly_once_commit(db: Db) {
     }
     let mut pod = new_pod();
     pod.start_ready();
-    stored::wait_rows(&bed, "events", 0);
-    stored::account(4_000, bed.committed_reader(&["events"]).all()).assert_exact();
+    kept_rows::wait_rows(&bed, "events", 0);
+    kept_rows::account(4_000, bed.committed_reader(&["events"]).all()).assert_exact();
 }
 
 #[test]
 fn a_new_pod_without_the_checkpoint_file_continues_at_the_slot() {
     let bed = bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..10);
-    let [mut first, mut second] = [(); 2].map(|()| stored::relay(&bed, "{backfill: true}", AT_ONCE));
+    kept_rows::insert(&mut bed.app(), 0..10);
+    let [mut first, mut second] = [(); 2].map(|()| kept_rows::relay(&bed, "{backfill: true}", AT_ONCE));
     first.run_once();
-    stored::insert(&mut bed.app(), 10..11);
+    kept_rows::insert(&mut bed.app(), 10..11);
     second.start_ready();
-    stored::wait_rows(&bed, "events", 10);
-    stored::wait_kept(&second, 10);
-    stored::account(11, bed.reader(&["events"]).all()).assert_exact();
+    kept_rows::wait_rows(&bed, "events", 10);
+    kept_rows::wait_kept(&second, 10);
+    kept_rows::account(11, bed.reader(&["events"]).all()).assert_exact();
 }
 
 #[test]
 fn notes_that_cannot_be_written_or_have_no_room_do_not_stop_the_delivery() {
     let bed = bed(Db::Postgres);
-    let mut relay = stored::relay(&bed, "", "cleanup: {after: 1h, max_notes_bytes: 64KiB}");
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 1h, max_notes_bytes: 64KiB}");
     let folder = relay.state_dir().join(format!("{}.cleanup", bed.name));
     std::fs::create_dir_all(relay.state_dir()).unwrap();
     std::fs::write(&folder, "a file in the way").unwrap();
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..3);
+    kept_rows::insert(&mut bed.app(), 0..3);
     bed.wait_done_to_the_end(&relay);
     relay.wait_log("the notes of delivered rows cannot be kept");
     relay.stop();
     std::fs::remove_file(&folder).unwrap();
     relay.start_ready();
     for first in [3, 10_003] {
-        stored::insert(&mut bed.app(), first..first + 10_000);
+        kept_rows::insert(&mut bed.app(), first..first + 10_000);
         bed.wait_done_to_the_end(&relay);
     }
     relay.wait_log("have reached `cleanup.max_notes_bytes`");
@@ -160,7 +162,7 @@ fn notes_in_nats_are_read_without_consumers() {
     let _relay = clean_after_four_notes(&bed, &kept_in(&nats, &bed), |_| {
         eventually(DEADLINE, "the end of the earlier runs' consumers", || consumers() == 0);
     });
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::wait_rows(&bed, "events", 0);
     assert!(consumers() <= 1, "only the list of the notes needs a consumer");
 }
 
@@ -171,7 +173,7 @@ fn a_note_that_cannot_be_removed_is_reported_and_holds_up_no_other() {
         redis.run::<()>(&["ACL", "SETUSER", "default", "-hdel"]);
         relay.checked(0, &["cannot be listed or removed"]);
     });
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::wait_rows(&bed, "events", 0);
 }
 
 #[test]
@@ -206,7 +208,7 @@ fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
         "INSERT INTO events (id, aggregate_id, payload) SELECT n, 'a', repeat('1', 2000) FROM generate_series(1, 20) n",
     );
     relay.wait_log("limits of the account");
-    assert_eq!(stored::count(&mut bed.app(), "events WHERE id = '20'"), 1);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events WHERE id = '20'"), 1);
 }
 
 #[test]

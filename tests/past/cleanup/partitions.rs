@@ -1,6 +1,6 @@
 //! `drop_partitions` drops only partitions that are delivered and no longer in use.
 
-use crate::support::stored;
+use crate::support::beds::kept_rows;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, eventually};
 
@@ -31,7 +31,7 @@ fn partitions(bed: &Bed) -> String {
 fn wait_for_the_scan(bed: &Bed) {
     let waits = "pg_stat_activity WHERE datname = current_database() AND query LIKE 'SELECT pg_current_wal_insert%'";
     let mut admin = bed.admin();
-    crate::support::reaches(1, "waiting clean-ups", || stored::count(&mut admin, waits));
+    crate::support::reaches(1, "waiting clean-ups", || kept_rows::count(&mut admin, waits));
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "'2021-01-01'", "MAXVALUE"]);
     let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));
     app.run("INSERT INTO events VALUES ('before the first start', '0', '2019-06-01')");
-    let mut relay = stored::relay_to(&bed, &target, "", DROPPING);
+    let mut relay = kept_rows::relay_to(&bed, &target, "", DROPPING);
     relay.checked(
         0,
         &["partitions of `public.events` are dropped by `created_at`; 2 are old now"],
@@ -53,8 +53,8 @@ fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
     target.behave(|_, _| Answer::Status(200));
     target.let_go();
     relay.wait_log("old partition dropped");
-    stored::wait_kept(&relay, 1);
-    assert_eq!((&*partitions(&bed), stored::count(&mut app, "events")), ("p0 p2", 2));
+    kept_rows::wait_kept(&relay, 1);
+    assert_eq!((&*partitions(&bed), kept_rows::count(&mut app, "events")), ("p0 p2", 2));
 }
 
 #[test]
@@ -71,10 +71,10 @@ fn a_partition_that_the_application_may_write_to_stays() {
         ("bigserial", &["0", "100000000", "200000000"], "p0 p1"),
     ] {
         let bed = partitioned(time_type, bounds);
-        let mut relay = stored::relay(&bed, "", DROPPING);
+        let mut relay = kept_rows::relay(&bed, "", DROPPING);
         relay.start_ready();
         // The count ends the first round.
-        stored::wait_kept(&relay, 0);
+        kept_rows::wait_kept(&relay, 0);
         assert_eq!(partitions(&bed), left, "{time_type}");
     }
 }
@@ -85,7 +85,7 @@ fn a_drop_gives_way_to_the_table_of_a_foreign_key_and_ends_after_a_restart() {
     let (mut app, mut report) = (bed.app(), bed.app());
     app.run("CREATE TABLE orders (id int PRIMARY KEY); ALTER TABLE events ADD order_id int REFERENCES orders");
     report.run("BEGIN; SELECT count(*) FROM orders");
-    let mut relay = stored::relay(&bed, "", DROPPING);
+    let mut relay = kept_rows::relay(&bed, "", DROPPING);
     relay.start_ready();
     relay.wait_log("lock timeout");
     app.run("SET lock_timeout = '30s'; INSERT INTO orders VALUES (1)");
@@ -99,11 +99,11 @@ fn a_drop_gives_way_to_the_table_of_a_foreign_key_and_ends_after_a_restart() {
 #[test]
 fn a_partition_waits_for_the_open_transaction_of_another_role() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
-    let (mut relay, mut other) = (stored::relay(&bed, "", DROPPING), bed.admin());
+    let (mut relay, mut other) = (kept_rows::relay(&bed, "", DROPPING), bed.admin());
     other.begin();
     relay.start_ready();
     // The count ends the first round.
-    stored::wait_kept(&relay, 0);
+    kept_rows::wait_kept(&relay, 0);
     assert_eq!(partitions(&bed), "p0 p1");
     other.commit();
     relay.wait_log("old partition dropped");
@@ -112,7 +112,7 @@ fn a_partition_waits_for_the_open_transaction_of_another_role() {
 #[test]
 fn a_partition_that_an_operator_detaches_after_a_failed_drop_stays() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
-    let (mut relay, mut app) = (stored::relay(&bed, "", DROPPING), bed.app());
+    let (mut relay, mut app) = (kept_rows::relay(&bed, "", DROPPING), bed.app());
     relay.run_once();
     app.run(
         "COMMENT ON TABLE p0 IS 'mine'; INSERT INTO events VALUES ('a', '1', '2019-06-01'); \
@@ -127,7 +127,7 @@ fn a_partition_that_an_operator_detaches_after_a_failed_drop_stays() {
     app.run("DROP TABLE uses; ALTER TABLE events DETACH PARTITION p0; ALTER TABLE p0 RENAME TO p9");
     relay.start_ready();
     // The count ends the first round.
-    stored::wait_kept(&relay, 0);
+    kept_rows::wait_kept(&relay, 0);
     assert_eq!(partitions(&bed), "p1 p9");
 }
 
@@ -135,14 +135,14 @@ fn a_partition_that_an_operator_detaches_after_a_failed_drop_stays() {
 fn check_fails_for_a_partition_of_another_owner() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     bed.admin().run("ALTER TABLE p0 OWNER TO CURRENT_USER");
-    stored::relay(&bed, "", DROPPING).checked(1, &["does not own it and all its partitions"]);
+    kept_rows::relay(&bed, "", DROPPING).checked(1, &["does not own it and all its partitions"]);
 }
 
 #[test]
 fn a_row_that_gets_into_a_detached_partition_after_its_scan_is_not_dropped() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));
-    let mut relay = stored::relay_to(&bed, &target, "", DROPPING);
+    let mut relay = kept_rows::relay_to(&bed, &target, "", DROPPING);
     relay.run_once();
     app.run(
         "ALTER TABLE events DETACH PARTITION p0; INSERT INTO events VALUES ('a', '1', now()); \
@@ -155,5 +155,5 @@ fn a_row_that_gets_into_a_detached_partition_after_its_scan_is_not_dropped() {
     target.behave(|_, _| Answer::Status(200));
     target.let_go();
     relay.wait_log("1 rows of the detached");
-    assert_eq!(stored::count(&mut app, "p0"), 1);
+    assert_eq!(kept_rows::count(&mut app, "p0"), 1);
 }

@@ -1,14 +1,14 @@
 //! `tailpost replay` sends published events again, beside the running pipeline.
 
-mod choice;
-mod reach;
+mod kept_log;
+mod selection;
 
 use std::collections::BTreeSet;
 
+use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::cli::Ended;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
-use crate::support::stored::{self, Writer};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each, reaches};
 
 const MARK: &str = "tailpost-replayed-at";
@@ -39,10 +39,10 @@ fn event(record: &Record) -> (Option<&str>, Option<&str>, Option<&str>) {
 
 /// Replays from this place while the application writes, and compares with what the pipeline published.
 fn under_load(db: Db, more: &str, from: &str) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let again = bed.topic("again");
     bed.kafka.create_topic(&again, 1, &[]);
-    let mut relay = stored::relay(&bed, "", more);
+    let mut relay = kept_rows::relay(&bed, "", more);
     relay.start_ready();
     let since = jiff::Timestamp::now().to_string();
     let writer = Writer::start(&bed, 0, false);
@@ -67,8 +67,8 @@ fn under_load(db: Db, more: &str, from: &str) {
     relay.wait_published(written);
     let (mut first, mut second) = (bed.reader(&["events"]), bed.reader(&["again"]));
     let (published, replayed) = (first.all(), second.exactly(count(&counted)));
-    stored::account(written, published).assert_exact();
-    stored::account(replayed.len() as u64, replayed).assert_exact();
+    kept_rows::account(written, published).assert_exact();
+    kept_rows::account(replayed.len() as u64, replayed).assert_exact();
     let known: BTreeSet<_> = published.iter().map(event).collect();
     assert!(
         replayed
@@ -115,12 +115,12 @@ fn derived_ids_stay_and_unpublished_events_are_left_out(db: Db) {
 
 over_each!(a_replay_from_rows_leaves_out_unpublished_rows: postgres + mysql, mariadb);
 fn a_replay_from_rows_leaves_out_unpublished_rows(db: Db) {
-    let bed = stored::bed(db);
-    let mut relay = stored::relay(&bed, "", "cleanup: {after: 1h}");
+    let bed = kept_rows::bed(db);
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 1h}");
     relay.run_once();
-    stored::insert(&mut bed.app(), 0..5);
+    kept_rows::insert(&mut bed.app(), 0..5);
     relay.run_once();
-    stored::insert(&mut bed.app(), 5..8);
+    kept_rows::insert(&mut bed.app(), 5..8);
     let ended = replay(&relay, &["--since", "2h", "--from", "rows", "--dry-run"]);
     assert!(
         count(&ended) == 5 && ended.stderr.contains("3 events are left out"),

@@ -8,8 +8,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, over_each, stored};
+use crate::support::{Bed, Db, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -157,7 +158,7 @@ fn each_layout_gives_the_records_of_its_library(db: Db) {
     for library in &libraries(db) {
         let bed = Bed::new(db);
         let (pipeline, second_row) = library.prepare(&bed);
-        let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
+        let mut relay = bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"));
         relay.run_once();
         bed.app().run(&second_row);
         relay.run_once();
@@ -268,14 +269,14 @@ fn the_clean_up_leaves_the_rows_that_the_library_delivers(db: Db) {
         (namastack, "Tailpost", "Mail"),
     ] {
         let bed = Bed::new(db);
-        stored::allow_deletes(&bed);
+        kept_rows::allow_deletes(&bed);
         let (pipeline, second_row) = library.prepare(&bed);
         bed.app().run(&second_row.replace(ours, theirs));
         let pipeline = pipeline + "  cleanup: {after: 0s, delete_unpublished: true}\n";
-        let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
+        let mut relay = bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"));
         relay.start_ready();
         // The count ends the first round.
-        stored::wait_kept(&relay, 0);
+        kept_rows::wait_kept(&relay, 0);
         let deleted = relay.metric("tailpost_cleanup_rows_total", &[]);
         assert_eq!((deleted, relay.published()), (1.0, 1), "{}", library.file);
     }
@@ -291,7 +292,7 @@ fn rows_that_their_library_has_marked_as_sent_fail_a_replay(db: Db) {
     ] {
         let bed = Bed::new(db);
         let (pipeline, _) = libraries(db)[library].prepare(&bed);
-        let mut relay = bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"));
+        let mut relay = bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"));
         relay.run_once();
         bed.app()
             .run(&update.replace('"', if db == Db::Postgres { "\"" } else { "`" }));

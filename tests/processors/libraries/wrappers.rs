@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{libraries, pipeline_of};
+use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db, stored};
+use crate::support::{Bed, DEAD_LETTERS, Db};
 
 fn masking(pipeline: &str, path: &str) -> String {
     let mask = format!("processors: [{{type: mask, rules: [{{path: {path}, action: replace, value: hidden}}]}}, ");
@@ -16,8 +17,12 @@ fn a_mask_reaches_inside_the_wrapper_of_eventuate() {
     for path in ["payload.totalCents", "payload.payload.totalCents"] {
         let bed = Bed::new(Db::Postgres);
         let (pipeline, _) = libraries(Db::Postgres)[4].prepare(&bed);
-        bed.relay(&stored::with_start(&bed, &masking(&pipeline, path), "{backfill: true}"))
-            .run_once();
+        bed.relay(&kept_rows::with_start(
+            &bed,
+            &masking(&pipeline, path),
+            "{backfill: true}",
+        ))
+        .run_once();
         let wrapper: Value = serde_json::from_str(&bed.values(1)[0]).unwrap();
         assert_eq!(wrapper["payload"], r#"{"orderId":42,"totalCents":"hidden"}"#, "{path}");
     }
@@ -44,7 +49,7 @@ fn masstransit_keeps_its_envelope_around_the_masked_message() {
     let masstransit = &libraries(Db::Postgres)[0];
     let pipeline =
         masking(&masstransit.prepare(&bed).0, "payload.totalCents").replace("layout:", "keep_envelope: true, layout:");
-    bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"))
+    bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"))
         .run_once();
     let record = bed.reader(&["events"]).exactly(1)[0].clone();
     let envelope: Value = serde_json::from_str(record.value_text().unwrap()).unwrap();
@@ -98,7 +103,7 @@ fn wolverine_has_tombstones_group_ids_and_named_brokers() {
     ));
     let pipeline =
         pipeline_of(&bed, "wolverine", "box").replace("layout:", "key: '${group_id}', named_brokers: [emea], layout:");
-    bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"))
+    bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"))
         .run_once();
     let mut reader = bed.reader(&["events"]);
     let records: Vec<_> = reader
@@ -118,7 +123,7 @@ fn masstransit_keeps_the_routing_key_beside_the_exchange() {
         .replace("layout:", "keep_envelope: true, key: '${exchange}', layout:");
     bed.app()
         .run(r#"UPDATE "OutboxMessage" SET "Properties" = '{"RMQ-RoutingKey": "eu"}'"#);
-    bed.relay(&stored::with_start(&bed, &pipeline, "{backfill: true}"))
+    bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"))
         .run_once();
     let record = bed.reader(&["events"]).exactly(1)[0].clone();
     assert_eq!(
@@ -132,7 +137,11 @@ fn enveloped(bed: &Bed, assignments: &str) -> Relay {
     let pipeline = masking(&libraries(Db::Postgres)[0].prepare(bed).0, "headers.SourceAddress")
         .replace("layout:", "keep_envelope: true, layout:");
     bed.app().run(&format!(r#"UPDATE "OutboxMessage" SET {assignments}"#));
-    let mut relay = bed.relay(&stored::with_start(bed, &(pipeline + DEAD_LETTERS), "{backfill: true}"));
+    let mut relay = bed.relay(&kept_rows::with_start(
+        bed,
+        &(pipeline + DEAD_LETTERS),
+        "{backfill: true}",
+    ));
     relay.run_once();
     relay
 }

@@ -2,9 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::{Flavor, Script};
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::{ANY_OUTBOX, Emit, TestBed};
 
 const HOUR_MS: i64 = 3_600_000;

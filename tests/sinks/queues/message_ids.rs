@@ -2,13 +2,14 @@
 
 use std::fs;
 
+use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::kafka::Record;
 use crate::support::queues::aws::Aws;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::{QUICK, Queue, pipeline};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db, over_each, stored};
+use crate::support::{Bed, DEAD_LETTERS, Db, over_each};
 
 const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
@@ -229,9 +230,9 @@ fn a_row_whose_number_was_dropped_as_a_repeat_after_a_kill_is_not_cleaned_up() {
     );
     relay.start_ready();
     write(&bed, "t_a", "1");
-    stored::wait_rows(&bed, "t_a", 0);
+    kept_rows::wait_rows(&bed, "t_a", 0);
     relay.sigkill();
     bed.app().run("INSERT INTO t_a VALUES ('1', 'another event')");
     relay.start_ready();
-    stored::wait_kept(&relay, 1);
+    kept_rows::wait_kept(&relay, 1);
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use tokio::io::AsyncReadExt;
 
 use super::{event, values};
-use crate::support::denial::ONE_ATTEMPT;
+use crate::support::faults::denial::ONE_ATTEMPT;
 use crate::support::queues::nats::{AS_RELAY, Nats, users};
 use crate::support::queues::{QUICK, Queue, pipeline, relay};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};

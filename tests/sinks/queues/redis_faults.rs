@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 
 use super::{certificates, event, values};
-use crate::support::denial::ONE_ATTEMPT;
+use crate::support::faults::denial::ONE_ATTEMPT;
 use crate::support::load::{Load, Plan};
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{QUICK, Queue, pipeline, relay};

@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 
 use super::event;
-use crate::support::denial::{ONE_ATTEMPT, outlast_denial};
+use crate::support::faults::denial::{ONE_ATTEMPT, outlast_denial};
 use crate::support::queues::aws_mock::AwsMock;
 use crate::support::queues::nats::{AS_RELAY, Nats, record_of, users};
 use crate::support::queues::rabbitmq::Rabbitmq;

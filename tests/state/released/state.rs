@@ -8,9 +8,9 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 
 use super::{FIRST, RELEASES, Release, SECOND, json};
-use crate::support::binlog::{Binlog, purge_all};
+use crate::support::beds::topics::Plot;
 use crate::support::cli::tailpost;
-use crate::support::plot::Plot;
+use crate::support::mysql::binlog::{Binlog, purge_all};
 use crate::support::relay::Relay;
 use crate::support::{DEADLINE, TestBed, eventually, variable};
 

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::{SECOND, json};
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Flavor;
-use crate::support::mysql_bed::MysqlBed;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::wait_for;

@@ -31,7 +31,7 @@ impl BrokerNode {
             "create.topic.policy.class.name=SegmentPolicy\ntransaction.state.log.replication.factor=1",
         );
         // The runtime has the compiler's module, even where `javac` is not installed.
-        let source = format!("{ROOT}/tests/support/SegmentPolicy.java");
+        let source = format!("{ROOT}/tests/support/kafka/SegmentPolicy.java");
         node.run(&[
             "-cp",
             &node.class_path,

@@ -10,7 +10,7 @@ use tailpost::stores::checkpoints::Heading;
 use tailpost::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 
 use super::{ANSWER, Kafka};
-use crate::support::plot::Plot;
+use crate::support::beds::topics::Plot;
 
 /// A checkpoint topic on a cluster.
 pub struct Positions<'a> {

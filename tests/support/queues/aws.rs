@@ -6,8 +6,8 @@
 use serde_json::{Value, json};
 
 use super::{Queue, record, wait_for};
+use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::Record;
-use crate::support::proxy::Proxy;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
 

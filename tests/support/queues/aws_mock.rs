@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::aws::ACCOUNT;
 use super::{pipeline, record};
-use crate::support::denial::ONE_ATTEMPT;
+use crate::support::faults::denial::ONE_ATTEMPT;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Request, Target};

@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use tokio_postgres::Client as PostgresClient;
 
-use crate::model::position::LogPlace;
+use crate::model::position::LogCoordinates;
 
 use super::error::DemoError;
 use super::folder::Folder;
@@ -162,7 +162,7 @@ impl DemoConnection {
     }
 
     /// Returns the current end of the database's log.
-    pub(super) async fn log_end(&mut self) -> Result<LogPlace, DemoError> {
+    pub(super) async fn log_end(&mut self) -> Result<LogCoordinates, DemoError> {
         match self {
             Self::Postgres(client) => postgres::log_end(client).await,
             Self::Mysql(client) => mysql::log_end(client).await,
@@ -170,7 +170,7 @@ impl DemoConnection {
     }
 
     /// Returns a sentence for the demo's output once the log is confirmed up to `place`, and `None` until then.
-    pub(super) async fn confirmed(&mut self, place: LogPlace) -> Result<Option<String>, DemoError> {
+    pub(super) async fn confirmed(&mut self, place: LogCoordinates) -> Result<Option<String>, DemoError> {
         match self {
             Self::Postgres(client) => postgres::confirmed(client, place).await,
             Self::Mysql(_) => Ok(Some(mysql::CONFIRMED.to_owned())),

@@ -11,7 +11,7 @@ use crate::cli::demo::error::DemoError;
 use crate::cli::demo::folder::Folder;
 use crate::cli::demo::process::{Farewell, Process};
 use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode};
-use crate::model::position::{BinlogPlace, LogPlace};
+use crate::model::position::{BinlogCoordinates, LogCoordinates};
 
 use super::programs::{Programs, WantedPrograms, installed, path_folders, said_by};
 use super::{DemoDatabase, START, USER, command};
@@ -223,12 +223,12 @@ pub(super) async fn is_streaming(client: &mut Conn) -> Result<bool, DemoError> {
 }
 
 /// Returns the current end of the binlog: the name and size of its last file.
-pub(super) async fn log_end(client: &mut Conn) -> Result<LogPlace, DemoError> {
+pub(super) async fn log_end(client: &mut Conn) -> Result<LogCoordinates, DemoError> {
     let files = client.query::<Row, _>("SHOW BINARY LOGS").await;
     let last = files.map_err(failed("list the binlog files"))?.pop();
     let place = last.as_ref().and_then(|row| {
         let file: String = row.get_opt(0)?.ok()?;
-        Some(BinlogPlace {
+        Some(BinlogCoordinates {
             file: Arc::from(file),
             pos: row.get_opt(1)?.ok()?,
         })

@@ -8,7 +8,7 @@ use tokio_postgres::{Client, Config, NoTls, Row};
 use crate::cli::demo::error::DemoError;
 use crate::cli::demo::folder::Folder;
 use crate::cli::demo::process::{Farewell, Process};
-use crate::model::position::{LogPlace, Lsn};
+use crate::model::position::{LogCoordinates, Lsn};
 
 use super::programs::{Programs, WantedPrograms, installed, path_folders, said_by};
 use super::{DATABASE, START, USER, command};
@@ -129,14 +129,14 @@ pub(super) async fn is_streaming(client: &Client) -> Result<bool, DemoError> {
     Ok(row.map_err(failed(LOOK))?.is_some())
 }
 
-pub(super) async fn log_end(client: &Client) -> Result<LogPlace, DemoError> {
+pub(super) async fn log_end(client: &Client) -> Result<LogCoordinates, DemoError> {
     let row = client.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await;
     let Lsn(offset) = lsn(&row.map_err(failed("read the current WAL position"))?)?;
-    Ok(LogPlace { file: 0, offset })
+    Ok(LogCoordinates { file: 0, offset })
 }
 
 /// Returns a sentence about the slot's confirmed position once that has reached `place`, and `None` until then.
-pub(super) async fn confirmed(client: &Client, place: LogPlace) -> Result<Option<String>, DemoError> {
+pub(super) async fn confirmed(client: &Client, place: LogCoordinates) -> Result<Option<String>, DemoError> {
     let confirmed = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1";
     let row = client.query_one(confirmed, &[&SLOT]).await;
     let lsn = lsn(&row.map_err(failed(LOOK))?)?;

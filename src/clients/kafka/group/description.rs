@@ -9,7 +9,7 @@ use bytes::Buf;
 use rdkafka::groups::GroupMemberInfo;
 
 use super::announcement::MachineId;
-use super::{GroupName, GroupPlace};
+use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::connection::no_answer;
 use crate::clients::kafka::metadata::REQUEST;
@@ -45,7 +45,7 @@ pub(super) fn names_with_file<'a>(members: &'a [DescribedMember], pipeline: &str
 ///
 /// # Errors
 /// The reason why there is no description, with the remedy.
-pub(super) fn describe(admin: &Admin, place: &GroupPlace) -> Result<GroupDescription, String> {
+pub(super) fn describe(admin: &Admin, place: &GroupCluster) -> Result<GroupDescription, String> {
     let id = place.name.id();
     let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST);
     // A failed request for metadata also makes the client learn its brokers again.

@@ -17,7 +17,7 @@ use super::files::KnownFiles;
 use super::member::MemberContext;
 use super::monitor::MemberState;
 use super::share::Standing;
-use super::{GroupPlace, offsets};
+use super::{GroupCluster, offsets};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::login::TokenClient;
 use crate::status::group_view::{FileDifference, FileSummaries, PipelineNames};
@@ -52,7 +52,7 @@ pub(super) struct ExchangeLink {
 }
 
 pub(super) struct FileExchange {
-    place: GroupPlace,
+    place: GroupCluster,
     machine: MachineId,
     admin: Arc<Admin>,
     link: ExchangeLink,
@@ -67,7 +67,7 @@ pub(super) struct FileExchange {
 }
 
 impl FileExchange {
-    pub(super) fn new(place: GroupPlace, machine: MachineId, admin: Arc<Admin>, link: ExchangeLink) -> Self {
+    pub(super) fn new(place: GroupCluster, machine: MachineId, admin: Arc<Admin>, link: ExchangeLink) -> Self {
         Self {
             place,
             machine,

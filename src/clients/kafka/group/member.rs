@@ -20,7 +20,7 @@ use super::announcement::MachineId;
 use super::exchange::{ExchangeLink, FileExchange, MemberConsumer};
 use super::monitor::{GroupMonitor, MemberState};
 use super::share::{MachineShare, Proposals};
-use super::{GroupName, GroupPlace};
+use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
@@ -62,7 +62,7 @@ pub(super) struct MemberTasks {
 impl MemberTasks {
     /// # Errors
     /// The reason why librdkafka rejects the settings.
-    pub(super) fn start(place: GroupPlace, link: MemberChannels) -> Result<Self, String> {
+    pub(super) fn start(place: GroupCluster, link: MemberChannels) -> Result<Self, String> {
         let (subscribed, state) = (watch::Sender::default(), watch::Sender::default());
         let (member, stop) = (link.view.borrow().member.clone(), CancellationToken::new());
         let context = MemberContext {

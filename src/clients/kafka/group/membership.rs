@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::member::{MemberChannels, MemberTasks};
-use super::{GroupLink, GroupPlace};
+use super::{GroupCluster, GroupLink};
 use crate::clients::renewal::CertificateFiles;
 use crate::config;
 use crate::status::group_view::GroupView;
@@ -27,7 +27,7 @@ impl GroupMembership {
     /// # Errors
     /// The reason why librdkafka rejects the settings.
     pub(crate) fn start(
-        place: GroupPlace,
+        place: GroupCluster,
         member: String,
         stop: CancellationToken,
     ) -> Result<(Self, GroupLink), String> {
@@ -68,7 +68,7 @@ impl GroupMembership {
 
 async fn stay(
     mut tasks: MemberTasks,
-    mut place: GroupPlace,
+    mut place: GroupCluster,
     mut settings: watch::Receiver<Arc<config::Kafka>>,
     channels: MemberChannels,
     stop: CancellationToken,

@@ -73,7 +73,7 @@ impl GroupName {
 
 /// A group, and the cluster that coordinates it.
 #[derive(Debug, Clone)]
-pub(crate) struct GroupPlace {
+pub(crate) struct GroupCluster {
     pub(crate) name: GroupName,
     pub(crate) kafka: Arc<config::Kafka>,
 }

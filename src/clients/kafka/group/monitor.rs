@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::description::{DescribedMember, GroupDescription, describe};
 use super::exchange::Compared;
-use super::{GroupPlace, topics};
+use super::{GroupCluster, topics};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::native::creation::Creation;
 use crate::status::group_view::{FileSummaries, GroupMember, GroupView, PipelineNames};
@@ -32,7 +32,7 @@ pub(super) struct MemberState {
 }
 
 pub(super) struct GroupMonitor {
-    place: GroupPlace,
+    place: GroupCluster,
     admin: Arc<Admin>,
     offered: watch::Receiver<FileSummaries>,
     /// The pipelines to whose topics the consumer subscribes.
@@ -46,7 +46,7 @@ pub(super) struct GroupMonitor {
 
 impl GroupMonitor {
     pub(super) fn new(
-        place: GroupPlace,
+        place: GroupCluster,
         admin: Arc<Admin>,
         offered: watch::Receiver<FileSummaries>,
         subscribed: watch::Sender<PipelineNames>,
@@ -100,7 +100,7 @@ impl GroupMonitor {
 
     async fn with_admin<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Admin, &GroupPlace) -> Result<T, String> + Send + 'static,
+        work: impl FnOnce(&Admin, &GroupCluster) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         let (admin, place) = (Arc::clone(&self.admin), self.place.clone());
         let ended = spawn_blocking(move || work(&admin, &place)).await;

@@ -9,7 +9,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::comparison::FileVersions;
 use super::description::{DescribedMember, GroupDescription, describe, names_with_file};
 use super::topics::create_missing;
-use super::{GroupPlace, offsets};
+use super::{GroupCluster, offsets};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenClient;
@@ -23,7 +23,7 @@ const CHECKED: &str = "this check";
 
 /// Checks that the group's topics exist or can be created, and compares the files with those of the group's machines.
 /// Changes nothing, and blocks.
-pub(crate) fn preflight(place: &GroupPlace, files: &FileSummaries) -> Vec<Finding> {
+pub(crate) fn preflight(place: &GroupCluster, files: &FileSummaries) -> Vec<Finding> {
     let (finding, description) = match check_cluster(place, files) {
         Ok(checked) => checked,
         Err(text) => return vec![Finding::bad("Kafka", text)],
@@ -37,7 +37,7 @@ pub(crate) fn preflight(place: &GroupPlace, files: &FileSummaries) -> Vec<Findin
     std::iter::once(finding).chain(warnings).collect()
 }
 
-fn check_cluster(place: &GroupPlace, files: &FileSummaries) -> Result<(Finding, GroupDescription), String> {
+fn check_cluster(place: &GroupCluster, files: &FileSummaries) -> Result<(Finding, GroupDescription), String> {
     let admin = Admin::new(&place.kafka).map_err(|error| client_reason(&error, &place.kafka))?;
     let missing = create_missing(&admin, place, &files.keys().cloned().collect(), Creation::Trial)?;
     let description = describe(&admin, place)?;
@@ -47,7 +47,7 @@ fn check_cluster(place: &GroupPlace, files: &FileSummaries) -> Result<(Finding, 
     Ok((Finding::good("Kafka", text), description))
 }
 
-fn outsider(place: &GroupPlace) -> Result<TokenClient<BaseConsumer>, String> {
+fn outsider(place: &GroupCluster) -> Result<TokenClient<BaseConsumer>, String> {
     // This consumer subscribes to nothing, so it does not join the group.
     let consumer: BaseConsumer = client_config(&place.kafka)
         .set("group.id", place.name.id())
@@ -58,7 +58,7 @@ fn outsider(place: &GroupPlace) -> Result<TokenClient<BaseConsumer>, String> {
 }
 
 /// Joining would move pipelines. A commit needs the same right, and stores nothing for a topic that does not exist.
-fn check_right_to_join(place: &GroupPlace) -> Result<(), String> {
+fn check_right_to_join(place: &GroupCluster) -> Result<(), String> {
     let (consumer, mut offsets) = (outsider(place)?, TopicPartitionList::new());
     let added = offsets.add_partition_offset(&place.name.topic_of(""), 0, Offset::Offset(0));
     match added.and_then(|()| consumer.commit(&offsets, CommitMode::Sync)) {
@@ -72,7 +72,7 @@ fn check_right_to_join(place: &GroupPlace) -> Result<(), String> {
 }
 
 /// Returns a warning for each pipeline whose files differ, and one for the machines that announce nothing.
-fn compare(place: &GroupPlace, files: &FileSummaries, members: &[DescribedMember]) -> Result<Vec<String>, String> {
+fn compare(place: &GroupCluster, files: &FileSummaries, members: &[DescribedMember]) -> Result<Vec<String>, String> {
     if members.is_empty() {
         return Ok(Vec::new());
     }

@@ -4,7 +4,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::types::RDKafkaRespErr;
 
-use super::GroupPlace;
+use super::GroupCluster;
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::metadata::{first_broker, lists};
 use crate::clients::kafka::native::creation::{Creation, WantedTopic, create_topic};
@@ -17,7 +17,7 @@ use crate::status::group_view::PipelineNames;
 /// The reason why the first topic is still missing. A refusal does not keep the other topics from being created.
 pub(super) fn create_missing(
     admin: &Admin,
-    place: &GroupPlace,
+    place: &GroupCluster,
     pipelines: &PipelineNames,
     creation: Creation,
 ) -> Result<usize, String> {

@@ -21,7 +21,7 @@ pub use outbox::{
     OnNull, OnUpdate, Outbox, PayloadAs, RetryColumns, TimestampColumn, TopicRule,
 };
 pub use validate::{
-    OnFault, OnMissingSchema, Requirement, SchemaPlace, SchemaRegistry, Schemas, Sequence, Unique, Validate,
+    OnFault, OnMissingSchema, Requirement, SchemaRegistry, SchemaStorage, Schemas, Sequence, Unique, Validate,
 };
 
 /// A step between source and sink that turns events into records, or filters, masks or validates them.

@@ -42,7 +42,7 @@ pub struct Validate {
 /// The JSON Schemas for payloads, and the rules for choosing the schema of an event.
 #[derive(Debug, Clone)]
 pub struct Schemas {
-    pub place: SchemaPlace,
+    pub place: SchemaStorage,
     /// The path of the field that holds the schema version. If the field is not configured, missing or null,
     /// `default_version` applies.
     pub version: Option<Vec<String>>,
@@ -52,7 +52,7 @@ pub struct Schemas {
 
 /// Where payload schemas are stored.
 #[derive(Debug, Clone)]
-pub enum SchemaPlace {
+pub enum SchemaStorage {
     /// The schemas are in a folder, and all of them are already loaded.
     Folder(PayloadSchemas),
     /// The schemas are in a registry, and each is fetched when it is needed.
@@ -87,7 +87,7 @@ keys! {
         /// unchecked.
         tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
         /// Where to find the JSON Schemas that payloads must [match](#validation).
-        schemas: Option<SchemaPlace> = mapping(SchemaPlaceKeys::section().then(choose_place)).optional(),
+        schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().then(choose_place)).optional(),
         /// The field with the event type. Needs `schemas` or `require`.
         event_type: Vec<String> = field().default("event_type"),
         /// The field with the version of the payload's schema. Needs `schemas`.
@@ -114,7 +114,7 @@ keys! {
 }
 
 keys! {
-    struct SchemaPlaceKeys {
+    struct SchemaStorageKeys {
         /// A folder with one JSON Schema per file, named `<event type>/<version>.json`. A relative path starts at the
         /// folder of the pipeline file.
         folder: Option<PayloadSchemas> = filled().then(load_folder).optional(),
@@ -196,7 +196,7 @@ pub(crate) fn section() -> Section<Validate> {
 fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
     let needs = |other: &str| format!("has no effect without {other}");
     check_id(reader, &mut keys.id);
-    if let (Ok(Some(SchemaPlace::Registry(_))), Ok(Some(version)), Some(at)) = (
+    if let (Ok(Some(SchemaStorage::Registry(_))), Ok(Some(version)), Some(at)) = (
         &keys.schemas.value,
         &keys.default_version.value,
         keys.default_version.at(),
@@ -228,8 +228,8 @@ fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys)
     let on_missing = keys.on_missing_schema.value?;
     let schemas = keys.schemas.value?.map(|place| Schemas {
         default_version: default_version.unwrap_or_else(|| match place {
-            SchemaPlace::Registry(_) => SchemaVersion::Latest.to_string(),
-            SchemaPlace::Folder(_) => FOLDER_VERSION.to_owned(),
+            SchemaStorage::Registry(_) => SchemaVersion::Latest.to_string(),
+            SchemaStorage::Folder(_) => FOLDER_VERSION.to_owned(),
         }),
         place,
         version,
@@ -249,13 +249,13 @@ fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys)
 }
 
 /// `schemas` must have exactly one of `folder` and `registry`.
-fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SchemaPlaceKeys) -> Read<SchemaPlace> {
+fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SchemaStorageKeys) -> Read<SchemaStorage> {
     if let Some(at) = keys.registry.at().filter(|_| keys.folder.is_set()) {
         return Err(reader.refuse(at, "clashes with `folder`: set only one of `folder` and `registry`"));
     }
     match (keys.folder.value?, keys.registry.value?) {
-        (Some(folder), _) => Ok(SchemaPlace::Folder(folder)),
-        (None, Some(registry)) => Ok(SchemaPlace::Registry(Arc::new(registry))),
+        (Some(folder), _) => Ok(SchemaStorage::Folder(folder)),
+        (None, Some(registry)) => Ok(SchemaStorage::Registry(Arc::new(registry))),
         (None, None) => Err(reader.refuse(
             whole,
             "the location of the schemas is missing: expected `folder` or `registry`",

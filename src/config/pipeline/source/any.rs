@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::outbox_fields::OutboxFields;
-use crate::config::pipeline::{Mysql, OnUpdate, Postgres, SharedPlace, StateTable};
+use crate::config::pipeline::{Mysql, OnUpdate, Postgres, SharedStorage, StateTable};
 use crate::config::syntax::pattern::NamePattern;
 use crate::model::position::BareIds;
 use crate::model::scope::Scope;
@@ -61,14 +61,14 @@ impl SourceConfig {
     }
 
     /// The state table with the default name in the source's database; `None` if the DSN names no database.
-    pub(crate) fn default_state_table(&self) -> Option<SharedPlace> {
+    pub(crate) fn default_state_table(&self) -> Option<SharedStorage> {
         let table = StateTable::default();
         match self {
-            Self::Postgres(source) => Some(SharedPlace::Postgres {
+            Self::Postgres(source) => Some(SharedStorage::Postgres {
                 dsn: source.dsn.clone(),
                 table,
             }),
-            Self::Mysql(source) => source.dsn.database.is_some().then(|| SharedPlace::Mysql {
+            Self::Mysql(source) => source.dsn.database.is_some().then(|| SharedStorage::Mysql {
                 dsn: source.dsn.clone(),
                 table,
             }),
@@ -144,10 +144,10 @@ impl SourceConfig {
     }
 
     /// Tells the source about a shared store, which may be a table in the source's own database.
-    pub(in crate::config) fn add_shared_place(&mut self, place: &SharedPlace) {
+    pub(in crate::config) fn add_shared_place(&mut self, place: &SharedStorage) {
         match (self, place) {
-            (Self::Postgres(source), SharedPlace::Postgres { table, .. }) => source.state_tables.push(table.clone()),
-            (Self::Mysql(source), SharedPlace::Mysql { table, .. }) => source.state_tables.push(table.clone()),
+            (Self::Postgres(source), SharedStorage::Postgres { table, .. }) => source.state_tables.push(table.clone()),
+            (Self::Mysql(source), SharedStorage::Mysql { table, .. }) => source.state_tables.push(table.clone()),
             _ => {}
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::context::{Damage, EventContext};
-use super::event_position::PlaceDetails;
+use super::event_position::PositionDetails;
 use super::masks::{self, AppliedMasks};
 use super::rows::RowShape;
 use crate::config::{Pipeline, Processor, SourceConfig, TableLayout};
@@ -112,7 +112,7 @@ impl StoredEvent<'_> {
         });
         Ok(EventContext {
             commit_time_us: self.timestamp_ms.saturating_mul(1000),
-            place: PlaceDetails::default(),
+            place: PositionDetails::default(),
             origin: None,
             row: row.map(|shape| shape.ok_or(RevivalError::Malformed)).transpose()?,
             masked: Vec::new(),

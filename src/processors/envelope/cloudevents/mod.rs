@@ -247,19 +247,19 @@ struct CloudEventAttributes<'a> {
 }
 
 /// Where the attributes are written: into the JSON object or into the record's headers.
-enum AttributePlace<'p> {
+enum AttributeOutput<'p> {
     Members(&'p mut Vec<u8>),
     Headers(&'p mut Vec<Header>),
 }
 
 impl CloudEventAttributes<'_> {
-    fn put(&self, names: &AttributeHeaders, mut place: AttributePlace<'_>) -> Result<(), Problem> {
+    fn put(&self, names: &AttributeHeaders, mut place: AttributeOutput<'_>) -> Result<(), Problem> {
         match &mut place {
-            AttributePlace::Members(out) => {
+            AttributeOutput::Members(out) => {
                 out.extend_from_slice(b"{\"specversion\":");
                 json::write_string(out, SPEC_VERSION);
             }
-            AttributePlace::Headers(headers) => headers.push(Header {
+            AttributeOutput::Headers(headers) => headers.push(Header {
                 name: Arc::clone(&names.spec_version),
                 value: Some(Bytes::from_static(SPEC_VERSION.as_bytes())),
             }),
@@ -286,9 +286,9 @@ impl CloudEventAttributes<'_> {
                 });
             }
             match (&mut place, text) {
-                (AttributePlace::Members(out), AttributeText::Encoded(member)) => out.extend_from_slice(member),
-                (AttributePlace::Members(out), AttributeText::Plain(text)) => write_member(out, attribute, text),
-                (AttributePlace::Headers(headers), text) => headers.push(Header {
+                (AttributeOutput::Members(out), AttributeText::Encoded(member)) => out.extend_from_slice(member),
+                (AttributeOutput::Members(out), AttributeText::Plain(text)) => write_member(out, attribute, text),
+                (AttributeOutput::Headers(headers), text) => headers.push(Header {
                     name: Arc::clone(names.of(attribute)),
                     value: Some(match text {
                         AttributeText::Encoded(value) => value.clone(),
@@ -347,14 +347,14 @@ impl CloudEventWriter {
         };
         match self.mode {
             CloudEventsMode::Structured => {
-                attributes.put(&self.names, AttributePlace::Members(out))?;
+                attributes.put(&self.names, AttributeOutput::Members(out))?;
                 out.extend_from_slice(b",\"data\":");
                 self.changes.write_row(out, event, change)?;
                 out.push(b'}');
                 self.push_structured(headers);
             }
             CloudEventsMode::Binary => {
-                attributes.put(&self.names, AttributePlace::Headers(headers))?;
+                attributes.put(&self.names, AttributeOutput::Headers(headers))?;
                 self.changes.write_row(out, event, change)?;
             }
         }
@@ -372,7 +372,7 @@ impl CloudEventWriter {
             CloudEventsMode::Structured => {
                 let mut out = Vec::with_capacity(512);
                 let data = Data::of(outbox.payload);
-                self.put_outbox(event, outbox, Some(data.is_json()), AttributePlace::Members(&mut out))?;
+                self.put_outbox(event, outbox, Some(data.is_json()), AttributeOutput::Members(&mut out))?;
                 data.write(&mut out)?;
                 out.push(b'}');
                 self.push_structured(headers);
@@ -381,7 +381,7 @@ impl CloudEventWriter {
             CloudEventsMode::Binary => {
                 let value = outbox.payload.bytes();
                 let is_json = value.as_ref().map(|value| outbox.payload.is_json() || is_json(value));
-                self.put_outbox(event, outbox, is_json, AttributePlace::Headers(headers))?;
+                self.put_outbox(event, outbox, is_json, AttributeOutput::Headers(headers))?;
                 Ok(value)
             }
         }
@@ -400,7 +400,7 @@ impl CloudEventWriter {
             CloudEventsMode::Structured => Ok(()),
             CloudEventsMode::Binary => {
                 let is_json = value.map(|value| is_json(value));
-                self.put_outbox(event, outbox, is_json, AttributePlace::Headers(headers))
+                self.put_outbox(event, outbox, is_json, AttributeOutput::Headers(headers))
             }
         }
     }
@@ -412,7 +412,7 @@ impl CloudEventWriter {
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
         is_json: Option<bool>,
-        place: AttributePlace<'_>,
+        place: AttributeOutput<'_>,
     ) -> Result<(), Problem> {
         let event_type = outbox.event_type.filter(|text| !text.is_empty());
         let prefixed = event_type.and_then(|text| self.origins.prefixed(text));

@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::*;
 use crate::clients::schema_registry::Fetched;
-use crate::config::pipeline::{self, OnMissingSchema, SchemaPlace, Ssl, SslMode};
+use crate::config::pipeline::{self, OnMissingSchema, SchemaStorage, Ssl, SslMode};
 use crate::config::syntax::template::Template;
 use crate::processors::tests::sample::message;
 use crate::processors::validate::ValidateProcessor;
@@ -27,7 +27,7 @@ fn validate(subject: Option<&str>, on_missing: OnMissingSchema) -> ValidateProce
         id: "validate".to_owned(),
         tables: Vec::new(),
         schemas: Some(pipeline::Schemas {
-            place: SchemaPlace::Registry(Arc::new(registry)),
+            place: SchemaStorage::Registry(Arc::new(registry)),
             version: Some(name("version")),
             default_version: "latest".to_owned(),
             on_missing,

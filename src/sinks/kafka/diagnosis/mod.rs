@@ -40,7 +40,7 @@ struct Stall {
     suspect: Option<u64>,
 }
 
-enum Diagnosis {
+enum ClusterFinding {
     NoAnswer,
     /// The brokers answer. Holds the cause of the stall and its remedy, or `None` if no cause was found.
     Answers(Option<String>),
@@ -77,37 +77,37 @@ pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, 
         let found = tokio::task::spawn_blocking(move || diagnose(&config, &admin, stall.as_ref())).await;
         let Some(producer) = producer.upgrade() else { return };
         match found {
-            Ok(Diagnosis::Answers(cause)) => producer.context().explain(cause),
-            Ok(Diagnosis::LowerLimit(bytes)) => producer.context().start_over(format!(
+            Ok(ClusterFinding::Answers(cause)) => producer.context().explain(cause),
+            Ok(ClusterFinding::LowerLimit(bytes)) => producer.context().start_over(format!(
                 "the brokers turned out to accept requests of at most {bytes} bytes; the records in flight are sent \
                  again"
             )),
-            Ok(Diagnosis::NoAnswer) | Err(_) => producer.context().withdraw_cause(),
+            Ok(ClusterFinding::NoAnswer) | Err(_) => producer.context().withdraw_cause(),
         }
     }
 }
 
 /// Queries the cluster for the reason why the producer waits. This call blocks.
-fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> Diagnosis {
+fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> ClusterFinding {
     let metadata = match reachability::metadata(kafka, LOOK * 2) {
         Ok(metadata) => metadata,
-        Err(reachability::Unreached::NoAnswer(_)) => return Diagnosis::NoAnswer,
-        Err(reachability::Unreached::Advertised(fault)) => return Diagnosis::Answers(Some(fault)),
+        Err(reachability::Unreached::NoAnswer(_)) => return ClusterFinding::NoAnswer,
+        Err(reachability::Unreached::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),
     };
     let (Some(Stall { destinations, suspect }), Some(broker)) = (stall, metadata.brokers().first()) else {
-        return Diagnosis::Answers(None);
+        return ClusterFinding::Answers(None);
     };
     // The admin client can only query brokers that it knows from its own metadata request.
     let Some(admin) = admin.get().ok().filter(|admin| admin.cluster(None).is_ok()) else {
-        return Diagnosis::NoAnswer;
+        return ClusterFinding::NoAnswer;
     };
     let limit = request_limit::read(&admin, kafka, broker.id());
     let shortage = replicas::first_shortage(&admin, &metadata, |name| destinations.topics.contains(name));
     // The limit is lower than assumed if a broker was restarted with a lower limit, or did not tell its limit before.
     match (limit.filter(|limit| *limit < destinations.request_limit), shortage) {
-        (Some(limit), _) => Diagnosis::LowerLimit(limit),
-        (None, Some(shortage)) => Diagnosis::Answers(Some(shortage.text)),
-        (None, None) => Diagnosis::Answers(suspect.map(|bytes| suspicion(&kafka.brokers, bytes, admin.service()))),
+        (Some(limit), _) => ClusterFinding::LowerLimit(limit),
+        (None, Some(shortage)) => ClusterFinding::Answers(Some(shortage.text)),
+        (None, None) => ClusterFinding::Answers(suspect.map(|bytes| suspicion(&kafka.brokers, bytes, admin.service()))),
     }
 }
 

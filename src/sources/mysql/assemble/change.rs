@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::BinlogAssembler;
 use super::columns::PlannedTable;
-use super::open_transaction::Group;
+use super::open_transaction::OpenTransaction;
 use crate::model::event::{Change, ChangeEvent, Operation, Origin, Oversized, RowChange, Selection};
 use crate::model::row::{NameCase, Row, Table, Value};
 use crate::model::skip::SkipReason;
@@ -38,7 +38,7 @@ impl BinlogAssembler {
     }
 
     /// Applies a statement and returns whether it ends its transaction.
-    fn statement(&mut self, group: &mut Group, statement: Statement) -> Result<bool, MysqlError> {
+    fn statement(&mut self, group: &mut OpenTransaction, statement: Statement) -> Result<bool, MysqlError> {
         match statement {
             Statement::Begin => {
                 group.began = true;
@@ -92,7 +92,7 @@ impl BinlogAssembler {
     /// Turns rows into change events. `first_index` is the index of the first row within the original binlog event.
     pub(super) fn rows_of(
         &mut self,
-        group: &mut Group,
+        group: &mut OpenTransaction,
         table: &PlannedTable,
         rows: RowsEvent,
         first_index: u32,
@@ -176,7 +176,7 @@ impl BinlogAssembler {
     /// Skips or reports the updated or deleted rows of an outbox table, without decoding their values.
     fn outbox_update_or_delete(
         &mut self,
-        group: &mut Group,
+        group: &mut OpenTransaction,
         table: &PlannedTable,
         rows: &RowsEvent,
     ) -> Result<(), MysqlError> {
@@ -226,7 +226,12 @@ impl BinlogAssembler {
     ///
     /// # Errors
     /// Fails on such a row unless `--accept-gap` covers it.
-    fn is_difference(&self, group: &Group, name: &str, row: &Result<RowPair, RowError>) -> Result<bool, MysqlError> {
+    fn is_difference(
+        &self,
+        group: &OpenTransaction,
+        name: &str,
+        row: &Result<RowPair, RowError>,
+    ) -> Result<bool, MysqlError> {
         let Err(source @ RowError::Difference { .. }) = row else {
             return Ok(false);
         };
@@ -237,7 +242,7 @@ impl BinlogAssembler {
     }
 
     /// Counts rows that produce no events as skipped.
-    fn skip_rows(&mut self, group: &mut Group, table: &Arc<str>, count: u64, reason: SkipReason) {
+    fn skip_rows(&mut self, group: &mut OpenTransaction, table: &Arc<str>, count: u64, reason: SkipReason) {
         let ahead = group.rows_done_ahead(table).min(count);
         group.count(table, count);
         self.held.skip(reason, count - ahead);
@@ -246,7 +251,7 @@ impl BinlogAssembler {
     /// Emits one event without column values for each row, only to report that the row changed.
     fn report_rows(
         &mut self,
-        group: &mut Group,
+        group: &mut OpenTransaction,
         name: &Arc<str>,
         count: u64,
         operation: Operation,
@@ -270,7 +275,7 @@ impl BinlogAssembler {
 
     fn push(
         &mut self,
-        group: &mut Group,
+        group: &mut OpenTransaction,
         table: &Arc<str>,
         selection: Selection,
         index: u32,
@@ -318,7 +323,7 @@ impl BinlogAssembler {
     /// Handles a row that exceeds the size limit. `first_cells` is `None` unless the row was inserted.
     pub(super) fn oversized(
         &mut self,
-        group: &mut Group,
+        group: &mut OpenTransaction,
         table: &PlannedTable,
         head: &RowsHead,
         bytes: u64,
@@ -338,7 +343,13 @@ impl BinlogAssembler {
 
     /// Counts and skips a row that produces no event or was already processed. Returns `false` if the row must be
     /// emitted.
-    fn passes_one(&mut self, group: &mut Group, table: &Arc<str>, selection: Selection, operation: Operation) -> bool {
+    fn passes_one(
+        &mut self,
+        group: &mut OpenTransaction,
+        table: &Arc<str>,
+        selection: Selection,
+        operation: Operation,
+    ) -> bool {
         if let (Selection::Outbox, Some(reason)) = (selection, self.tables.skip_reason(operation)) {
             self.skip_rows(group, table, 1, reason);
             return true;
@@ -361,7 +372,12 @@ impl BinlogAssembler {
     }
 
     /// Handles a change that was logged as an SQL statement, so the binlog does not contain its rows.
-    fn statement_form(&mut self, group: &mut Group, verb: Verb, target: Option<&TableName>) -> Result<(), MysqlError> {
+    fn statement_form(
+        &mut self,
+        group: &mut OpenTransaction,
+        verb: Verb,
+        target: Option<&TableName>,
+    ) -> Result<(), MysqlError> {
         if group.done {
             return Ok(());
         }
@@ -408,7 +424,7 @@ impl BinlogAssembler {
     }
 
     /// Handles TRUNCATE, which the server always logs as a statement.
-    fn truncate(&mut self, group: &mut Group, table: &TableName) -> Result<(), MysqlError> {
+    fn truncate(&mut self, group: &mut OpenTransaction, table: &TableName) -> Result<(), MysqlError> {
         let selection = self.tables.selection_of_name(table).filter(|_| !group.done);
         match selection {
             Some(selection) => self.bare_change(group, selection, table, Operation::Truncate),
@@ -419,7 +435,7 @@ impl BinlogAssembler {
     /// Emits a change for which the binlog has neither the table's columns nor any row.
     fn bare_change(
         &mut self,
-        group: &mut Group,
+        group: &mut OpenTransaction,
         selection: Selection,
         table: &TableName,
         operation: Operation,
@@ -478,7 +494,7 @@ impl BinlogAssembler {
         Ok(())
     }
 
-    pub(super) fn unreadable(&self, group: &Group, table: &str, source: RowError) -> MysqlError {
+    pub(super) fn unreadable(&self, group: &OpenTransaction, table: &str, source: RowError) -> MysqlError {
         if let RowError::Difference { column, .. } = source {
             return MysqlError::PartialUpdate {
                 table: table.to_owned(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::BinlogAssembler;
-use super::open_transaction::Group;
+use super::open_transaction::OpenTransaction;
 use super::tables::{Missing, PlanFailure, TableAnswer};
 use crate::model::event::Selection;
 use crate::model::position::{KeptTable, TableId};
@@ -122,7 +122,7 @@ impl BinlogAssembler {
     #[inline]
     pub(super) fn planned_table(
         &mut self,
-        group: &Group,
+        group: &OpenTransaction,
         head: &RowsHead,
         body: Option<&Bytes>,
     ) -> Result<Option<PlannedTable>, MysqlError> {
@@ -162,7 +162,7 @@ impl BinlogAssembler {
     fn supply(
         &mut self,
         missing: Missing,
-        group: &Group,
+        group: &OpenTransaction,
         id: u64,
         name: &Arc<str>,
         selection: Selection,
@@ -193,7 +193,7 @@ impl BinlogAssembler {
         Ok(())
     }
 
-    fn supply_names(&mut self, group: &Group, id: u64, name: &str, map: TableMap) -> Result<(), MysqlError> {
+    fn supply_names(&mut self, group: &OpenTransaction, id: u64, name: &str, map: TableMap) -> Result<(), MysqlError> {
         let table = folded(name, self.tables.name_case());
         let mut kept = self.history.table(&table).cloned();
         // An unchanged table id means unchanged columns. The known columns also fit a reread prepared transaction,

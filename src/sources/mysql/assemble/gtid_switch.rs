@@ -5,14 +5,14 @@ use std::mem;
 
 use super::BinlogAssembler;
 use crate::model::position::gtid::GtidSet;
-use crate::model::position::{LogPlace, MysqlBase};
+use crate::model::position::{LogCoordinates, MysqlBase};
 
 /// A snapshot of the server's executed GTIDs, taken after the stream started. They all lie before `end`, and every
 /// later transaction has a GTID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GtidSwitch {
     pub executed: GtidSet,
-    pub end: LogPlace,
+    pub end: LogCoordinates,
 }
 
 impl BinlogAssembler {

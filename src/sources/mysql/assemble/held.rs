@@ -17,7 +17,7 @@ const EVENT_BYTES: usize = 320;
 
 /// The buffered events and the counters of the transaction that is being read.
 #[derive(Debug, Default)]
-pub(crate) struct OpenTransaction {
+pub(crate) struct HeldEvents {
     events: Vec<ChangeEvent>,
     bytes: usize,
     skipped: SkipCounts,
@@ -44,7 +44,7 @@ pub(crate) fn kept_bytes(event: &ChangeEvent) -> usize {
     event.byte_len() + EVENT_BYTES
 }
 
-impl OpenTransaction {
+impl HeldEvents {
     pub(crate) fn push(&mut self, event: ChangeEvent) {
         self.bytes += kept_bytes(&event);
         self.events.push(event);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::columns::PlannedTable;
-use super::open_transaction::Group;
+use super::open_transaction::OpenTransaction;
 use super::{BinlogAssembler, event_limit};
 use crate::sources::mysql::binlog::{EventHeader, LargeBody, RowsEvent};
 use crate::sources::mysql::error::MysqlError;
@@ -83,7 +83,7 @@ impl BinlogAssembler {
         self.large.as_ref().is_some_and(|large| !large.body.is_complete())
     }
 
-    fn step(&mut self, group: &mut Group, large: &mut LargeRows) -> Result<LargeStep, MysqlError> {
+    fn step(&mut self, group: &mut OpenTransaction, large: &mut LargeRows) -> Result<LargeStep, MysqlError> {
         let head = large.body.head;
         let Some((table, cutter)) = &mut large.cutting else {
             large.cutting = self.planned_table(group, &head, None)?.map(|table| {

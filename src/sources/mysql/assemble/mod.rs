@@ -32,7 +32,7 @@ use bytes::Bytes;
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
 use crate::model::position::gtid::{GtidSet, MariadbGtids};
-use crate::model::position::{BinlogPlace, FileMark, MysqlBase, MysqlPosition, Position};
+use crate::model::position::{BinlogCoordinates, FileMark, MysqlBase, MysqlPosition, Position};
 use crate::model::skip::SkipCounts;
 use crate::sources::capture::RenamedOutbox;
 use crate::sources::select::Selector;
@@ -45,8 +45,8 @@ use super::binlog::{
 use super::error::MysqlError;
 use super::history::Tracker;
 use super::rows::MapFlavor;
-use held::{OpenTransaction, kept_bytes};
-use open_transaction::Group;
+use held::{HeldEvents, kept_bytes};
+use open_transaction::OpenTransaction;
 use tables::Tables;
 use xa::PreparedTransactions;
 
@@ -71,15 +71,15 @@ pub(super) struct BinlogAssembler {
     /// The position after all finished transactions. It also lists the partly processed transactions.
     position: MysqlPosition,
     /// The current read position, just after the last complete binlog event.
-    place: BinlogPlace,
+    place: BinlogCoordinates,
     /// For each MariaDB domain, the last transaction that was already processed. The binlog up to there is read again
     /// only to find prepared XA transactions.
     behind: MariadbGtids,
     /// Size of the binlog event that ends at `place`.
     event_bytes: u32,
-    group: Option<Group>,
+    group: Option<OpenTransaction>,
     /// The buffered change events of the open transaction.
-    held: OpenTransaction,
+    held: HeldEvents,
     payload: Option<PayloadReader>,
     prepared: PreparedTransactions,
     /// A table whose columns must be looked up before the next binlog event is applied.
@@ -112,7 +112,7 @@ pub(super) struct AssemblerOptions {
     /// Rows larger than this limit are reported as oversized.
     pub(super) max_message_bytes: u64,
     /// The operator allows unreadable changes to be skipped up to this binlog position.
-    pub(super) accepted_until: Option<BinlogPlace>,
+    pub(super) accepted_until: Option<BinlogCoordinates>,
     /// Maximum bytes of one transaction to buffer until its commit.
     pub(super) max_held_bytes: usize,
     /// Maximum bytes to buffer for all prepared XA transactions together.
@@ -156,7 +156,7 @@ impl BinlogAssembler {
             options,
             event_bytes: 0,
             group: None,
-            held: OpenTransaction::default(),
+            held: HeldEvents::default(),
             payload: None,
             prepared: PreparedTransactions::default(),
             waiting: None,
@@ -207,7 +207,7 @@ impl BinlogAssembler {
     }
 
     /// The current read position in the binlog.
-    pub(super) fn place(&self) -> &BinlogPlace {
+    pub(super) fn place(&self) -> &BinlogCoordinates {
         &self.place
     }
 
@@ -382,9 +382,9 @@ impl BinlogAssembler {
             });
         }
         if *self.place.file != *heartbeat.file {
-            self.place = BinlogPlace {
+            self.place = BinlogCoordinates {
                 file: Arc::from(heartbeat.file),
-                pos: BinlogPlace::FILE_START,
+                pos: BinlogCoordinates::FILE_START,
             };
         }
         self.place.pos = match heartbeat.position {
@@ -437,7 +437,7 @@ impl BinlogAssembler {
                 Ok(())
             }
             BinlogEvent::Rotate(rotate) => {
-                self.place = BinlogPlace {
+                self.place = BinlogCoordinates {
                     file: Arc::from(rotate.file),
                     pos: rotate.position,
                 };
@@ -512,7 +512,7 @@ impl BinlogAssembler {
         }
     }
 
-    fn is_before(&self, place: &BinlogPlace) -> bool {
+    fn is_before(&self, place: &BinlogCoordinates) -> bool {
         place.log_place() < self.position.place.log_place()
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::model::position::{
-    BinlogPlace, EventPosition, MysqlEventPosition, MysqlPartial, MysqlPosition, MysqlTransaction, RowCounts,
+    BinlogCoordinates, EventPosition, MysqlEventPosition, MysqlPartial, MysqlPosition, MysqlTransaction, RowCounts,
     TransactionId,
 };
 use crate::sources::mysql::binlog::xid::Xid;
@@ -11,12 +11,12 @@ use crate::sources::mysql::rows::RowPair;
 
 /// The binlog events from a GTID to the end of its transaction. The server's documentation calls them an event group.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct OpenTransaction {
     pub(crate) id: TransactionId,
     pub(crate) server_id: u32,
     pub(crate) commit_time_us: i64,
     /// The binlog position where the transaction starts.
-    pub(crate) start: BinlogPlace,
+    pub(crate) start: BinlogCoordinates,
     /// Whether the transaction is a single statement without a commit event, such as DDL on MariaDB.
     pub(crate) standalone: bool,
     /// Whether a BEGIN was read or is implied.
@@ -47,14 +47,14 @@ pub(crate) struct Beginning {
     pub(crate) id: TransactionId,
     pub(crate) server_id: u32,
     pub(crate) commit_time_us: i64,
-    pub(crate) start: BinlogPlace,
+    pub(crate) start: BinlogCoordinates,
     pub(crate) standalone: bool,
     pub(crate) began: bool,
     pub(crate) done: bool,
     pub(crate) xa: Option<Xid>,
 }
 
-impl Group {
+impl OpenTransaction {
     /// Starts a transaction. `position` tells which of its rows an earlier session already processed.
     pub(crate) fn new(beginning: Beginning, position: &MysqlPosition) -> Self {
         let Beginning {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::BinlogAssembler;
 use super::held::{TooLate, kept_bytes};
-use super::open_transaction::{Beginning, Group};
+use super::open_transaction::{Beginning, OpenTransaction};
 use super::xa::PreparedTransaction;
 use crate::model::position::{
-    BinlogPlace, EventPosition, LastTransaction, MysqlBase, MysqlTransaction, RereadFrom, TransactionId,
+    BinlogCoordinates, EventPosition, LastTransaction, MysqlBase, MysqlTransaction, RereadFrom, TransactionId,
 };
 use crate::sources::mysql::binlog::xid::{XaPrepareEvent, Xid};
 use crate::sources::mysql::binlog::{EventHeader, GtidEvent, MariadbGtidEvent};
@@ -76,7 +76,7 @@ impl BinlogAssembler {
             self.save_columns();
         }
         self.tables.make_room();
-        self.group = Some(Group::new(beginning, &self.position));
+        self.group = Some(OpenTransaction::new(beginning, &self.position));
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl BinlogAssembler {
         self.moved = true;
     }
 
-    pub(super) fn open_group(&mut self, found: &str) -> Result<Group, MysqlError> {
+    pub(super) fn open_group(&mut self, found: &str) -> Result<OpenTransaction, MysqlError> {
         match self.group.take() {
             Some(group) => Ok(group),
             None => Err(self.unexpected(found, "a GTID event first")),
@@ -108,7 +108,7 @@ impl BinlogAssembler {
     }
 
     /// Ends a committed transaction and emits its buffered events.
-    pub(super) fn end(&mut self, group: Group) {
+    pub(super) fn end(&mut self, group: OpenTransaction) {
         self.release();
         self.held.commit(&mut self.events, &mut self.skipped);
         self.finish(&group);
@@ -116,7 +116,7 @@ impl BinlogAssembler {
 
     /// Ends a transaction with ROLLBACK and discards its rows. The server logs such a transaction only because it also
     /// did something that cannot be undone.
-    pub(super) fn end_undone(&mut self, group: Group) -> Result<(), MysqlError> {
+    pub(super) fn end_undone(&mut self, group: OpenTransaction) -> Result<(), MysqlError> {
         let undone = self.held.roll_back();
         let acceptable = self.too_late(&group, undone);
         match acceptable {
@@ -128,7 +128,7 @@ impl BinlogAssembler {
     }
 
     /// Fails if a rollback undid rows that were already published, unless `--accept-gap` covers it.
-    pub(super) fn too_late(&self, group: &Group, undone: Result<(), TooLate>) -> Result<(), MysqlError> {
+    pub(super) fn too_late(&self, group: &OpenTransaction, undone: Result<(), TooLate>) -> Result<(), MysqlError> {
         match undone {
             // An earlier session got past this rollback to a later row, which was emitted at the commit. So the undone
             // rows were never published.
@@ -152,13 +152,13 @@ impl BinlogAssembler {
     }
 
     /// Marks the whole transaction as processed.
-    fn finish(&mut self, group: &Group) {
+    fn finish(&mut self, group: &OpenTransaction) {
         self.position.partial.retain(|partial| partial.transaction != group.id);
         self.pass(group);
     }
 
     /// Advances the position past a transaction that is finished, or is prepared and waits for its XA outcome.
-    fn pass(&mut self, group: &Group) {
+    fn pass(&mut self, group: &OpenTransaction) {
         if !group.done {
             self.position.mark.last_transaction = Some(LastTransaction {
                 id: group.id.clone(),
@@ -246,7 +246,7 @@ impl BinlogAssembler {
 
     /// Handles XA COMMIT or XA ROLLBACK. If the matching XA PREPARE was not read, its rows lie before the start
     /// position and nothing is emitted.
-    pub(super) fn decide(&mut self, group: Group, xid: &Xid, committed: bool) -> Result<(), MysqlError> {
+    pub(super) fn decide(&mut self, group: OpenTransaction, xid: &Xid, committed: bool) -> Result<(), MysqlError> {
         // The XA transaction's rows and its outcome are in the same binlog transaction.
         if group.xa.as_ref() == Some(xid) {
             return if committed {
@@ -288,8 +288,8 @@ impl BinlogAssembler {
     }
 
     /// Returns the start of the binlog event that ends at the current read position.
-    fn start_of(&self, header: &EventHeader) -> BinlogPlace {
-        BinlogPlace {
+    fn start_of(&self, header: &EventHeader) -> BinlogCoordinates {
+        BinlogCoordinates {
             file: Arc::clone(&self.place.file),
             pos: self.place.pos.saturating_sub(u64::from(header.size)),
         }

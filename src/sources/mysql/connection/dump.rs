@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 
 use super::server::{Flavor, quote};
-use crate::model::position::{BinlogPlace, MysqlBase};
+use crate::model::position::{BinlogCoordinates, MysqlBase};
 use crate::sources::mysql::start::session::HEARTBEAT;
 
 const COM_BINLOG_DUMP: u8 = 0x12;
@@ -64,7 +64,7 @@ pub(crate) fn register(server_id: u32) -> Vec<u8> {
 }
 
 /// Builds the command that starts the binlog stream.
-pub(crate) fn command(server_id: u32, (base, place): (&MysqlBase, &BinlogPlace)) -> Vec<u8> {
+pub(crate) fn command(server_id: u32, (base, place): (&MysqlBase, &BinlogCoordinates)) -> Vec<u8> {
     let mut out = BytesMut::with_capacity(64);
 
     match base {
@@ -75,12 +75,12 @@ pub(crate) fn command(server_id: u32, (base, place): (&MysqlBase, &BinlogPlace))
             out.put_u16_le(BINLOG_THROUGH_GTID);
             out.put_u32_le(server_id);
             out.put_u32_le(0);
-            out.put_u64_le(BinlogPlace::FILE_START);
+            out.put_u64_le(BinlogCoordinates::FILE_START);
             // The length always fits in 32 bits, because no GTID set comes near 4 GiB.
             out.put_u32_le(u32::try_from(encoded.len()).unwrap_or(u32::MAX));
             out.put_slice(&encoded);
         }
-        MysqlBase::Mariadb(_) => binlog_dump(&mut out, server_id, BinlogPlace::FILE_START, ""),
+        MysqlBase::Mariadb(_) => binlog_dump(&mut out, server_id, BinlogCoordinates::FILE_START, ""),
         MysqlBase::File(_) => binlog_dump(&mut out, server_id, place.pos, &place.file),
     }
     out.to_vec()
@@ -105,7 +105,7 @@ mod tests {
         MysqlPosition {
             server: ServerIdentity { uuid: None, id: 1 },
             base,
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: "binlog.000007".into(),
                 pos: 0x0102_0304,
             },

@@ -10,7 +10,7 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::clients::mysql::{plain_version, takes_writes};
 use crate::config::NamePattern;
 use crate::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use crate::model::position::{BinlogPlace, ServerIdentity};
+use crate::model::position::{BinlogCoordinates, ServerIdentity};
 use crate::model::row::NameCase;
 use crate::sources::Hosting;
 use crate::sources::mysql::error::MysqlError;
@@ -39,7 +39,7 @@ pub(crate) struct MysqlFacts {
     pub(crate) variables: Variables,
     pub(crate) gtids: LogGtids,
     /// The binlog's files with their sizes in bytes, oldest first; never empty.
-    pub(crate) files: Vec<BinlogPlace>,
+    pub(crate) files: Vec<BinlogCoordinates>,
 }
 
 /// The range of GTIDs that the server's binlog covers.
@@ -107,7 +107,7 @@ impl MysqlFacts {
                     "SELECT BINLOG_GTID_POS({}, {}), @@GLOBAL.gtid_binlog_pos, @@GLOBAL.gtid_binlog_state, \
                      @@GLOBAL.gtid_slave_pos",
                     quote(&oldest.file),
-                    BinlogPlace::FILE_START
+                    BinlogCoordinates::FILE_START
                 );
                 let rows = client.query("read the server's GTIDs", &statement).await?;
                 LogGtids::Mariadb {
@@ -128,30 +128,30 @@ impl MysqlFacts {
     }
 
     /// The position at the start of the oldest binlog file.
-    pub(crate) fn oldest(&self) -> BinlogPlace {
-        BinlogPlace {
+    pub(crate) fn oldest(&self) -> BinlogCoordinates {
+        BinlogCoordinates {
             file: self
                 .files
                 .first()
                 .map_or_else(|| Arc::from(""), |file| Arc::clone(&file.file)),
-            pos: BinlogPlace::FILE_START,
+            pos: BinlogCoordinates::FILE_START,
         }
     }
 
     /// The position at the end of the newest binlog file.
-    pub(crate) fn end(&self) -> BinlogPlace {
+    pub(crate) fn end(&self) -> BinlogCoordinates {
         self.files.last().cloned().unwrap_or_else(|| self.oldest())
     }
 }
 
 /// The binlog's files, oldest first, each with its size.
-pub(crate) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogPlace>, MysqlError> {
+pub(crate) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogCoordinates>, MysqlError> {
     let rows = client.query("list the binlog files", "SHOW BINARY LOGS").await?;
     let file = |row: &[Option<String>]| {
         let [Some(file), Some(size), ..] = row else {
             return None;
         };
-        Some(BinlogPlace {
+        Some(BinlogCoordinates {
             file: Arc::from(file.as_str()),
             pos: size.parse().ok()?,
         })
@@ -178,7 +178,7 @@ pub(crate) async fn runs_xa(client: &mut MysqlClient) -> Result<bool, MysqlError
 /// Returns MariaDB's GTID position at a file offset, or `None` if the binlog has no such offset.
 pub(crate) async fn gtids_at(
     client: &mut MysqlClient,
-    place: &BinlogPlace,
+    place: &BinlogCoordinates,
 ) -> Result<Option<MariadbGtids>, MysqlError> {
     let statement = format!("SELECT BINLOG_GTID_POS({}, {})", quote(&place.file), place.pos);
     let rows = client.query("read the GTIDs at a binlog position", &statement).await?;
@@ -193,7 +193,7 @@ const WRONG_OFFSET: u16 = 1220;
 
 /// Fails if no event starts at this offset in MySQL's binlog. The server would otherwise report that only after the
 /// stream has started.
-pub(crate) async fn check_event_at(client: &mut MysqlClient, place: BinlogPlace) -> Result<(), MysqlError> {
+pub(crate) async fn check_event_at(client: &mut MysqlClient, place: BinlogCoordinates) -> Result<(), MysqlError> {
     let statement = format!(
         "SHOW BINLOG EVENTS IN {} FROM {} LIMIT 1",
         quote(&place.file),

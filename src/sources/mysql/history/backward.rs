@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Resolved;
-use crate::model::position::{BinlogPlace, DescribedColumn, KeptTable};
+use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 use crate::sources::mysql::rows::TableMap;
 use crate::sources::mysql::sql::ddl::{Clause, Ddl, split_name};
 
@@ -19,7 +19,7 @@ pub(super) struct Sketch {
     loose: Vec<Former>,
     pub(super) charset: Option<String>,
     /// The binlog position after the earliest statement that made the column order uncertain.
-    doubt: Option<BinlogPlace>,
+    doubt: Option<BinlogCoordinates>,
 }
 
 #[derive(Debug, Clone)]
@@ -70,7 +70,7 @@ pub(super) fn inheritance(ddl: &Ddl) -> Option<(String, &String)> {
 }
 
 /// Undoes DDL statements, newest first. `statements` lists them oldest first, each with its end position in the binlog.
-pub(super) fn undo(sketches: &mut BTreeMap<String, Sketch>, statements: &[(BinlogPlace, Ddl)]) {
+pub(super) fn undo(sketches: &mut BTreeMap<String, Sketch>, statements: &[(BinlogCoordinates, Ddl)]) {
     let mut copied = BTreeSet::new();
     for (place, ddl) in statements.iter().rev() {
         if let Ddl::CopyTrigger { table } = ddl {
@@ -105,7 +105,7 @@ type Used = (usize, usize);
 
 impl Sketch {
     /// Returns the columns before an ALTER TABLE, or `None` if the statement cannot have produced the current columns.
-    fn before(self, clauses: &[Clause], place: &BinlogPlace) -> Option<Self> {
+    fn before(self, clauses: &[Clause], place: &BinlogCoordinates) -> Option<Self> {
         let has = |name: &str| self.all().any(|former| former.column.is_named(name));
         if clauses
             .iter()

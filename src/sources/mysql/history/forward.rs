@@ -1,7 +1,7 @@
 //! Applies DDL statements to the known columns of tables.
 
 use crate::model::position::{CheckpointTables, DescribedColumn, KeptTable};
-use crate::sources::mysql::sql::ddl::{Clause, ColumnPlace, Ddl, TableDefinition};
+use crate::sources::mysql::sql::ddl::{Clause, ColumnPosition, Ddl, TableDefinition};
 
 /// Applies one DDL statement to the known tables. Removes a table if its new columns cannot be determined.
 pub(super) fn apply(tables: &mut CheckpointTables, ddl: &Ddl) {
@@ -117,11 +117,11 @@ fn defined_column(definition: &TableDefinition, default_charset: Option<&str>) -
 }
 
 /// Returns the index for an added or moved column, or `None` if AFTER names a column that does not exist.
-fn insertion_index(columns: &[DescribedColumn], place: Option<&ColumnPlace>) -> Option<usize> {
+fn insertion_index(columns: &[DescribedColumn], place: Option<&ColumnPosition>) -> Option<usize> {
     match place {
         None => Some(columns.len()),
-        Some(ColumnPlace::First) => Some(0),
-        Some(ColumnPlace::After(name)) => Some(index_of(columns, name)? + 1),
+        Some(ColumnPosition::First) => Some(0),
+        Some(ColumnPosition::After(name)) => Some(index_of(columns, name)? + 1),
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::StartedDump;
 use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
-use crate::model::position::{BinlogPlace, ByFile, MysqlBase, TransactionId};
+use crate::model::position::{BinlogCoordinates, ByFile, MysqlBase, TransactionId};
 use crate::sources::mysql::assemble::whole_position;
 use crate::sources::mysql::binlog::{
     BinlogError, BinlogEvent, EventDecoder, EventHeader, EventKind, PayloadEvent, PayloadReader, RowsKind,
@@ -28,25 +28,29 @@ pub(crate) struct LogReader {
     decoder: EventDecoder,
     payload: Option<PayloadReader>,
     /// The end position of the last event whose header had a file offset.
-    pub(crate) place: BinlogPlace,
+    pub(crate) place: BinlogCoordinates,
     /// The requested start position, if it lies beyond the 4 GiB that the protocol can address. Events before it are
     /// skipped.
-    skip_to: Option<BinlogPlace>,
+    skip_to: Option<BinlogCoordinates>,
 }
 
 /// The id, start position and commit time of a transaction in the binlog.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionStart {
     pub(crate) id: TransactionId,
-    pub(crate) start: BinlogPlace,
+    pub(crate) start: BinlogCoordinates,
     pub(crate) commit_time_us: i64,
 }
 
 impl LogReader {
-    pub(crate) async fn at(endpoint: &MysqlEndpoint, place: &BinlogPlace) -> Result<Self, MysqlError> {
+    pub(crate) async fn at(endpoint: &MysqlEndpoint, place: &BinlogCoordinates) -> Result<Self, MysqlError> {
         let is_far = u32::try_from(place.pos).is_err();
-        let begin = BinlogPlace {
-            pos: if is_far { BinlogPlace::FILE_START } else { place.pos },
+        let begin = BinlogCoordinates {
+            pos: if is_far {
+                BinlogCoordinates::FILE_START
+            } else {
+                place.pos
+            },
             ..place.clone()
         };
         let mut reader = Self::after(endpoint, (&MysqlBase::File(ByFile), &begin)).await?;
@@ -55,7 +59,10 @@ impl LogReader {
     }
 
     /// Opens a reader for the transactions that come after the given GTIDs or file position.
-    pub(crate) async fn after(endpoint: &MysqlEndpoint, begin: (&MysqlBase, &BinlogPlace)) -> Result<Self, MysqlError> {
+    pub(crate) async fn after(
+        endpoint: &MysqlEndpoint,
+        begin: (&MysqlBase, &BinlogCoordinates),
+    ) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
         for statement in dump::settings(flavor(client.version())?, begin.0, SILENCE) {
             client
@@ -79,7 +86,7 @@ impl LogReader {
             BinlogEvent::MariadbGtid(event) => (Some(TransactionId::Mariadb(event.gtid)), header.time_us()),
             _ => return None,
         };
-        let start = BinlogPlace {
+        let start = BinlogCoordinates {
             pos: self.place.pos.saturating_sub(header.size.into()),
             ..self.place.clone()
         };
@@ -143,7 +150,7 @@ impl LogReader {
         }
         match self.decoder.decode(bytes) {
             Ok((_, BinlogEvent::Rotate(rotate))) => {
-                self.place = BinlogPlace {
+                self.place = BinlogCoordinates {
                     file: rotate.file.into(),
                     pos: rotate.position,
                 }

@@ -27,7 +27,7 @@ pub(super) use tracker::{Seed, Tracker};
 
 use super::rows::TableMap;
 use crate::model::event::Flaw;
-use crate::model::position::{BinlogPlace, DescribedColumn, KeptTable};
+use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 
 /// A table description (table map) without column names, and its position in the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct NamelessMap {
     pub(super) id: u64,
     pub(super) map: TableMap,
     /// The start of the transaction that contains the table map.
-    pub(super) start: BinlogPlace,
+    pub(super) start: BinlogCoordinates,
     /// The table map's file offset. DDL that ends at or before this offset came before the map.
     pub(super) pos: u64,
     pub(super) commit_time_us: i64,

@@ -10,7 +10,7 @@ use super::scan::Scan;
 use super::schema::{Presence, SchemaConnection};
 use super::{NamelessMap, Resolved, forward};
 use crate::model::event::Flaw;
-use crate::model::position::{BinlogPlace, CheckpointTables, KeptTable, LogPlace, TableId};
+use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
 use crate::model::report::error_text::error_chain;
 use crate::sources::Recovery;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
@@ -25,7 +25,7 @@ pub(crate) struct Resolver {
     endpoint: MysqlEndpoint,
     selector: Selector,
     /// The cached scan of the binlog from a recent table map onward, and the position where the scan started.
-    ahead: Option<(LogPlace, Scan)>,
+    ahead: Option<(LogCoordinates, Scan)>,
     /// The tables' columns at the start of the cached scan. Covers only tables whose CREATE TABLE is still in the
     /// binlog.
     replayed: Option<CheckpointTables>,
@@ -36,9 +36,9 @@ pub(crate) struct Resolver {
 pub(crate) struct FlawedRows {
     pub table: String,
     pub flaw: Flaw,
-    pub from: BinlogPlace,
+    pub from: BinlogCoordinates,
     /// The start position that skips these rows.
-    pub behind: BinlogPlace,
+    pub behind: BinlogCoordinates,
 }
 
 impl Resolver {
@@ -132,7 +132,7 @@ impl Resolver {
                 }
             }
             // DDL that ran while information_schema was queried may or may not show in the result, so query again.
-            let is_concurrent = |(end, ddl): &(BinlogPlace, Ddl)| {
+            let is_concurrent = |(end, ddl): &(BinlogCoordinates, Ddl)| {
                 end.log_place() > snapshot.from && family.iter().any(|name| ddl.changes(name))
             };
             if family.len() > described || later.iter().any(is_concurrent) {
@@ -155,7 +155,7 @@ impl Resolver {
         }
     }
 
-    async fn extend(&self, scan: &mut Scan, until: LogPlace) -> Result<(), MysqlError> {
+    async fn extend(&self, scan: &mut Scan, until: LogCoordinates) -> Result<(), MysqlError> {
         if scan.end.log_place() >= until {
             return Ok(());
         }
@@ -164,7 +164,7 @@ impl Resolver {
     }
 
     /// Replays all DDL from the oldest binlog file up to `until`, and returns the resulting tables.
-    async fn replay(&mut self, until: LogPlace) -> Result<CheckpointTables, MysqlError> {
+    async fn replay(&mut self, until: LogCoordinates) -> Result<CheckpointTables, MysqlError> {
         if let Some(tables) = &self.replayed {
             return Ok(tables.clone());
         }
@@ -173,8 +173,8 @@ impl Resolver {
         catalog.close().await;
         let mut tables = CheckpointTables::new();
         for file_end in files {
-            let mut scan = Scan::new(BinlogPlace {
-                pos: BinlogPlace::FILE_START,
+            let mut scan = Scan::new(BinlogCoordinates {
+                pos: BinlogCoordinates::FILE_START,
                 ..file_end.clone()
             });
             match self.extend(&mut scan, until.min(file_end.log_place())).await {
@@ -197,8 +197,8 @@ impl Resolver {
     /// `None` if the binlog has too many table maps to tell.
     pub(crate) async fn preview(
         &mut self,
-        from: BinlogPlace,
-        until: LogPlace,
+        from: BinlogCoordinates,
+        until: LogCoordinates,
     ) -> Result<Option<Vec<FlawedRows>>, MysqlError> {
         let (begin, mut scan) = (from.log_place(), Scan::new(from));
         self.extend(&mut scan, until).await?;

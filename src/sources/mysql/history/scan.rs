@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::NamelessMap;
 use super::log_reader::LogReader;
-use crate::model::position::{BinlogPlace, LogPlace};
+use crate::model::position::{BinlogCoordinates, LogCoordinates};
 use crate::sources::mysql::binlog::BinlogEvent;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::rows::{MapFlavor, TableMap};
@@ -19,9 +19,9 @@ pub(super) const MAX_MAPS: usize = 20_000;
 #[derive(Debug)]
 pub(super) struct Scan {
     /// The position where the next read continues.
-    pub(super) end: BinlogPlace,
+    pub(super) end: BinlogCoordinates,
     /// The DDL statements in the pipeline's schemas, each with its end position.
-    pub(super) statements: Vec<(BinlogPlace, Ddl)>,
+    pub(super) statements: Vec<(BinlogCoordinates, Ddl)>,
     /// The first table map of each selected table, and the first after each change of the table's id or column types.
     pub(super) maps: Vec<NamelessMap>,
     /// The table id and the raw bytes of the latest table map of each selected table.
@@ -29,7 +29,7 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub(super) fn new(from: BinlogPlace) -> Self {
+    pub(super) fn new(from: BinlogCoordinates) -> Self {
         Self {
             end: from,
             statements: Vec::new(),
@@ -42,7 +42,7 @@ impl Scan {
     pub(super) async fn read(
         &mut self,
         mut reader: LogReader,
-        until: LogPlace,
+        until: LogCoordinates,
         selector: &Selector,
     ) -> Result<(), MysqlError> {
         let mut dialect = Dialect {
@@ -114,7 +114,7 @@ impl Scan {
 
     /// Returns the number of DDL statements that came before a table map.
     pub(super) fn count_before(&self, asked: &NamelessMap) -> usize {
-        let place = LogPlace {
+        let place = LogCoordinates {
             offset: asked.pos,
             ..asked.start.log_place()
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
-use crate::model::position::{BinlogPlace, KeptTable, LogPlace};
+use crate::model::position::{BinlogCoordinates, KeptTable, LogCoordinates};
 use crate::sources::mysql::assemble::tables::TableAnswer;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::server::{binlog_files, quote};
@@ -38,8 +38,8 @@ pub(crate) struct PresentTable {
 #[derive(Debug)]
 pub(crate) struct CatalogSnapshot {
     pub(crate) tables: BTreeMap<String, PresentTable>,
-    pub(crate) from: LogPlace,
-    pub(crate) to: LogPlace,
+    pub(crate) from: LogCoordinates,
+    pub(crate) to: LogCoordinates,
 }
 
 /// Looks up a table whose binlog description has column names but lacks a type. Uses a separate connection.
@@ -81,7 +81,7 @@ impl SchemaConnection {
         self.0.close().await;
     }
 
-    pub(crate) async fn files(&mut self) -> Result<Vec<BinlogPlace>, MysqlError> {
+    pub(crate) async fn files(&mut self) -> Result<Vec<BinlogCoordinates>, MysqlError> {
         binlog_files(&mut self.0).await
     }
 
@@ -151,11 +151,11 @@ impl SchemaConnection {
         })
     }
 
-    async fn log_end(&mut self) -> Result<LogPlace, MysqlError> {
+    async fn log_end(&mut self) -> Result<LogCoordinates, MysqlError> {
         self.files()
             .await?
             .last()
-            .map(BinlogPlace::log_place)
+            .map(BinlogCoordinates::log_place)
             .ok_or_else(|| MysqlError::Answer {
                 what: "SHOW BINARY LOGS",
                 found: String::new(),

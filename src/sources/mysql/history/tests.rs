@@ -16,8 +16,8 @@ const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a DATE, b DATE, n INT)
 /// The table map of that table.
 const MAP: &[u8] = b"\x01s\0\x01t\0\x04\x03\x0a\x0a\x03\0\0";
 
-fn place() -> BinlogPlace {
-    BinlogPlace {
+fn place() -> BinlogCoordinates {
+    BinlogCoordinates {
         file: "binlog.000001".into(),
         pos: 4,
     }

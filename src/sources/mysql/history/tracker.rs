@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::forward;
 use crate::model::event::Selection;
-use crate::model::position::{BinlogPlace, CheckpointTables, KeptTable, LogPlace};
+use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates};
 use crate::sources::mysql::sql::ddl::{Ddl, split_name};
 use crate::sources::select::Selector;
 
@@ -22,8 +22,8 @@ const COLUMN_BYTES: usize = 48;
 pub(crate) struct Seed {
     pub name: String,
     pub table: KeptTable,
-    pub from: LogPlace,
-    pub to: LogPlace,
+    pub from: LogCoordinates,
+    pub to: LogCoordinates,
 }
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Tracker {
 
     /// Adopts the table definitions from information_schema once `place` has reached their position. Returns whether
     /// any were due.
-    pub(crate) fn reach(&mut self, place: &BinlogPlace) -> bool {
+    pub(crate) fn reach(&mut self, place: &BinlogCoordinates) -> bool {
         let is_reached = self.seeds.first().is_some_and(|seed| seed.to <= place.log_place());
         if is_reached {
             for seed in self.seeds.drain(..) {
@@ -76,7 +76,7 @@ impl Tracker {
     }
 
     /// Applies a DDL statement that ends at `place`.
-    pub(crate) fn apply(&mut self, ddl: &Ddl, place: &BinlogPlace) {
+    pub(crate) fn apply(&mut self, ddl: &Ddl, place: &BinlogCoordinates) {
         self.seeds
             .retain(|seed| place.log_place() <= seed.from || !ddl.changes(&seed.name));
         match ddl {

@@ -18,7 +18,7 @@ use super::stream::semi_sync::{self, WaitPoint};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::batch::LogBatch;
-use crate::model::position::{BinlogPlace, LogPlace};
+use crate::model::position::{BinlogCoordinates, LogCoordinates};
 use crate::model::report::error_text::error_chain;
 use crate::sources::BatchSender;
 use crate::status::{RetainedLog, SourceView};
@@ -147,7 +147,7 @@ impl MysqlMonitor {
                 bytes: files.iter().map(|file| file.pos).sum(),
             });
         }
-        let files: Vec<LogPlace> = files.iter().map(BinlogPlace::log_place).collect();
+        let files: Vec<LogCoordinates> = files.iter().map(BinlogCoordinates::log_place).collect();
         let end = files.last().map(|place| LogEnd { place: *place, asked });
         self.observed.send_modify(|observed| observed.log_end = end);
         self.view.log_files(files);
@@ -168,7 +168,7 @@ pub(super) async fn gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidS
     }
     let executed = cell(&rows, 0, "gtid_executed", "a GTID set")?;
     // Query the end of the binlog after the GTIDs, so that all those transactions lie before that end.
-    let end = binlog_files(client).await?.last().map(BinlogPlace::log_place);
+    let end = binlog_files(client).await?.last().map(BinlogCoordinates::log_place);
     Ok(end.map(|end| GtidSwitch { executed, end }))
 }
 
@@ -266,7 +266,7 @@ mod tests {
     }
 
     fn batch() -> Option<LogBatch> {
-        let place = BinlogPlace {
+        let place = BinlogCoordinates {
             file: "binlog.000001".into(),
             pos: 4,
         };

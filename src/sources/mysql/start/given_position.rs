@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use super::setup::plan;
 use crate::config::{self, MysqlStart};
-use crate::model::position::{BinlogPlace, MysqlPosition};
+use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::OperatorWord;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
@@ -21,7 +21,7 @@ pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Re
     let (_, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
     let facts = MysqlFacts::ask(&mut client).await?;
     let place = match &start {
-        MysqlStart::File { file, position } => Some(BinlogPlace {
+        MysqlStart::File { file, position } => Some(BinlogCoordinates {
             file: file.as_str().into(),
             pos: *position,
         }),
@@ -64,9 +64,9 @@ pub(crate) async fn file_at(config: &config::Mysql, time: SystemTime) -> Result<
     Ok((found.file.to_string(), begun_at(&endpoint, &found).await?))
 }
 
-async fn begun_at(endpoint: &MysqlEndpoint, file: &BinlogPlace) -> Result<Timestamp, MysqlError> {
-    let start = BinlogPlace {
-        pos: BinlogPlace::FILE_START,
+async fn begun_at(endpoint: &MysqlEndpoint, file: &BinlogCoordinates) -> Result<Timestamp, MysqlError> {
+    let start = BinlogCoordinates {
+        pos: BinlogCoordinates::FILE_START,
         ..file.clone()
     };
     let first = LogReader::at(endpoint, &start).await?.next().await?;

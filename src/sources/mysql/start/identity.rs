@@ -6,7 +6,7 @@
 
 use crate::clients::mysql::MysqlClientError;
 use crate::model::position::gtid::MariadbGtid;
-use crate::model::position::{BinlogPlace, FileMark, LastTransaction, MysqlBase, MysqlPosition, TransactionId};
+use crate::model::position::{BinlogCoordinates, FileMark, LastTransaction, MysqlBase, MysqlPosition, TransactionId};
 use crate::sources::mysql::binlog::BinlogEvent;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::refusal::CANNOT_STREAM;
@@ -20,7 +20,7 @@ pub(crate) struct BinlogMismatch {
     pub(crate) evidence: String,
     /// The start of the next file, if the binlog file is the right one but has lost its end in a crash or a restore.
     /// Everything before that start was read, and nothing after it.
-    pub(crate) unread_from: Option<BinlogPlace>,
+    pub(crate) unread_from: Option<BinlogCoordinates>,
 }
 
 impl BinlogMismatch {
@@ -80,9 +80,9 @@ pub(crate) async fn compare(
         return Ok(None);
     }
     let place = match &saved.mark.last_file {
-        Some(file) if file.name != saved.place.file => BinlogPlace {
+        Some(file) if file.name != saved.place.file => BinlogCoordinates {
             file: file.name.clone(),
-            pos: BinlogPlace::FILE_START,
+            pos: BinlogCoordinates::FILE_START,
         },
         _ => saved.place.clone(),
     };
@@ -124,8 +124,8 @@ pub(crate) async fn compare(
             ),
             unread_from: (server.files.iter())
                 .find(|next| saved.mark.last_file.is_some() && next.file_number() > file_end.file_number())
-                .map(|next| BinlogPlace {
-                    pos: BinlogPlace::FILE_START,
+                .map(|next| BinlogCoordinates {
+                    pos: BinlogCoordinates::FILE_START,
                     ..next.clone()
                 }),
         })),
@@ -173,9 +173,9 @@ async fn by_mark(
     last: Option<&LastTransaction>,
 ) -> Result<Option<BinlogMismatch>, MysqlError> {
     let last = last.and_then(|last| Some((last, last.start?)));
-    let place = BinlogPlace {
+    let place = BinlogCoordinates {
         file: file.name.clone(),
-        pos: last.map_or(BinlogPlace::FILE_START, |(_, start)| start),
+        pos: last.map_or(BinlogCoordinates::FILE_START, |(_, start)| start),
     };
     let mut reader = LogReader::at(endpoint, &place).await?;
     if reader
@@ -251,8 +251,8 @@ async fn by_place(endpoint: &MysqlEndpoint, saved: &MysqlPosition) -> Result<Opt
     let place = &saved.place;
     let mut reader = LogReader::at(
         endpoint,
-        &BinlogPlace {
-            pos: BinlogPlace::FILE_START,
+        &BinlogCoordinates {
+            pos: BinlogCoordinates::FILE_START,
             ..place.clone()
         },
     )

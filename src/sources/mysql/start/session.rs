@@ -11,7 +11,7 @@ use crate::clients::mysql::client::{MysqlClient, StartedDump};
 use crate::clients::password::MYSQL_ACCESS_DENIED;
 use crate::config::{self, MysqlStart};
 use crate::model::event::Selection;
-use crate::model::position::{BinlogPlace, MysqlBase, MysqlPosition};
+use crate::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
 use crate::model::report::error_text::error_chain;
 use crate::model::row::NameCase;
 use crate::sources::capture::CaptureComparison;
@@ -46,7 +46,7 @@ pub(crate) struct MysqlConnection {
     /// A description of the gap in the binlog that the operator accepted, if any.
     pub(crate) gap: Option<String>,
     /// The end of the binlog when the stream started.
-    pub(crate) log_end: BinlogPlace,
+    pub(crate) log_end: BinlogCoordinates,
     pub(crate) comparison: CaptureComparison,
     /// The selected tables' definitions from information_schema, or `None` if the server logs column names.
     pub(crate) seeds: Option<Vec<Seed>>,
@@ -114,7 +114,7 @@ pub(crate) async fn open(
         warn_of_prepared(control).await;
     }
     let start_place = match &config.start {
-        MysqlStart::File { file, position } if fresh => Some(BinlogPlace {
+        MysqlStart::File { file, position } if fresh => Some(BinlogCoordinates {
             file: file.as_str().into(),
             pos: *position,
         }),

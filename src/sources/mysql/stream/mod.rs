@@ -32,12 +32,12 @@ use crate::clients::mysql::packet::{HEADER_BYTES, payload_len};
 use crate::clients::transport::Transport;
 use crate::config;
 use crate::model::batch::LogBatch;
-use crate::model::position::{BinlogPlace, MysqlPosition};
+use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::read_ahead::SMALL_READ;
 use crate::sources::select::Selector;
 use crate::sources::{CaptureReport, Hosting, LogChannel};
 use pace::Pace;
-use progress::{BinlogProgress, ReadReach};
+use progress::{BinlogProgress, ReadProgress};
 use semi_sync::CommitGate;
 
 /// Interval for checking whether the server is silent or a batch has waited too long.
@@ -117,10 +117,10 @@ pub(super) struct BinlogStreamOptions {
     pub(super) stall_timeout: Duration,
     pub(super) progress_timeout: Duration,
     /// If set, the stream ends once everything before this position has gone to the relay.
-    pub(super) until: Option<BinlogPlace>,
+    pub(super) until: Option<BinlogCoordinates>,
     /// The stream's start position. Error messages use it, together with the server's `oldest` position at that time.
     pub(super) from: MysqlPosition,
-    pub(super) oldest: BinlogPlace,
+    pub(super) oldest: BinlogCoordinates,
     pub(super) gap: Option<String>,
     /// The server's address and version, for log messages.
     pub(super) server: String,
@@ -343,7 +343,7 @@ impl BinlogStream {
         if !self.begun {
             return Ok(());
         }
-        let reached = ReadReach {
+        let reached = ReadProgress {
             place: self.assembler.place().log_place(),
             part: self.buffer.len() + self.large.as_ref().map_or(0, |large| large.rest),
         };

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::model::position::LogPlace;
+use crate::model::position::LogCoordinates;
 
 /// The time between two progress checks counts for at most this long, because the process may have been paused.
 const LONGEST: Duration = Duration::from_secs(2);
 
 /// How far the binlog has been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ReadReach {
+pub(crate) struct ReadProgress {
     /// The position after the last complete event, or the position in the last heartbeat.
-    pub(crate) place: LogPlace,
+    pub(crate) place: LogCoordinates,
     /// A byte count that changes while an incomplete event arrives.
     pub(crate) part: usize,
 }
@@ -22,7 +22,7 @@ pub(crate) struct ReadReach {
 /// The end of the binlog as the server reported it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogEnd {
-    pub(crate) place: LogPlace,
+    pub(crate) place: LogCoordinates,
     /// The time when the query was sent. The reported end is at least this recent.
     pub(crate) asked: Instant,
 }
@@ -32,11 +32,11 @@ pub(crate) struct LogEnd {
 pub(crate) struct BinlogProgress {
     patience: Duration,
     /// The read position at the last check, or `None` before the first check.
-    reached: Option<ReadReach>,
+    reached: Option<ReadProgress>,
     /// The time since which the read position has not changed.
     since: Instant,
     /// The first binlog end that the server reported after reading stopped advancing.
-    end: Option<LogPlace>,
+    end: Option<LogCoordinates>,
     /// How long the binlog is known to have grown while reading did not advance.
     unread: Duration,
     looked: Instant,
@@ -66,7 +66,7 @@ impl BinlogProgress {
     /// nothing arrived, returns that duration.
     ///
     /// Call this about once a second.
-    pub(crate) fn look(&mut self, now: Instant, reached: ReadReach, end: Option<LogEnd>) -> Option<Duration> {
+    pub(crate) fn look(&mut self, now: Instant, reached: ReadProgress, end: Option<LogEnd>) -> Option<Duration> {
         let awake = now.saturating_duration_since(self.looked).min(LONGEST);
         self.looked = now;
         if self.reached != Some(reached) {
@@ -133,12 +133,12 @@ mod tests {
         }
     }
 
-    fn place(offset: u64) -> LogPlace {
-        LogPlace { file: 1, offset }
+    fn place(offset: u64) -> LogCoordinates {
+        LogCoordinates { file: 1, offset }
     }
 
-    fn at(offset: u64, part: usize) -> ReadReach {
-        ReadReach {
+    fn at(offset: u64, part: usize) -> ReadProgress {
+        ReadProgress {
             place: place(offset),
             part,
         }

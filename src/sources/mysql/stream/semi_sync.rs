@@ -11,7 +11,9 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
 use crate::model::position::gtid::GtidSet;
-use crate::model::position::{BinlogPlace, EventPosition, LogPlace, MysqlPosition, Position, TransactionId};
+use crate::model::position::{
+    BinlogCoordinates, EventPosition, LogCoordinates, MysqlPosition, Position, TransactionId,
+};
 use crate::model::skip::SkipCounts;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::server::{Flavor, Variables, cell};
@@ -56,7 +58,7 @@ fn setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
 enum Committed {
     Gtids(GtidSet),
     /// All transactions that begin before this binlog position.
-    Before(LogPlace),
+    Before(LogCoordinates),
 }
 
 #[derive(Debug)]
@@ -67,7 +69,7 @@ pub(crate) struct CommitGate {
     committed: Committed,
     /// A position that was read while commits waited for a replica. It counts as committed once the server's number of
     /// finished waits reaches the second value.
-    awaited: Option<(LogPlace, u64)>,
+    awaited: Option<(LogCoordinates, u64)>,
 }
 
 impl CommitGate {
@@ -76,7 +78,7 @@ impl CommitGate {
             endpoint,
             flavor,
             client: None,
-            committed: Committed::Before(LogPlace::default()),
+            committed: Committed::Before(LogCoordinates::default()),
             awaited: None,
         }
     }
@@ -123,7 +125,7 @@ impl CommitGate {
             last.start.is_none_or(|offset| {
                 self.has(
                     &last.id,
-                    LogPlace {
+                    LogCoordinates {
                         offset,
                         ..position.place.log_place()
                     },
@@ -132,7 +134,7 @@ impl CommitGate {
         })
     }
 
-    fn has(&self, transaction: &TransactionId, start: LogPlace) -> bool {
+    fn has(&self, transaction: &TransactionId, start: LogCoordinates) -> bool {
         match (&self.committed, transaction) {
             (Committed::Gtids(executed), TransactionId::Gtid(gtid)) => executed.contains(gtid),
             (Committed::Gtids(_), _) => false,
@@ -145,7 +147,7 @@ impl CommitGate {
         &mut self,
         wait_point: WaitPoint,
         has_gtids: bool,
-        read: LogPlace,
+        read: LogCoordinates,
     ) -> Result<(), MysqlError> {
         // The server closes idle connections, so if the cached connection fails, retry on a new connection.
         if let Some(mut client) = self.client.take()
@@ -165,7 +167,7 @@ impl CommitGate {
         client: &mut MysqlClient,
         wait_point: WaitPoint,
         has_gtids: bool,
-        read: LogPlace,
+        read: LogCoordinates,
     ) -> Result<(), MysqlError> {
         match (wait_point, self.flavor) {
             (WaitPoint::AfterSync, Flavor::Mysql) if has_gtids => {
@@ -177,7 +179,7 @@ impl CommitGate {
             // Unlike `gtid_binlog_pos`, the binlog snapshot position advances only at the commit.
             (WaitPoint::AfterSync, Flavor::Mariadb) => {
                 let status = Variables::show(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
-                let place = BinlogPlace {
+                let place = BinlogCoordinates {
                     file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
                     pos: status.parse("binlog_snapshot_position", "a number")?,
                 };

@@ -5,7 +5,7 @@ use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
 use crate::clients::mysql::MysqlClientError;
 use crate::sources::mysql::connection::server::{Flavor, cell, quote};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::table_access::{Deletion, StoredTable};
+use crate::sources::table_access::{Deletion, TableDescription};
 
 const ER_LOCK_DEADLOCK: u16 = 1213;
 const ER_LOCK_NOWAIT: u16 = 3572;
@@ -18,7 +18,7 @@ impl MysqlTables {
     /// table that the query may concern, so only the outbox's own database is searched there.
     pub(in crate::sources) async fn cascading_key(
         &mut self,
-        table: &StoredTable,
+        table: &TableDescription,
     ) -> Result<Option<String>, MysqlError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
         let (schema, name) = (quote(&table.table.schema), quote(&table.table.name));
@@ -49,7 +49,7 @@ impl MysqlTables {
     }
 
     /// Locks the rows, and their entries in each unique index. An INSERT of the same value locks such an entry alone.
-    async fn lock_at_once(&mut self, table: &StoredTable, condition: &str) -> Result<(), MysqlError> {
+    async fn lock_at_once(&mut self, table: &TableDescription, condition: &str) -> Result<(), MysqlError> {
         const ACTION: &str = "lock delivered rows";
         let (name, index) = (
             &table.quoted,
@@ -84,7 +84,7 @@ impl MysqlTables {
     /// which is the application's. MariaDB is told never to wait. MySQL first locks all rows without waiting.
     pub(in crate::sources) async fn delete(
         &mut self,
-        table: &StoredTable,
+        table: &TableDescription,
         condition: &str,
     ) -> Result<Deletion, MysqlError> {
         const ACTION: &str = "delete delivered rows";

@@ -13,7 +13,7 @@ use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::table_access::{StoredTable, TableError};
+use crate::sources::table_access::{TableDescription, TableError};
 
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";
@@ -27,7 +27,7 @@ pub(in crate::sources) struct LockWatch {
 }
 
 impl LockWatch {
-    pub(crate) async fn connect(endpoint: &MysqlEndpoint, tables: &[&StoredTable]) -> Result<Self, MysqlError> {
+    pub(crate) async fn connect(endpoint: &MysqlEndpoint, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
         // With autocommit, the probe itself keeps no lock.
         let settings = "SET SESSION lock_wait_timeout = 0, autocommit = 1";

@@ -19,11 +19,11 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::position::gtid::MariadbGtids;
-use crate::model::position::{BinlogPlace, DescribedColumn, MysqlBase, Position};
+use crate::model::position::{BinlogCoordinates, DescribedColumn, MysqlBase, Position};
 use crate::model::row::{Column, ColumnKind, Table};
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
-use crate::sources::table_access::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, StoredTable, TableError};
+use crate::sources::table_access::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, TableDescription, TableError};
 use lock_watch::LockWatch;
 use swap_watch::SwapWatch;
 
@@ -103,7 +103,7 @@ impl MysqlTables {
         self.client.close().await;
     }
 
-    pub(in crate::sources) async fn tables(&mut self) -> Result<Vec<StoredTable>, MysqlError> {
+    pub(in crate::sources) async fn tables(&mut self) -> Result<Vec<TableDescription>, MysqlError> {
         let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
         let mut tables = Vec::new();
         for listed in coverage::list_until_steady(&mut self.client, &self.selector).await? {
@@ -131,7 +131,7 @@ impl MysqlTables {
         listed: &ListedTable,
         selection: Selection,
         described: &[DescribedColumn],
-    ) -> Result<StoredTable, MysqlError> {
+    ) -> Result<TableDescription, MysqlError> {
         let (columns, mut stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(column).unzip();
         let of_table = format!(
             "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
@@ -162,7 +162,7 @@ impl MysqlTables {
         let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
         key.sort_by_key(|at| order.iter().position(|name| *name == columns[*at].name));
         let obstacle = "its storage engine has no snapshots. Remedy: run ALTER TABLE ... ENGINE = InnoDB";
-        Ok(StoredTable {
+        Ok(TableDescription {
             dialect: Dialect::Mysql,
             name: listed.full_name().into(),
             quoted: quoted_table(&listed.full_name()),
@@ -197,7 +197,7 @@ impl MysqlTables {
         }
     }
 
-    pub(in crate::sources) async fn hidden_tables(&self, seen: &[StoredTable]) -> Result<Vec<String>, MysqlError> {
+    pub(in crate::sources) async fn hidden_tables(&self, seen: &[TableDescription]) -> Result<Vec<String>, MysqlError> {
         let named = self
             .selector
             .table_patterns()
@@ -245,7 +245,7 @@ impl MysqlTables {
 
     pub(in crate::sources) async fn begin_snapshot(
         &mut self,
-        tables: &[&StoredTable],
+        tables: &[&TableDescription],
         since: Option<&Position>,
     ) -> Result<(), SourceError> {
         self.swaps = SwapWatch::begin(&mut self.client, tables).await?;
@@ -277,7 +277,7 @@ impl MysqlTables {
     /// Whether MariaDB's current snapshot has all transactions up to these GTIDs.
     async fn snapshot_has(&mut self, wanted: &MariadbGtids) -> Result<bool, MysqlError> {
         let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
-        let place = BinlogPlace {
+        let place = BinlogCoordinates {
             file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
             pos: status.parse("binlog_snapshot_position", "a number")?,
         };
@@ -294,7 +294,7 @@ impl MysqlTables {
         }))
     }
 
-    pub(in crate::sources) async fn release(&mut self, table: &StoredTable) -> Result<(), SourceError> {
+    pub(in crate::sources) async fn release(&mut self, table: &TableDescription) -> Result<(), SourceError> {
         if !self.swaps.is_same(&mut self.client, table).await? {
             return Err(TableError::Rewritten {
                 table: table.name.to_string(),
@@ -308,7 +308,7 @@ impl MysqlTables {
     /// `None` on MySQL, where [`Self::release`] is enough.
     pub(in crate::sources) async fn lock_watch(
         &self,
-        tables: &[&StoredTable],
+        tables: &[&TableDescription],
     ) -> Result<Option<LockWatch>, MysqlError> {
         match self.facts.flavor {
             Flavor::Mysql => Ok(None),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::clients::mysql::client::MysqlClient;
 use crate::clients::mysql::quote_escaped;
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::table_access::StoredTable;
+use crate::sources::table_access::TableDescription;
 
 const ACTION: &str = "look whether a table was replaced";
 /// A table that falls out of the server's cache looks changed too. That cache holds at least 400 tables.
@@ -23,7 +23,7 @@ pub(crate) struct SwapWatch {
 }
 
 impl SwapWatch {
-    pub(crate) async fn begin(client: &mut MysqlClient, tables: &[&StoredTable]) -> Result<Self, MysqlError> {
+    pub(crate) async fn begin(client: &mut MysqlClient, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
         let mut watch = Self::default();
         for (number, table) in tables.iter().enumerate().filter(|_| tables.len() <= MOST_PREPARED) {
             let probe = quote_escaped(&format!("SELECT 1 FROM {} LIMIT 0", table.quoted));
@@ -36,7 +36,7 @@ impl SwapWatch {
         Ok(watch)
     }
 
-    pub(crate) async fn is_same(&self, client: &mut MysqlClient, table: &StoredTable) -> Result<bool, MysqlError> {
+    pub(crate) async fn is_same(&self, client: &mut MysqlClient, table: &TableDescription) -> Result<bool, MysqlError> {
         if let Some(number) = self.prepared.iter().position(|name| *name == table.name) {
             client.query(ACTION, &format!("EXECUTE table{number}")).await?;
         }

@@ -23,7 +23,7 @@ use super::publication::adoption::Adopter;
 use super::stream::starter::Starter;
 use super::stream::synchronous;
 use crate::clients::postgres::PostgresClientError;
-use crate::model::position::{LogPlace, Lsn, PublicationRevision};
+use crate::model::position::{LogCoordinates, Lsn, PublicationRevision};
 use crate::model::report::error_text::error_chain;
 use crate::sources::CaptureReport;
 use crate::sources::select::Selector;
@@ -215,7 +215,7 @@ impl PostgresMonitor {
         tables: &mut TableWatch<'_>,
     ) -> Result<(), PostgresError> {
         let end = control.log_end().await?;
-        self.view.log_files(vec![LogPlace { file: 0, offset: end.0 }]);
+        self.view.log_files(vec![LogCoordinates { file: 0, offset: end.0 }]);
         if let Some(slot) = control.slot(&self.starter.config.slot).await? {
             self.view.kept(RetainedLog::Slot {
                 slot: self.starter.config.slot.clone(),

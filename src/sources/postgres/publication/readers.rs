@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::position::ReadBy;
 use crate::sources::postgres::connection::control::{Control, column, quote_identifier, quote_literal};
 use crate::sources::postgres::error::PostgresError;
-use crate::stores::marks::{Mark, MarkPlace};
+use crate::stores::marks::{Mark, MarkOrigin};
 
 const LINE_START: &str = "tailpost reader: ";
 /// The most readers that one publication lists. The oldest line goes first.
@@ -40,7 +40,7 @@ impl SlotReader {
         let publication = self.read_by.slot.as_ref().map_or("", |slot| &slot.publication);
         Mark {
             pipeline: self.pipeline.clone(),
-            place: MarkPlace::Server(format!("the comment on publication `{publication}`")),
+            place: MarkOrigin::Server(format!("the comment on publication `{publication}`")),
             read_by: Some(Arc::clone(&self.read_by)),
             checkpoint: None,
         }

@@ -12,7 +12,7 @@ use super::synchronous::Unconfirmed;
 use super::{WalStream, WalStreamOptions, leave_if_shutting_down};
 use crate::clients::postgres::PostgresClientError;
 use crate::model::failpoint;
-use crate::model::position::{LogPosition, Lsn, Position, ShownPlace};
+use crate::model::position::{LogPosition, Lsn, Position, ShownPosition};
 use crate::model::report::error_text::error_chain;
 use crate::sources::LogChannel;
 use crate::sources::postgres::error::PostgresError;
@@ -62,7 +62,7 @@ impl Confirmations {
 
     fn done(&mut self, confirmed: Lsn, log: &LogChannel) {
         (self.confirmed, self.since) = (confirmed, Instant::now());
-        log.view.confirmed(ShownPlace::Lsn(confirmed));
+        log.view.confirmed(ShownPosition::Lsn(confirmed));
     }
 }
 

@@ -11,7 +11,7 @@ use crate::sources::postgres::pgoutput::relation::built_in_kind;
 use crate::sources::postgres::publication::adoption::copy;
 use crate::sources::postgres::publication::catalog::{MatchedRelations, Published, PublishedTables, TableFacts};
 use crate::sources::select::Selector;
-use crate::sources::table_access::{ColumnUse, Dialect, StoredColumn, StoredTable};
+use crate::sources::table_access::{ColumnUse, Dialect, StoredColumn, TableDescription};
 
 /// The ids of the types for a time.
 const DATE: u32 = 1082;
@@ -35,7 +35,7 @@ pub(super) async fn tables(
     control: &Control,
     config: &config::Postgres,
     database: &str,
-) -> Result<Vec<StoredTable>, PostgresError> {
+) -> Result<Vec<TableDescription>, PostgresError> {
     let selector = Selector::of_postgres(config);
     let matched = MatchedRelations::read(control, &selector).await?.tables;
     let published = Published::read(control, &config.publication).await?;
@@ -92,7 +92,7 @@ async fn describe(
     family: &Family<'_>,
     selection: Selection,
     published: &PublishedTables,
-) -> Result<StoredTable, PostgresError> {
+) -> Result<TableDescription, PostgresError> {
     const ACTION: &str = "read a table's primary key";
     let TableFacts { oid, name, .. } = family.parent;
     let own = published.get(name);
@@ -144,7 +144,7 @@ async fn describe(
             _ => ColumnUse::Order,
         },
     });
-    Ok(StoredTable {
+    Ok(TableDescription {
         dialect: Dialect::Postgres,
         name: name.to_string().into(),
         quoted: name.quoted(),

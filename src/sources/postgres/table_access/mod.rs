@@ -22,7 +22,7 @@ use crate::clients::postgres::login::{SettingScope, no_timeouts};
 use crate::config;
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
-use crate::sources::table_access::{Cells, Deletion, LogEnd, StoredTable, TableError};
+use crate::sources::table_access::{Cells, Deletion, LogEnd, TableDescription, TableError};
 
 pub(in crate::sources) use partitions::{Attachment, OldPartition};
 
@@ -76,7 +76,7 @@ impl PostgresTables {
     }
 
     /// Whether a subscription writes to one of the tables.
-    pub(in crate::sources) async fn is_subscriber(&self, tables: &[StoredTable]) -> Result<bool, PostgresError> {
+    pub(in crate::sources) async fn is_subscriber(&self, tables: &[TableDescription]) -> Result<bool, PostgresError> {
         const ACTION: &str = "list the subscribed tables";
         let sql = "SELECT ARRAY(SELECT n.nspname || '.' || c.relname FROM pg_subscription_rel s \
                    JOIN pg_class c ON c.oid = s.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace)";
@@ -86,14 +86,17 @@ impl PostgresTables {
             .any(|name| tables.iter().any(|table| table.is_logged_as(name))))
     }
 
-    pub(in crate::sources) async fn cascading_key(&self, table: &StoredTable) -> Result<Option<String>, PostgresError> {
+    pub(in crate::sources) async fn cascading_key(
+        &self,
+        table: &TableDescription,
+    ) -> Result<Option<String>, PostgresError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
         let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
                    AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
         first(&self.control.rows(ACTION, sql, &[&table.quoted]).await?, ACTION)
     }
 
-    pub(in crate::sources) async fn tables(&self) -> Result<Vec<StoredTable>, PostgresError> {
+    pub(in crate::sources) async fn tables(&self) -> Result<Vec<TableDescription>, PostgresError> {
         catalog::tables(&self.control, &self.starter.config, &self.database).await
     }
 
@@ -118,11 +121,14 @@ impl PostgresTables {
             .awaiting_copy())
     }
 
-    async fn shape(&self, table: &StoredTable) -> Result<String, PostgresError> {
+    async fn shape(&self, table: &TableDescription) -> Result<String, PostgresError> {
         first(&self.control.rows(READ, SHAPE, &[&table.quoted]).await?, READ)
     }
 
-    pub(in crate::sources) async fn begin_snapshot(&mut self, tables: &[&StoredTable]) -> Result<(), PostgresError> {
+    pub(in crate::sources) async fn begin_snapshot(
+        &mut self,
+        tables: &[&TableDescription],
+    ) -> Result<(), PostgresError> {
         for table in tables {
             self.shapes.insert(Arc::clone(&table.name), self.shape(table).await?);
         }
@@ -149,7 +155,7 @@ impl PostgresTables {
         Ok(())
     }
 
-    pub(in crate::sources) async fn release(&self, table: &StoredTable) -> Result<(), SourceError> {
+    pub(in crate::sources) async fn release(&self, table: &TableDescription) -> Result<(), SourceError> {
         let is_same = self.shapes.get(&table.name) == Some(&self.shape(table).await?);
         self.control.execute(READ, "ROLLBACK TO unlocked").await?;
         let table = table.name.to_string();

@@ -10,7 +10,7 @@ use crate::sources::postgres::connection::pooler;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::select::Selector;
-use crate::sources::table_access::{StoredTable, TableError, TimeColumn, TimeRange};
+use crate::sources::table_access::{TableDescription, TableError, TimeColumn, TimeRange};
 
 const ACTION: &str = "list the partitions of an outbox table";
 
@@ -72,7 +72,7 @@ impl OldPartition {
 
 /// The start of the comment by which a detached partition is found again. The partition's own name follows, so that a
 /// table is spared if an operator has renamed it since.
-fn mark(table: &StoredTable) -> String {
+fn mark(table: &TableDescription) -> String {
     format!("tailpost drops this old partition of {}: ", table.name)
 }
 
@@ -81,7 +81,7 @@ impl PostgresTables {
     /// partitioned.
     pub(in crate::sources) async fn old_partitions(
         &self,
-        table: &StoredTable,
+        table: &TableDescription,
         time: Option<&TimeColumn>,
         until: Timestamp,
     ) -> Result<Option<Vec<OldPartition>>, SourceError> {
@@ -143,7 +143,11 @@ impl PostgresTables {
     }
 
     /// The type of the partition key; `None` if the table is not partitioned. Fails if no partition may be dropped.
-    async fn key_type(&self, table: &StoredTable, time: Option<&TimeColumn>) -> Result<Option<String>, SourceError> {
+    async fn key_type(
+        &self,
+        table: &TableDescription,
+        time: Option<&TimeColumn>,
+    ) -> Result<Option<String>, SourceError> {
         let name = &time.map(|time| &table.table.columns[time.at].name);
         let rows = self.control.rows(ACTION, PARTITIONING, &[&table.quoted, name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
@@ -180,7 +184,7 @@ impl PostgresTables {
     /// Takes a partition out of its table. This waits for open transactions, and no writer of the table waits for it.
     pub(in crate::sources) async fn detach(
         &self,
-        table: &StoredTable,
+        table: &TableDescription,
         partition: &mut OldPartition,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "detach an old partition";

@@ -12,8 +12,9 @@ use crate::model::batch::LogBatch;
 use crate::model::event::{Change as EventChange, ChangeEvent, LogMessage, Selection};
 use crate::model::position::gtid::Gtid;
 use crate::model::position::{
-    BinlogPlace, EventPosition, Lsn, MysqlBase, MysqlEventPosition, MysqlPartial, MysqlPosition, MysqlTransaction,
-    Partial, Position, PostgresEventPosition, PostgresPosition, RowCounts, ServerIdentity, TransactionId,
+    BinlogCoordinates, EventPosition, Lsn, MysqlBase, MysqlEventPosition, MysqlPartial, MysqlPosition,
+    MysqlTransaction, Partial, Position, PostgresEventPosition, PostgresPosition, RowCounts, ServerIdentity,
+    TransactionId,
 };
 use crate::model::skip::{SkipCounts, SkipReason};
 
@@ -465,7 +466,7 @@ impl Log {
                 id: 1,
             },
             base: MysqlBase::Gtids(set.parse().unwrap()),
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: Arc::from("binlog.000001"),
                 pos: self.base_end(unit),
             },

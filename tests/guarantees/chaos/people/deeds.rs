@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom;
 use super::remedies;
 use super::stage::{Payments, PipelineFile, Stage, Store};
 use crate::support::Bed;
-use crate::support::disk_copy::{DiskCopy, copy_folder};
+use crate::support::faults::disk_copy::{DiskCopy, copy_folder};
 use crate::support::server::OwnServer;
 
 type Deed = fn(&mut Stage<'_>, &mut StdRng);

@@ -23,7 +23,7 @@ use std::time::Instant;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::support::mysql_bed::MysqlBed;
+use crate::support::beds::mysql::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, Db, TestBed, over_each};
 use stage::Stage;

@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 
 use super::stage::{PipelineFile, Stage};
 use crate::support::cli::{tailpost, tailpost_reading};
-use crate::support::remedy;
+use crate::support::faults::remedy;
 
 /// More halts in a row mean that the remedies lead nowhere.
 const MOST_HALTS: usize = 8;

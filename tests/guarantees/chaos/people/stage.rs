@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::Servers;
 use super::ledger::{Ledger, Outbox};
-use crate::support::disk_copy::DiskCopy;
+use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::kafka::Kafka;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Event, eventually};

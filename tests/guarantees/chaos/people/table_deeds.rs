@@ -6,7 +6,8 @@ use rand::seq::IndexedRandom;
 
 use super::stage::Store;
 use super::tables::TableStage;
-use crate::support::{Db, stored};
+use crate::support::Db;
+use crate::support::beds::kept_rows;
 
 type TableDeed = fn(&mut TableStage, &mut StdRng);
 
@@ -101,7 +102,7 @@ fn grant_late(stage: &mut TableStage, random: &mut StdRng) {
     } else {
         admin.run(&stage.bed.fill("REVOKE DELETE ON <name>.* FROM tailpost@'%'"));
         restart(stage, random);
-        stored::allow_deletes(&stage.bed);
+        kept_rows::allow_deletes(&stage.bed);
     }
 }
 

@@ -8,9 +8,10 @@ use rand::{Rng, SeedableRng};
 
 use super::stage::Store;
 use super::{Servers, remedies, table_deeds};
+use crate::support::beds::kept_rows;
 use crate::support::kafka::Reader;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, eventually, found, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, found};
 
 const ROUNDS: usize = 2;
 /// The file's filter skips the rows whose number is a multiple of this.
@@ -72,13 +73,13 @@ impl TableStage {
             "CREATE TABLE box_plain {columns}; CREATE TABLE box_parts {columns} PARTITION BY LIST (part) {first_part}"
         ));
         bed.kafka.create_topic(&bed.events(), 1, &[]);
-        stored::allow_deletes(&bed);
+        kept_rows::allow_deletes(&bed);
         let more = format!(
             "cleanup: {{after: {}s}}\n  checkpoint: {}\n  delivery: {{max_in_flight_events: 50}}",
             random.random_range(0..3),
             store.settings(&bed)
         );
-        let pipeline = stored::pipeline(&bed, "{backfill: true}", &more)
+        let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", &more)
             .replace("<schema>.events", "'<schema>.box_*'")
             .replace(
                 "processors: [",
@@ -197,7 +198,7 @@ impl TableStage {
             self.bring_up();
             let (rows, delivered) = (self.assert_nothing_destroyed(), self.delivered());
             self.owed.retain(|number| !delivered.contains(number));
-            (self.owed.is_empty() && stored::kept(&self.relay) == Some(rows.len() as u64)).then_some(rows.len())
+            (self.owed.is_empty() && kept_rows::kept(&self.relay) == Some(rows.len() as u64)).then_some(rows.len())
         })
     }
 

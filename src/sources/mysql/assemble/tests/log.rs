@@ -77,8 +77,8 @@ pub(crate) enum Item {
 #[derive(Debug, Clone)]
 pub(crate) struct LogGroup {
     pub(crate) id: TransactionId,
-    pub(crate) start: BinlogPlace,
-    pub(crate) end: BinlogPlace,
+    pub(crate) start: BinlogCoordinates,
+    pub(crate) end: BinlogCoordinates,
     pub(crate) events: Vec<Bytes>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Log {
     /// Numbers of the rows that are to come out, in their order.
     pub(crate) expected: Vec<i32>,
     next: u64,
-    place: BinlogPlace,
+    place: BinlogCoordinates,
     row: i32,
 }
 
@@ -101,7 +101,7 @@ impl Log {
             groups: Vec::new(),
             expected: Vec::new(),
             next: 1,
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: "binlog.999999".into(),
                 pos: 200,
             },
@@ -127,7 +127,7 @@ impl Log {
         match item {
             Item::Rotate => {
                 let next = self.place.file_number() + 1;
-                self.place = BinlogPlace {
+                self.place = BinlogCoordinates {
                     file: format!("binlog.{next}").into(),
                     pos: 200,
                 };
@@ -275,7 +275,7 @@ impl Log {
                 Naming::File => MysqlBase::File(ByFile),
                 Naming::Mariadb => MysqlBase::Mariadb(MariadbGtids::new()),
             },
-            place: BinlogPlace {
+            place: BinlogCoordinates {
                 file: "binlog.999999".into(),
                 pos: 4,
             },

@@ -380,7 +380,7 @@ fn an_insert_as_a_statement_halts_unless_it_was_accepted() {
         ] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let accepted = |until: &BinlogPlace| {
+        let accepted = |until: &BinlogCoordinates| {
             let options = AssemblerOptions {
                 accepted_until: Some(until.clone()),
                 ..options(ALL)

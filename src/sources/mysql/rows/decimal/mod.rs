@@ -79,7 +79,7 @@ pub(super) fn write_decimal(bytes: &[u8], precision: u8, scale: u8, out: &mut Ve
             expected,
         });
     }
-    let mut groups = Groups {
+    let mut groups = DigitGroups {
         bytes: bytes.iter(),
         turned: if negative { 0xFF } else { 0 },
         turned_first: SIGN_BIT,
@@ -126,7 +126,7 @@ pub(super) fn write_padded(mut value: u32, digits: usize, out: &mut Vec<u8>) {
 }
 
 /// Reads the digit groups of a stored DECIMAL, most significant first.
-struct Groups<'b> {
+struct DigitGroups<'b> {
     bytes: slice::Iter<'b, u8>,
     /// The XOR mask for every byte: 0xFF for a negative number, otherwise 0.
     turned: u8,
@@ -134,7 +134,7 @@ struct Groups<'b> {
     turned_first: u8,
 }
 
-impl Groups<'_> {
+impl DigitGroups<'_> {
     /// Reads the next group of `digits` decimal digits. Returns `None` if the bytes run out or the value has too many
     /// digits.
     fn next(&mut self, digits: usize) -> Option<u32> {

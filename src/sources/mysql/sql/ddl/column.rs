@@ -1,7 +1,7 @@
 //! Parses a column definition into the form that information_schema would show.
 
 use super::tokens::{Cursor, DdlToken};
-use super::{ColumnPlace, Dialect, TableDefinition};
+use super::{ColumnPosition, Dialect, TableDefinition};
 use crate::model::position::DescribedColumn;
 use crate::sources::mysql::rows::Charset;
 
@@ -39,7 +39,7 @@ struct ColumnAttributes {
     is_compressed: bool,
     is_key: bool,
     charset: Option<String>,
-    place: Option<ColumnPlace>,
+    place: Option<ColumnPosition>,
 }
 
 pub(super) fn definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableDefinition> {
@@ -124,9 +124,9 @@ fn attributes(at: &mut Cursor<'_>) -> Option<ColumnAttributes> {
         } else if at.accept("KEY") {
             found.is_key = true;
         } else if at.accept("FIRST") {
-            found.place = Some(ColumnPlace::First);
+            found.place = Some(ColumnPosition::First);
         } else if at.accept("AFTER") {
-            found.place = Some(ColumnPlace::After(at.name()?));
+            found.place = Some(ColumnPosition::After(at.name()?));
         } else if !at.accept("UNIQUE KEY") {
             // Also skip the token after these words, because it may be a name that looks like a keyword.
             let _ = at.accept_any(&["DEFAULT", "REFERENCES", "CONSTRAINT"]) || at.accept_symbol(b'.');

@@ -80,11 +80,11 @@ pub(crate) enum Clause {
 pub(crate) struct TableDefinition {
     /// The defined column. If its charset is unknown, the table's default charset applies.
     pub(crate) column: DescribedColumn,
-    pub(crate) place: Option<ColumnPlace>,
+    pub(crate) place: Option<ColumnPosition>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ColumnPlace {
+pub(crate) enum ColumnPosition {
     First,
     After(String),
 }

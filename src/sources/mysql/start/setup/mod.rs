@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::identity::BinlogMismatch;
 use crate::config::{GtidStart, MysqlStart};
 use crate::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use crate::model::position::{BinlogPlace, ByFile, LogMark, MysqlBase, MysqlPosition};
+use crate::model::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};
 use crate::sources::OperatorWord;
 use crate::sources::mysql::connection::server::{LogGtids, MysqlFacts};
 use crate::sources::mysql::error::MysqlError;
@@ -109,7 +109,7 @@ struct StartRefusal {
 }
 
 fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
-    let refuse = |error: MysqlError, base: MysqlBase, place: BinlogPlace| {
+    let refuse = |error: MysqlError, base: MysqlBase, place: BinlogCoordinates| {
         Err(StartRefusal {
             error: Box::new(error),
             otherwise: Some(Box::new(at(server, base, place))),
@@ -225,9 +225,9 @@ fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPos
             .iter()
             .find(|file| file.file_number() > begin.file_number());
         let otherwise = next.map(|next| {
-            let place = BinlogPlace {
+            let place = BinlogCoordinates {
                 file: next.file.clone(),
-                pos: BinlogPlace::FILE_START,
+                pos: BinlogCoordinates::FILE_START,
             };
             Box::new(at(server, MysqlBase::File(ByFile), place))
         });
@@ -320,7 +320,7 @@ fn first_start(
             found: kind(found),
         }),
         (MysqlStart::File { file, position }, gtids) => {
-            let place = BinlogPlace {
+            let place = BinlogCoordinates {
                 file: file.as_str().into(),
                 pos: *position,
             };
@@ -400,7 +400,7 @@ fn earliest(server: &MysqlFacts) -> MysqlBase {
     }
 }
 
-fn at(server: &MysqlFacts, base: MysqlBase, place: BinlogPlace) -> MysqlPosition {
+fn at(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
     MysqlPosition {
         server: server.identity.clone(),
         base,
@@ -413,7 +413,7 @@ fn at(server: &MysqlFacts, base: MysqlBase, place: BinlogPlace) -> MysqlPosition
     }
 }
 
-fn has_place(server: &MysqlFacts, place: &BinlogPlace) -> bool {
+fn has_place(server: &MysqlFacts, place: &BinlogCoordinates) -> bool {
     let file = server.files.iter().find(|file| file.file == place.file);
     file.is_some_and(|file| place.pos <= file.pos)
 }

@@ -8,8 +8,8 @@ use crate::sources::mysql::connection::server::{Flavor, Variables};
 const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
-fn place(file: &str, pos: u64) -> BinlogPlace {
-    BinlogPlace { file: file.into(), pos }
+fn place(file: &str, pos: u64) -> BinlogCoordinates {
+    BinlogCoordinates { file: file.into(), pos }
 }
 
 fn server(gtids: LogGtids) -> MysqlFacts {
@@ -47,7 +47,7 @@ fn set(text: &str) -> GtidSet {
     text.replace('A', A).replace('B', B).parse().unwrap()
 }
 
-fn saved(server: &MysqlFacts, base: MysqlBase, place: BinlogPlace) -> MysqlPosition {
+fn saved(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
     at(server, base, place)
 }
 

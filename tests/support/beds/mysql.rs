@@ -8,12 +8,12 @@ use tailpost::model::position::MysqlBase;
 use tailpost::model::position::gtid::{GtidSet, MariadbGtids};
 
 use super::app::Door;
-use super::mysql::{Database, Engine, Flavor, Mysql, Script};
-use super::mysql_conn::Conn;
-use super::plot::Plot;
-use super::relay::Relay;
-use super::server::OwnServer;
-use super::{Db, variable};
+use super::topics::Plot;
+use crate::support::mysql::conn::Conn;
+use crate::support::mysql::{Database, Engine, Flavor, Mysql, Script};
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{Db, variable};
 
 /// A test's own database and topics. The table `outbox` uses BLACKHOLE if the server has that engine. A relay starts
 /// reading where the binlog ended when the bed was created.

@@ -4,18 +4,18 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::model::batch::LogBatch;
-use crate::model::position::{LogPlace, Position, ShownPlace};
+use crate::model::position::{LogCoordinates, Position, ShownPosition};
 
 /// The end of the database's log, and the positions up to which the pipeline has read, taken and acknowledged it.
 #[derive(Debug, Default)]
-pub(crate) struct LogReach {
+pub(crate) struct LogProgress {
     /// The end position of each log file, oldest first. A continuous log has a single entry. Empty if not known yet.
-    files: Vec<LogPlace>,
+    files: Vec<LogCoordinates>,
     /// The position up to which the source has handed over batches.
-    pub(crate) read: Option<ShownPlace>,
+    pub(crate) read: Option<ShownPosition>,
     /// The position up to which the relay has taken batches. Everything after it is pending.
-    taken: Option<ShownPlace>,
-    pub(crate) acked: Option<ShownPlace>,
+    taken: Option<ShownPosition>,
+    pub(crate) acked: Option<ShownPosition>,
     /// Batches that the source has handed over and the relay has not taken, oldest first. Bounded by the channel
     /// between them.
     waiting: VecDeque<Waiting>,
@@ -31,7 +31,7 @@ struct Waiting {
     oldest_us: Option<i64>,
 }
 
-impl LogReach {
+impl LogProgress {
     /// Resets the positions to a new session's checkpoint, if there is one. Unfinished batches will be read again.
     pub(crate) fn begin(&mut self, from: Option<&Position>) {
         self.waiting.clear();
@@ -43,7 +43,7 @@ impl LogReach {
         }
     }
 
-    pub(crate) fn files(&mut self, files: Vec<LogPlace>, now: Instant) {
+    pub(crate) fn files(&mut self, files: Vec<LogCoordinates>, now: Instant) {
         if !self.has_more() {
             self.moved = Some(now);
         }
@@ -105,7 +105,7 @@ impl LogReach {
         self.waiting.iter().find_map(|batch| batch.oldest_us)
     }
 
-    fn bytes_behind(&self, place: &ShownPlace) -> Option<u64> {
+    fn bytes_behind(&self, place: &ShownPosition) -> Option<u64> {
         let place = place.log_place();
         self.files.first()?;
         let bytes = self.files.iter().filter(|file| file.file >= place.file).map(|end| {
@@ -143,13 +143,13 @@ mod tests {
         }
     }
 
-    fn end(offset: u64) -> Vec<LogPlace> {
-        vec![LogPlace { file: 0, offset }]
+    fn end(offset: u64) -> Vec<LogCoordinates> {
+        vec![LogCoordinates { file: 0, offset }]
     }
 
     #[test]
     fn pending_bytes_lie_between_the_last_batch_and_the_end_of_the_log() {
-        let (mut reach, now) = (LogReach::default(), Instant::now());
+        let (mut reach, now) = (LogProgress::default(), Instant::now());
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (None, None));
         reach.begin(Some(&position(100)));
         reach.files(end(1000), now);
@@ -162,14 +162,14 @@ mod tests {
         reach.acked(&position(600), now);
         assert_eq!(reach.lag_bytes(), Some(400));
         // The binlog files in between count with their full size.
-        let places = [(3, 500), (4, 700), (5, 20)].map(|(file, offset)| LogPlace { file, offset });
+        let places = [(3, 500), (4, 700), (5, 20)].map(|(file, offset)| LogCoordinates { file, offset });
         reach.files(places.to_vec(), now);
         assert_eq!(reach.lag_bytes(), Some(1220));
     }
 
     #[test]
     fn it_stalls_only_while_there_is_something_to_do() {
-        let (mut reach, begun) = (LogReach::default(), Instant::now());
+        let (mut reach, begun) = (LogProgress::default(), Instant::now());
         let at = |seconds| begun + Duration::from_secs(seconds);
         reach.begin(Some(&position(100)));
         reach.files(end(100), at(0));

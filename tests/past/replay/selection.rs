@@ -1,12 +1,13 @@
 //! A replay sends the events that were published, as they were published.
 
 use super::{count, incomplete, replay};
+use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, over_each, stored};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, over_each};
 
 over_each!(refused_events_and_those_before_the_first_start_are_left_out: postgres + mysql, mariadb);
 fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let mut app = bed.app();
     app.run("ALTER TABLE events ADD number int");
     let insert = "INSERT INTO events (id, aggregate_id, payload, number) VALUES";
@@ -14,7 +15,7 @@ fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
     app.run("UPDATE events SET created_at = created_at - INTERVAL '1' MINUTE");
     let rule =
         "processors: [{type: validate, sequence: {field: number, per: [aggregate_id], on_repeat: dead_letter}}, ";
-    let mut relay = bed.relay(&(stored::pipeline(&bed, "latest", "").replace("processors: [", rule) + DEAD_LETTERS));
+    let mut relay = bed.relay(&(kept_rows::pipeline(&bed, "latest", "").replace("processors: [", rule) + DEAD_LETTERS));
     relay.start_ready();
     app.run(&format!(
         "{insert} ('1', 'a', '1', 1), ('2', 'a', '2', 1), ('3', 'a', '3', 2)"
@@ -31,10 +32,10 @@ fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
 
 #[test]
 fn where_finds_a_masked_value_and_a_derived_id() {
-    let bed = stored::bed(Db::Postgres);
+    let bed = kept_rows::bed(Db::Postgres);
     bed.app().run("ALTER TABLE events DROP id");
     let mask = "processors: [{type: mask, rules: [{path: aggregate_id, action: hash, key: a key of sixteen bytes}]}, ";
-    let mut relay = bed.relay(&stored::pipeline(&bed, "", "replay: {keep: 1h}").replace("processors: [", mask));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "replay: {keep: 1h}").replace("processors: [", mask));
     relay.start_ready();
     bed.app()
         .run("INSERT INTO events (aggregate_id, payload) VALUES ('42', '1'), ('43', '2')");
@@ -53,16 +54,16 @@ fn where_finds_a_masked_value_and_a_derived_id() {
 
 over_each!(a_cloud_event_from_rows_equals_the_original);
 fn a_cloud_event_from_rows_equals_the_original(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let own_time = if db == Db::Postgres {
         ""
     } else {
         ", columns: {timestamp: created_at}"
     };
-    let pipeline = stored::pipeline(&bed, "", "").replace(", raw_payload: true", own_time);
+    let pipeline = kept_rows::pipeline(&bed, "", "").replace(", raw_payload: true", own_time);
     let mut relay = bed.relay(&pipeline.replace("id: k1,", "id: k1, envelope: {type: cloudevents},"));
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..1);
+    kept_rows::insert(&mut bed.app(), 0..1);
     relay.wait_published(1);
     replay(&relay, &["--since", "1h", "--from", "rows"]);
     let values = bed.values(2);
@@ -72,42 +73,43 @@ fn a_cloud_event_from_rows_equals_the_original(db: Db) {
 #[test]
 fn a_lower_sequence_number_of_mariadb_hides_no_event() {
     let server = OwnServer::of(Db::Mariadb, "--gtid-strict-mode=0");
-    let bed = stored::with_table(Bed::on(Db::Mariadb, &server));
-    let (mut relay, mut admin) = (stored::relay(&bed, "latest", ""), bed.admin());
+    let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
+    let (mut relay, mut admin) = (kept_rows::relay(&bed, "latest", ""), bed.admin());
     relay.start_ready();
     admin.run("SET gtid_seq_no = 1000");
-    stored::insert(&mut admin, 0..10);
+    kept_rows::insert(&mut admin, 0..10);
     admin.run("SET server_id = 222, gtid_seq_no = 50");
-    stored::insert(&mut admin, 10..11);
+    kept_rows::insert(&mut admin, 10..11);
     relay.wait_published(11);
     assert_eq!(count(&replay(&relay, &["--since", "1h", "--dry-run"])), 11);
 }
 
 #[test]
 fn a_replay_into_the_pipelines_own_file_says_what_to_do() {
-    let (bed, folder) = (stored::bed(Db::Postgres), tempfile::tempdir().unwrap());
+    let (bed, folder) = (kept_rows::bed(Db::Postgres), tempfile::tempdir().unwrap());
     let file = format!("type: file, config: {{id: f, path: {}/out}}", folder.path().display());
-    let mut relay = bed
-        .relay(&stored::pipeline(&bed, "", "").replace("type: kafka, config: {id: k1, brokers: '<brokers>'}", &file));
+    let mut relay = bed.relay(
+        &kept_rows::pipeline(&bed, "", "").replace("type: kafka, config: {id: k1, brokers: '<brokers>'}", &file),
+    );
     relay.start_ready();
     incomplete(&relay, &["--since", "1h"], "stop the pipeline");
 }
 
 over_each!(a_change_of_the_selection_within_the_range_is_reported: postgres + mysql, mariadb);
 fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     bed.create_like("other", "events");
-    let pipeline = stored::pipeline(&bed, "latest", "existing_rows: skip");
+    let pipeline = kept_rows::pipeline(&bed, "latest", "existing_rows: skip");
     let with_tables = |tables| bed.fill(&pipeline.replace("<schema>.events", tables));
     let mut relay = bed.relay(&with_tables("<schema>.other"));
     relay.run_once();
     bed.app().run("INSERT INTO other (id, payload) VALUES ('o', '1')");
-    stored::insert(&mut bed.app(), 0..5);
+    kept_rows::insert(&mut bed.app(), 0..5);
     relay.run_once();
     wait_for_next_second();
     relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
     relay.start_ready();
-    stored::insert(&mut bed.app(), 5..7);
+    kept_rows::insert(&mut bed.app(), 5..7);
     relay.wait_published(2);
     let options = ["--since", "1h", "--dry-run"];
     assert_eq!(count(&incomplete(&relay, &options, "5 events of")), 3);
@@ -116,7 +118,7 @@ fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
 
     relay.stop();
     relay.rewrite(&with_tables("<schema>.events"));
-    stored::insert(&mut bed.app(), 7..8);
+    kept_rows::insert(&mut bed.app(), 7..8);
     relay.run_once();
     incomplete(&relay, &options, ".other`");
     relay.rewrite(&with_tables("<schema>.other, <schema>.events"));
@@ -125,9 +127,9 @@ fn a_change_of_the_selection_within_the_range_is_reported(db: Db) {
 
 #[test]
 fn a_replay_without_the_file_of_dead_letters_sends_nothing() {
-    let bed = stored::bed(Db::Postgres);
+    let bed = kept_rows::bed(Db::Postgres);
     let with_file = |name| {
-        stored::pipeline(
+        kept_rows::pipeline(
             &bed,
             "",
             &format!("dead_letter: {{type: sqlite, config: {{path: {name}}}}}"),
@@ -135,7 +137,7 @@ fn a_replay_without_the_file_of_dead_letters_sends_nothing() {
     };
     let mut relay = bed.relay(&with_file("here.sqlite"));
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..1);
+    kept_rows::insert(&mut bed.app(), 0..1);
     relay.wait_published(1);
     assert_eq!(count(&replay(&relay, &["--since", "1h", "--dry-run"])), 1);
     relay.rewrite(&bed.fill(&with_file("elsewhere.sqlite")));
@@ -151,12 +153,12 @@ fn a_later_tables_old_rows_are_replayed_as_far_as_they_were_published() {
         ("", "", 5),
         ("{backfill: {where: seq <> 3}}", "existing_rows: publish", 4),
     ] {
-        let bed = stored::bed(Db::Postgres);
+        let bed = kept_rows::bed(Db::Postgres);
         bed.create_like("other", "events");
-        let pipeline = stored::pipeline(&bed, start, key);
+        let pipeline = kept_rows::pipeline(&bed, start, key);
         let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
         relay.run_once();
-        stored::insert(&mut bed.app(), 0..5);
+        kept_rows::insert(&mut bed.app(), 0..5);
         wait_for_next_second();
         relay.rewrite(&bed.fill(&pipeline.replace("<schema>.events", "<schema>.other, <schema>.events")));
         relay.start_ready();

@@ -7,12 +7,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::app::App;
-use super::kafka::Record;
-use super::load::{Account, Committed, Written};
-use super::mysql::Script;
-use super::relay::Relay;
-use super::target::Target;
-use super::{Bed, DEADLINE, Db, eventually};
+use crate::support::kafka::Record;
+use crate::support::load::{Account, Committed, Written};
+use crate::support::mysql::Script;
+use crate::support::relay::Relay;
+use crate::support::target::Target;
+use crate::support::{Bed, DEADLINE, Db, eventually};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1

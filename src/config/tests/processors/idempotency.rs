@@ -1,7 +1,7 @@
 //! An outbox processor's idempotency key.
 
-use super::*;
 use crate::config::pipeline::IdempotencyKey;
+use crate::config::tests::*;
 
 /// A file whose only processor has these keys.
 fn outbox_with(keys: &str) -> String {

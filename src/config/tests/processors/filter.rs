@@ -1,7 +1,7 @@
 //! Processors of type `filter`.
 
-use super::*;
 use crate::config::pipeline::{Comparison, Demand, Filter, Literal, Test};
+use crate::config::tests::*;
 use crate::model::event::Operation;
 
 /// A file whose only processor has these keys.

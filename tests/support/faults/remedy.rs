@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::cli::program;
+use crate::support::cli::program;
 
 /// The text between the first `start` and the next `end`; `None` if the line lacks one of them.
 pub fn between(line: &str, start: &str, end: &str) -> Option<String> {

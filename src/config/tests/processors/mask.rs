@@ -2,8 +2,8 @@
 
 use secrecy::ExposeSecret;
 
-use super::*;
 use crate::config::pipeline::{Mask, MaskAction, MaskValue, OnMismatch};
+use crate::config::tests::*;
 
 /// A file whose only processor has these keys, before outboxes and an ordinary table.
 fn file(keys: &str) -> String {

@@ -1,19 +1,20 @@
 //! A replay exits with 1 if it cannot reach all wanted events, and its slot keeps moving.
 
 use super::{count, incomplete, replay};
+use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each, stored};
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
 #[test]
 fn a_young_slot_or_a_clean_up_fails_a_replay_of_older_events() {
-    let bed = stored::bed(Db::Postgres);
-    let mut relay = stored::relay(&bed, "", "");
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = kept_rows::relay(&bed, "", "");
     relay.run_once();
-    stored::insert(&mut bed.app(), 0..100);
+    kept_rows::insert(&mut bed.app(), 0..100);
     relay.run_once();
-    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", "replay: {keep: 24h}")));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "replay: {keep: 24h}")));
     relay.start_ready();
-    stored::insert(&mut bed.app(), 100..101);
+    kept_rows::insert(&mut bed.app(), 100..101);
     relay.wait_published(1);
     assert_eq!(
         count(&incomplete(&relay, &["--since", "2h", "--dry-run"], "--from rows")),
@@ -23,7 +24,7 @@ fn a_young_slot_or_a_clean_up_fails_a_replay_of_older_events() {
         count(&replay(&relay, &["--since", "2h", "--dry-run", "--from", "rows"])),
         101
     );
-    relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", "cleanup: {after: 0s}")));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}")));
     incomplete(&relay, &["--since", "2h", "--dry-run"], "`cleanup.after` is");
 }
 
@@ -34,18 +35,19 @@ fn local_times_fail_a_replay_until_the_file_names_their_zone() {
 }
 
 fn in_a_local_time(offset: &str, zone: &str, complaint: &str) {
-    let bed = stored::bed(Db::Mysql);
+    let bed = kept_rows::bed(Db::Mysql);
     let mut app = bed.app();
     app.run(&format!(
         "ALTER TABLE events MODIFY created_at datetime(6) DEFAULT now(6); SET time_zone = '{offset}'"
     ));
-    let mut relay = stored::relay(&bed, "", "");
+    let mut relay = kept_rows::relay(&bed, "", "");
     relay.start_ready();
-    stored::insert(&mut app, 0..5);
+    kept_rows::insert(&mut app, 0..5);
     relay.wait_published(5);
     let options = ["--since", "1h", "--from", "rows", "--dry-run"];
     incomplete(&relay, &options, complaint);
-    let zoned = stored::pipeline(&bed, "", "").replace("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
+    let zoned =
+        kept_rows::pipeline(&bed, "", "").replace("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
     relay.rewrite(&bed.fill(&zoned));
     assert_eq!(count(&replay(&relay, &options)), 5);
 }
@@ -57,22 +59,22 @@ fn has_moved(bed: &Bed) -> impl FnMut() -> bool + use<> {
     let moved = bed.fill(&format!(
         "pg_replication_slots WHERE slot_name = '<slot>_replay' AND confirmed_flush_lsn >= '{end}'"
     ));
-    move || stored::count(&mut admin, &moved) == 1
+    move || kept_rows::count(&mut admin, &moved) == 1
 }
 
 #[test]
 fn the_second_slot_moves_with_once_and_after_a_change_of_the_publication() {
-    let bed = stored::bed(Db::Postgres);
-    let keeping = |keep: &str| bed.fill(&stored::pipeline(&bed, "", &format!("replay: {{keep: {keep}}}")));
+    let bed = kept_rows::bed(Db::Postgres);
+    let keeping = |keep: &str| bed.fill(&kept_rows::pipeline(&bed, "", &format!("replay: {{keep: {keep}}}")));
     let mut relay = bed.relay(&keeping("1s"));
     relay.run_once();
-    stored::insert(&mut bed.app(), 0..1);
+    kept_rows::insert(&mut bed.app(), 0..1);
     let mut moved = has_moved(&bed);
     eventually(DEADLINE, "a run that moves the slot", || {
         relay.run_once();
         moved()
     });
-    stored::insert(&mut bed.app(), 1..2);
+    kept_rows::insert(&mut bed.app(), 1..2);
     bed.admin()
         .run("CREATE PUBLICATION newer FOR TABLE events WITH (publish = 'insert')");
     relay.rewrite(&keeping("1h"));
@@ -88,14 +90,14 @@ fn the_second_slot_moves_with_once_and_after_a_change_of_the_publication() {
 
 over_each!(a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat: postgres, mysql, mariadb);
 fn a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     let mut app = bed.app();
     let local = if db == Db::Postgres { "timestamp" } else { "datetime" };
     app.run(&format!(
         "ALTER TABLE events ADD clock {local}, ADD dated date DEFAULT '2026-10-25'"
     ));
     app.run("INSERT INTO events (id, payload, clock) VALUES ('a', '1', '2026-10-25 02:45'), ('b', '2', '2026-10-25 02:15'), ('c', '3', '2026-10-25 03:15')");
-    let pipeline = stored::pipeline(&bed, "{backfill: true}", "");
+    let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", "");
     let mut relay = bed.relay(&pipeline.replace("type: outbox,", "type: outbox, time_zone: Europe/Berlin,"));
     relay.run_once();
     relay.start_ready();
@@ -113,19 +115,19 @@ fn a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat(db: Db) {
 
 #[test]
 fn rows_that_an_earlier_clean_up_or_the_application_deleted_fail_a_replay() {
-    let bed = stored::bed(Db::Postgres);
-    let mut relay = stored::relay(&bed, "", "cleanup: {after: 0s}");
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s}");
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..10);
-    stored::wait_rows(&bed, "events", 0);
+    kept_rows::insert(&mut bed.app(), 0..10);
+    kept_rows::wait_rows(&bed, "events", 0);
     for (more, cause) in [
         ("cleanup: {after: 24h}", "the clean-up deletes"),
         ("", "published rows were deleted"),
     ] {
         relay.stop();
-        relay.rewrite(&bed.fill(&stored::pipeline(&bed, "", more)));
+        relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", more)));
         relay.start_ready();
-        stored::insert(&mut bed.app(), 10..11);
+        kept_rows::insert(&mut bed.app(), 10..11);
         relay.wait_published(1);
         incomplete(&relay, &["--since", "1h", "--dry-run"], cause);
     }
@@ -135,11 +137,11 @@ fn rows_that_an_earlier_clean_up_or_the_application_deleted_fail_a_replay() {
 
 #[test]
 fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
-    let bed = stored::bed(Db::Postgres);
-    stored::insert(&mut bed.app(), 0..5);
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..5);
     bed.app()
         .run("ALTER TABLE events ADD sent bool; UPDATE events SET created_at = now() - interval '1 minute'");
-    let mut relay = stored::relay(&bed, "{backfill: {where: sent IS NULL}}", "replay: {keep: 1h}");
+    let mut relay = kept_rows::relay(&bed, "{backfill: {where: sent IS NULL}}", "replay: {keep: 1h}");
     relay.run_once();
     relay.start_ready();
     incomplete(&relay, &["--since", "1h"], "the rows of a backfill");
@@ -153,11 +155,11 @@ fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
 over_each!(an_xa_transaction_from_an_earlier_file_is_found: mariadb, mysql);
 fn an_xa_transaction_from_an_earlier_file_is_found(db: Db) {
     let server = OwnServer::of(db, "");
-    let bed = stored::with_table(Bed::on(db, &server));
-    let (mut relay, mut app) = (stored::relay(&bed, "latest", ""), bed.app());
+    let bed = kept_rows::with_table(Bed::on(db, &server));
+    let (mut relay, mut app) = (kept_rows::relay(&bed, "latest", ""), bed.app());
     relay.start_ready();
     app.run("XA START 'x'");
-    stored::insert(&mut app, 0..5);
+    kept_rows::insert(&mut app, 0..5);
     app.run("XA END 'x'; XA PREPARE 'x'");
     bed.admin().run("FLUSH BINARY LOGS");
     let since = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + 2).unwrap();
@@ -171,12 +173,12 @@ fn an_xa_transaction_from_an_earlier_file_is_found(db: Db) {
 
 over_each!(a_time_that_was_never_set_fails_a_replay);
 fn a_time_that_was_never_set_fails_a_replay(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     bed.app()
         .run("ALTER TABLE events ADD millis bigint DEFAULT 0, ADD dated date DEFAULT '0001-01-01', ADD nothing date");
-    let mut relay = stored::relay(&bed, "", "");
+    let mut relay = kept_rows::relay(&bed, "", "");
     relay.start_ready();
-    stored::insert(&mut bed.app(), 0..2);
+    kept_rows::insert(&mut bed.app(), 0..2);
     relay.wait_published(2);
     for column in ["millis", "dated", "nothing"] {
         incomplete(
@@ -189,11 +191,12 @@ fn a_time_that_was_never_set_fails_a_replay(db: Db) {
 
 over_each!(a_second_outbox_that_was_emptied_or_renamed_fails_a_replay);
 fn a_second_outbox_that_was_emptied_or_renamed_fails_a_replay(db: Db) {
-    let bed = stored::bed(db);
+    let bed = kept_rows::bed(db);
     bed.create_like("events2", "events");
-    let mut relay = bed.relay(&stored::pipeline(&bed, "latest", "").replace("<schema>.events", "'<schema>.events*'"));
+    let mut relay =
+        bed.relay(&kept_rows::pipeline(&bed, "latest", "").replace("<schema>.events", "'<schema>.events*'"));
     relay.run_once();
-    stored::insert(&mut bed.app(), 0..1);
+    kept_rows::insert(&mut bed.app(), 0..1);
     bed.app().run("INSERT INTO events2 (id, payload) VALUES ('o', '1')");
     relay.run_once();
     let options = ["--since", "1h", "--from", "rows", "--dry-run"];

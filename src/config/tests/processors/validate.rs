@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use super::*;
-use crate::config::pipeline::{OnFault, OnMissingSchema, SchemaPlace, Sequence, Validate};
+use crate::config::pipeline::{OnFault, OnMissingSchema, SchemaStorage, Sequence, Validate};
+use crate::config::tests::*;
 
 /// A file whose first processor has these keys.
 fn file(keys: &str) -> String {
@@ -40,7 +40,7 @@ fn every_key_of_a_validate_is_read() {
     assert_eq!((found.id.as_str(), found.tables.len()), ("contracts", 1));
     assert_eq!((&found.event_type, &found.payload), (&path("meta.kind"), &path("doc")));
     let schemas = found.schemas.as_ref().unwrap();
-    let SchemaPlace::Folder(known) = &schemas.place else {
+    let SchemaStorage::Folder(known) = &schemas.place else {
         panic!("a folder")
     };
     assert!(known.find("order.created", "1.0.0").is_some());
@@ -119,7 +119,7 @@ fn every_key_of_a_registry_is_read() {
          username: u, password: p}\n    tls: {ca: ca.pem}\ndefault_version: '3'",
     ));
     let schemas = validate(&all).schemas.as_ref().unwrap();
-    let SchemaPlace::Registry(registry) = &schemas.place else {
+    let SchemaStorage::Registry(registry) = &schemas.place else {
         panic!("a registry")
     };
     assert_eq!(registry.url.as_str(), "https://registry.example/api");
@@ -129,7 +129,7 @@ fn every_key_of_a_registry_is_read() {
 
     let least = loaded(&file("schemas: {registry: {url: 'http://registry:8081'}}"));
     let schemas = validate(&least).schemas.as_ref().unwrap();
-    let SchemaPlace::Registry(registry) = &schemas.place else {
+    let SchemaStorage::Registry(registry) = &schemas.place else {
         panic!("a registry")
     };
     assert!(registry.subject.is_none() && registry.auth.is_none());

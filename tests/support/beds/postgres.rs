@@ -8,11 +8,11 @@ use postgres::Client;
 use tailpost::model::position::Lsn;
 
 use super::app::Door;
-use super::plot::Plot;
-use super::postgres::connect;
-use super::relay::Relay;
-use super::server::Postgres;
-use super::{DEADLINE, Db, eventually, found, unique_name, variable};
+use super::topics::Plot;
+use crate::support::postgres::connect;
+use crate::support::relay::Relay;
+use crate::support::server::Postgres;
+use crate::support::{DEADLINE, Db, eventually, found, unique_name, variable};
 
 /// A pipeline that sends messages with the prefix `outbox` unchanged to the bed's topic.
 pub const OUTBOX: &str = "
@@ -133,7 +133,7 @@ impl TestBed {
 
     /// A relay for these ordinary tables.
     pub fn ordinary(&self, tables: &str) -> Relay {
-        self.relay(&super::ordinary_tables(tables))
+        self.relay(&crate::support::ordinary_tables(tables))
     }
 
     /// A connection of the administrator.

@@ -1,7 +1,7 @@
 //! The part of a test bed that is the same for all databases: a name, topics, and the application's access.
 
 use super::app::Door;
-use super::kafka::{Kafka, Reader};
+use crate::support::kafka::{Kafka, Reader};
 
 /// A test's name, topics and database access. The name is the prefix of all other names. The topics are deleted at the
 /// end.
@@ -13,7 +13,7 @@ pub struct Plot {
 }
 
 impl Plot {
-    pub(super) fn new(name: &str, brokers: &str, door: Door) -> Self {
+    pub(crate) fn new(name: &str, brokers: &str, door: Door) -> Self {
         Self {
             name: name.to_owned(),
             kafka: Kafka::new(brokers),
@@ -55,7 +55,7 @@ impl Plot {
     }
 
     /// Replaces the placeholders that are the same for all databases.
-    pub(super) fn fill(&self, template: &str) -> String {
+    pub(crate) fn fill(&self, template: &str) -> String {
         template
             .replace("<name>", &self.name)
             .replace("<brokers>", &self.kafka.brokers)

@@ -1,10 +1,10 @@
 //! What an outbox processor takes over from Debezium's event router.
 
-use super::*;
 use crate::config::pipeline::{
     HeaderNames, HeadersAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate, PayloadAs, SourceConfig, TimeUnit,
     TimestampColumn, TopicRule,
 };
+use crate::config::tests::*;
 
 /// A file whose only processor has these keys.
 fn outbox_with(keys: &str) -> String {

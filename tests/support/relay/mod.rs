@@ -1,5 +1,8 @@
 //! Runs the real binary as a child process, and reads its log and its HTTP endpoints.
 
+pub mod event_position;
+pub mod runs;
+
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -2,14 +2,15 @@
 
 use std::ops::Deref;
 
-use tailpost::model::position::{LogPlace, Lsn};
+use tailpost::model::position::{LogCoordinates, Lsn};
 
 use super::app::App;
-use super::mysql_bed::MysqlBed;
-use super::plot::Plot;
-use super::relay::Relay;
-use super::server::{OwnServer, Postgres};
-use super::{DEADLINE, Db, TestBed, eventually, mysql_bed, variable};
+use super::mysql;
+use super::mysql::MysqlBed;
+use super::topics::Plot;
+use crate::support::relay::Relay;
+use crate::support::server::{OwnServer, Postgres};
+use crate::support::{DEADLINE, Db, TestBed, eventually, variable};
 
 /// A pipeline that sends the bed's outbox events ([`App::emit`]) unchanged to the bed's topic. `<source>` and
 /// `<outbox>` stand for the options that differ between databases; more options can follow both.
@@ -63,7 +64,7 @@ impl Deref for Bed {
 #[derive(Debug, Clone)]
 pub enum LogEnd {
     Lsn(Lsn),
-    Mysql(mysql_bed::Gtids),
+    Mysql(mysql::Gtids),
 }
 
 impl Bed {
@@ -140,7 +141,7 @@ impl Bed {
                 let all = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1";
                 bed.admin().execute(all, &[&bed.name]).is_ok()
             }),
-            Self::Mysql(bed) => super::binlog::purge_all(bed),
+            Self::Mysql(bed) => crate::support::mysql::binlog::purge_all(bed),
         }
     }
 
@@ -189,9 +190,9 @@ impl Bed {
     }
 
     /// The confirmed position on PostgreSQL; the saved position on MySQL and MariaDB.
-    pub fn done(&self, relay: &Relay) -> Option<LogPlace> {
+    pub fn done(&self, relay: &Relay) -> Option<LogCoordinates> {
         match self {
-            Self::Postgres(bed) => bed.confirmed().map(|confirmed| LogPlace {
+            Self::Postgres(bed) => bed.confirmed().map(|confirmed| LogCoordinates {
                 file: 0,
                 offset: confirmed.0,
             }),

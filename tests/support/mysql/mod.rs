@@ -1,10 +1,13 @@
 //! The MySQL and MariaDB side of a test: addresses, the test's own database, outbox tables and scripts.
 
+pub mod binlog;
+pub mod conn;
+
 use mysql_async::Opts;
 
-use super::mysql_conn::Conn;
 use super::server::with_database;
 use super::{unique_name, variable};
+use conn::Conn;
 
 /// Two kinds of server with one protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use tailpost::model::position::BinlogPlace;
+use tailpost::model::position::BinlogCoordinates;
 
-use super::mysql::{Flavor, Script};
-use super::mysql_bed::MysqlBed;
-use super::relay::Relay;
-use super::server::OwnServer;
-use super::{DEADLINE, eventually};
+use super::{Flavor, Script};
+use crate::support::beds::mysql::MysqlBed;
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{DEADLINE, eventually};
 
 /// How a position identifies transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,24 +60,24 @@ impl Binlog {
 /// rest.
 macro_rules! over_each_binlog {
     ($sentence:ident) => {
-        $crate::support::binlog::over_each_binlog!($sentence: mariadb, gtids, files);
+        $crate::support::mysql::binlog::over_each_binlog!($sentence: mariadb, gtids, files);
     };
     ($sentence:ident: $first:ident $(, $rest:ident)*) => {
         mod $sentence {
-            $crate::support::binlog::over_each_binlog!(@test $sentence $first);
-            $($crate::support::binlog::over_each_binlog!(@test $sentence $rest #[ignore = "make test-all"]);)*
+            $crate::support::mysql::binlog::over_each_binlog!(@test $sentence $first);
+            $($crate::support::mysql::binlog::over_each_binlog!(@test $sentence $rest #[ignore = "make test-all"]);)*
         }
     };
     (@test $sentence:ident $kind:ident $(#[$tier:meta])?) => {
         #[test]
         $(#[$tier])?
         fn $kind() {
-            super::$sentence($crate::support::binlog::over_each_binlog!(@ $kind));
+            super::$sentence($crate::support::mysql::binlog::over_each_binlog!(@ $kind));
         }
     };
-    (@ gtids) => { $crate::support::binlog::Binlog::Gtids };
-    (@ files) => { $crate::support::binlog::Binlog::Files };
-    (@ mariadb) => { $crate::support::binlog::Binlog::Mariadb };
+    (@ gtids) => { $crate::support::mysql::binlog::Binlog::Gtids };
+    (@ files) => { $crate::support::mysql::binlog::Binlog::Files };
+    (@ mariadb) => { $crate::support::mysql::binlog::Binlog::Mariadb };
 }
 pub(crate) use over_each_binlog;
 
@@ -100,10 +100,10 @@ pub fn purge_all(bed: &MysqlBed) {
 }
 
 /// Where the server's binlog ends.
-pub fn log_end(bed: &MysqlBed) -> BinlogPlace {
+pub fn log_end(bed: &MysqlBed) -> BinlogCoordinates {
     let files: Vec<mysql_async::Row> = bed.admin().query("SHOW BINARY LOGS").unwrap();
     let last = files.last().expect("a file");
-    BinlogPlace {
+    BinlogCoordinates {
         file: last.get::<String, _>(0).unwrap().into(),
         pos: last.get(1).unwrap(),
     }

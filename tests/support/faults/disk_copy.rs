@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::server::OwnServer;
+use crate::support::server::OwnServer;
 
 /// The data folder of a server at one moment.
 pub struct DiskCopy {

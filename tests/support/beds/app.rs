@@ -7,9 +7,9 @@ use std::error::Error;
 use mysql_async::Opts;
 use postgres::{Client, NoTls};
 
-use super::mysql::Script;
-use super::mysql_conn::Conn;
-use super::{Db, Emit};
+use crate::support::mysql::Script;
+use crate::support::mysql::conn::Conn;
+use crate::support::{Db, Emit};
 
 /// The fields of an outbox event. A field that is `None` is left out of the message, and is NULL in the row.
 #[derive(Debug, Clone, Default)]

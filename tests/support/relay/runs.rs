@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use tailpost::model::position::Position;
 
-use super::Bed;
-use super::kafka::Record;
-use super::load::identity;
-use super::place::Place;
-use super::relay::Relay;
+use super::Relay;
+use super::event_position::Place;
+use crate::support::Bed;
+use crate::support::kafka::Record;
+use crate::support::load::identity;
 
 /// The saved position and the topic's end offsets at the start of a run.
 pub struct Start {

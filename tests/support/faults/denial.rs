@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::Bed;
-use super::load::{Committed, Load, Plan};
-use super::relay::Relay;
+use crate::support::Bed;
+use crate::support::load::{Committed, Load, Plan};
+use crate::support::relay::Relay;
 
 /// A sink's keys with which a single failure that counts would make a dead letter.
 pub const ONE_ATTEMPT: &str = ", retry: {max_attempts: 1, base_delay: 50ms, max_delay: 500ms}";

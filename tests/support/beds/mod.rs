@@ -1,0 +1,8 @@
+//! Test beds: a database and topics that belong to one test.
+
+pub mod any;
+pub mod app;
+pub mod kept_rows;
+pub mod mysql;
+pub mod postgres;
+pub mod topics;
