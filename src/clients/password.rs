@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_that_fails_is_told_with_its_cause_and_without_its_output() {
+    async fn a_failed_password_command_reports_its_cause_but_not_its_stdout() {
         let failure = async |run: &[&str], timeout| {
             let run = run.iter().map(|word| (*word).to_owned()).collect();
             let source = PasswordSource::Command { run, timeout };

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_is_wrong_with_a_folder_is_said_with_its_file() {
+    fn each_error_in_a_schema_folder_is_reported_with_its_path() {
         let folder = folder(&[
             ("a.json", "{}"),
             ("b/1.json", "{"),

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_file_keeps_its_pipeline_and_holds_no_other_change_back() {
+    fn an_invalid_file_keeps_its_old_pipeline_while_other_files_reload() {
         let mut folder = Folder::new();
         folder.write("b.yaml", &text("b", "b"));
         assert_eq!(folder.1.change(), None, "the content is the same");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_file_is_a_part_of_its_pipeline() {
+    fn a_changed_secret_file_changes_only_the_pipeline_that_uses_it() {
         let mut folder = Folder::new();
         let secret = folder.0.path().join("slot");
         folder.write("b.yaml", &text("b", &format!("${{file:{}}}", secret.display())));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_gone_stops_nothing_and_an_empty_one_stops_all() {
+    fn a_missing_folder_keeps_all_pipelines_and_an_empty_folder_removes_them() {
         let mut folder = Folder::new();
         fs::remove_dir_all(folder.0.path()).unwrap();
         assert!(folder.reload().starts_with("b=b c=c !"));

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_said_differently_is_told() {
+    fn different_values_are_reported_and_different_formatting_is_ignored() {
         let expected =
             "spec:\n  slot: orders  # a comment\n  port: 5432\n  tables: [a, b]\n  dsn: x\n  list: [{a: 1}, {b: 2}]\n";
         let same = "spec: {port: '5432', slot: 'orders', dsn: x, tables: [a, b], list: [{a: 1}, {b: 2}]}";
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_names_says_nothing() {
+    fn the_order_of_tables_and_prefixes_is_ignored() {
         let expected = "outbox: {tables: [a, b], prefixes: [x, y]}";
         let differs = |found| !differences(expected, found).unwrap().is_empty();
         assert!(!differs("outbox: {tables: [b, a], prefixes: [y, x]}"));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_secret_comes_from_is_no_difference() {
+    fn the_source_of_a_secret_is_ignored_in_the_comparison() {
         let differs = |expected: &str, found: &str| {
             let file = |dsn: &str| format!("dsn: {}\n", serde_json::to_string(dsn).unwrap());
             !differences(&file(expected), &file(found)).unwrap().is_empty()

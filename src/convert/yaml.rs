@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_for_people() {
+    fn yaml_is_written_with_indentation_comments_and_minimal_quoting() {
         let mut config = YamlMapping::default();
         config.set("slot", YamlNode::text("orders"), "slot.name");
         config.set("tables", YamlNode::Texts(vec!["public.*".into(), "*x".into()]), "");

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_between_tokens_go_and_nothing_else() {
+    fn compacting_removes_only_whitespace_between_tokens() {
         for (text, expected) in [
             (
                 " { \"b\" :\t[ 1 , 2.50 ,\r\n-0.0e+1 ] , \"a b\" : \" x, : {} \\\" \" , \"b\":null } ",
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_is_no_limit() {
+    fn deeply_nested_json_is_compacted_without_stack_overflow() {
         let deep = format!("{}1{}", "{\"a\": [ ".repeat(500_000), " ] }".repeat(500_000));
         let expected = format!("{}1{}", "{\"a\":[".repeat(500_000), "]}".repeat(500_000));
         assert!(compacted(&deep, NOTHING).unwrap() == expected);
@@ -191,7 +191,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_json_or_not(text in any::<String>()) {
+        fn compacting_succeeds_exactly_for_valid_json(text in any::<String>()) {
             prop_assert_eq!(compacted(&text, NOTHING).is_some(), super::super::is_value(&text));
         }
     }

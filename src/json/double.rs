@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_digits_read_as_the_number(number in any::<f64>().prop_filter("finite", |number| number.is_finite())) {
+        fn any_finite_double_round_trips_through_its_text(number in any::<f64>().prop_filter("finite", |number| number.is_finite())) {
             prop_assert_eq!(java_text(number).parse::<f64>().unwrap().to_bits(), number.to_bits());
         }
     }

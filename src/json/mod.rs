@@ -320,14 +320,14 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_half_a_surrogate_pair_is_only_a_name_that_matches_nothing() {
+    fn a_lone_surrogate_in_a_name_does_not_break_the_lookup_of_other_members() {
         assert_eq!(member(r#"{"\ud800":1,"a":2}"#, "a"), Some("2"));
         assert_eq!(unescaped(r#""\ud800""#), Err(TextFault::LoneSurrogate));
         assert_eq!(unescaped(r#""\ud83d\ude00""#), Ok("😀".into()));
     }
 
     #[test]
-    fn depth_is_no_limit() {
+    fn deeply_nested_json_is_scanned_without_stack_overflow() {
         let deep = format!("{{\"a\":{}{}}}", "[".repeat(1_000_000), "]".repeat(1_000_000));
         assert_eq!(member(&deep, "a").map(str::len), Some(2_000_000));
         assert!(is_value(&deep));
@@ -377,7 +377,7 @@ mod tests {
         }
 
         #[test]
-        fn a_rewritten_string_is_what_its_text_would_be(text in any::<String>()) {
+        fn rewriting_a_string_equals_writing_its_decoded_text_in_connect_format(text in any::<String>()) {
             let expected = written(write_connect_string, &text);
             for quoted in [written(write_string, &text), serde_json::to_string(&text).unwrap(), expected.clone()] {
                 prop_assert_eq!(written(rewrite_connect_string, &quoted), expected.clone());
@@ -385,7 +385,7 @@ mod tests {
         }
 
         #[test]
-        fn numbers_are_json_s_own(text in "[-+]?[0-9]{0,3}(\\.[0-9]{0,2})?([eE][-+]?[0-9]{0,2})?|NaN|-?Infinity") {
+        fn is_number_accepts_exactly_the_json_number_syntax(text in "[-+]?[0-9]{0,3}(\\.[0-9]{0,2})?([eE][-+]?[0-9]{0,2})?|NaN|-?Infinity") {
             prop_assert_eq!(is_number(text.as_bytes()), is_value(&text), "{}", text);
         }
     }

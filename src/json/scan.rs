@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn values_end_where_another_parser_says() {
+    fn the_scanner_agrees_with_serde_json_on_edge_cases() {
         for text in [
             "{}",
             "[]",
@@ -313,13 +313,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_json_or_not_as_another_parser_says(text in "\\PC{0,40}|[\\[\\]{}:, \"\\\\ubn0-9eE.+tralsn-]{0,24}") {
+        fn the_scanner_agrees_with_serde_json_on_any_text(text in "\\PC{0,40}|[\\[\\]{}:, \"\\\\ubn0-9eE.+tralsn-]{0,24}") {
             prop_assert_eq!(scanned(&text), by_serde(&text));
         }
 
         /// The input is valid JSON with at most one byte changed.
         #[test]
-        fn a_spoilt_document_is_json_or_not_as_another_parser_says(
+        fn the_scanner_agrees_with_serde_json_on_corrupted_documents(
             numbers in prop::collection::vec(any::<f64>(), 0..4),
             texts in prop::collection::vec(any::<String>(), 0..4),
             at in any::<prop::sample::Index>(),
@@ -338,7 +338,7 @@ mod tests {
         }
 
         #[test]
-        fn the_plain_start_of_a_string_is_found_wherever_it_ends(text in any::<Vec<u8>>()) {
+        fn plain_len_stops_at_the_first_quote_backslash_or_control_byte(text in any::<Vec<u8>>()) {
             let plain = text.iter().take_while(|byte| **byte >= 0x20 && **byte != b'"' && **byte != b'\\');
             prop_assert_eq!(plain_len(&text), plain.count());
         }

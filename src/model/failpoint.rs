@@ -80,7 +80,7 @@ mod armed {
         use super::*;
 
         #[test]
-        fn a_point_and_the_number_of_the_hit_are_read() {
+        fn a_failpoint_is_parsed_into_its_name_and_hit_number() {
             let armed = parse("after_save:2").expect("a failpoint");
             assert_eq!((&armed.point[..], armed.at), ("after_save", 2));
             for text in ["", "send", "send:", "send:0", "send:-1", "send:x"] {

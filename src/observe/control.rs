@@ -131,7 +131,7 @@ mod tests {
     const HERE: [(&str, &str); 2] = [("host", "127.0.0.1:9095"), (REQUEST_HEADER, "1")];
 
     #[test]
-    fn this_machine_is_let_in_by_the_header_that_browsers_do_not_send_for_a_page() {
+    fn a_local_request_without_a_token_needs_the_control_header_and_a_local_host() {
         for peer in ["127.0.0.1:5000", "[::1]:5000", "[::ffff:127.0.0.1]:5000"] {
             assert_eq!(admit(None, peer, &HERE), 200, "{peer}");
             assert_eq!(admit(Some("secret"), peer, &HERE), 401, "{peer}");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn from_elsewhere_and_through_a_proxy_it_takes_the_token() {
+    fn a_remote_or_proxied_request_needs_the_token() {
         let remote = "10.0.0.7:5000";
         assert_eq!(admit(None, remote, &HERE), 403);
         assert_eq!(admit(Some("secret"), remote, &HERE), 401);

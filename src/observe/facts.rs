@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_and_sizes_have_the_units_of_a_person() {
+    fn ages_and_sizes_are_shown_in_human_readable_units() {
         for (seconds, text) in [
             (0, "0 s"),
             (59, "59 s"),

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_has_what_happened_in_its_own_step() {
+    fn a_trend_point_counts_only_the_events_of_its_interval() {
         let (mut snapshot, begin, mut trend) = (eventful().snapshot(), Instant::now(), Trend::default());
         snapshot.end_to_end = histogram(&[(20_000, 1000)]);
         trend.add(&snapshot, begin);

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivery_may_be_tried_so_often_where_its_target_can_be_reached() {
+    fn a_pipeline_stays_ready_up_to_max_attempts_if_the_target_is_reachable() {
         let status = streaming();
         let of = |max_attempts| {
             reason(
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_letters_of_late_count_and_older_ones_do_not() {
+    fn only_recent_dead_letters_count_against_readiness() {
         let max = |count| MaxDeadLetters {
             count,
             within: Duration::from_secs(900),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_read_as_they_are_written() {
+    fn dead_letter_and_lag_limits_are_parsed_and_validated() {
         let letters = |text: &str| text.parse::<MaxDeadLetters>();
         for (text, count, seconds) in [("10/15m", 10, 900), ("0/1s", 0, 1), ("5/7d", 5, 604_800)] {
             let within = Duration::from_secs(seconds);

@@ -518,7 +518,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_fields_are_those_that_were_there_and_read_back() {
+    fn the_report_keeps_its_json_fields_and_round_trips() {
         let report = Report::of([&*eventful()], &ReadyBounds::default());
         let json = serde_json::to_value(&report).unwrap();
         let one = &json["pipelines"][0];
@@ -554,7 +554,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_next_retry_is_that_of_the_sink_which_tried_most_often_unless_a_part_is_started_again() {
+    fn the_report_shows_a_pending_restart_in_preference_to_a_sink_retry() {
         let shown = |status: &PipelineStatus| Report::of([status], &ReadyBounds::default()).pipelines.remove(0).retry;
         let status = eventful();
         assert_eq!(

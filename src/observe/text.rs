@@ -60,7 +60,7 @@ mod tests {
     use crate::observe::report::tests::eventful;
 
     #[test]
-    fn every_line_is_aligned_and_says_what_is_known() {
+    fn the_text_report_shows_its_fields_in_aligned_lines() {
         let report = Report::of([&*eventful()], &ReadyBounds::default());
         let text = render(&report);
         for line in [

@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn json_values_as_text() {
+    fn json_scalars_convert_to_text_but_null_objects_and_arrays_do_not() {
         let some = |text: &str| Ok(Some(text.to_owned()));
         assert_eq!(json(r#""plain""#), some("plain"));
         assert_eq!(json(r#""\u00e9\n\"""#), some("é\n\""));
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_as_text() {
+    fn cells_convert_to_text_by_column_type() {
         let some = |text: &str| Ok(Some(text.to_owned()));
         assert_eq!(cell_text(b"t", ColumnKind::Boolean), some("true"));
         assert_eq!(cell_text(b"f", ColumnKind::Boolean), some("false"));
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_as_text() {
+    fn bytes_are_formatted_as_a_uuid_or_as_hex() {
         let uuid = b"\x01\x23\x45\x67\x89\xab\xcd\xef\x01\x23\x45\x67\x89\xab\xcd\xef";
         assert_eq!(binary(uuid), "01234567-89ab-cdef-0123-456789abcdef");
         assert_eq!(binary(b"\x00\xff"), "00ff");
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_walk_into_json_wherever_it_stands() {
+    fn paths_descend_into_json_in_text_and_binary_cells() {
         let path = ["customer".to_owned(), "id".to_owned()];
         let json = Bytes::from_static(br#"{"customer": {"id": 1, "id": 42}}"#);
         let text = Field::Cell {

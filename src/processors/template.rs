@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_or_missing_field_spoils_the_whole() {
+    fn an_empty_or_missing_field_fails_the_whole_template() {
         let template = compiled("a.${b}.${c.d}");
         let mut out = String::new();
         let lookup = |value: Option<&'static str>| {

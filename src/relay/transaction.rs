@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_transaction_of_young_events_lasts_for_the_interval_and_of_late_ones_for_a_tenth_of_what_they_are_late() {
+    async fn a_transaction_lasts_a_tenth_of_the_event_age_within_its_bounds() {
         let wide = 30_000 * MS;
         for (age_ms, expected_ms) in [
             (0, 100..=100),

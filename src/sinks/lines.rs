@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_was_cut_off_is_taken_away() {
+    fn an_incomplete_last_line_is_removed_on_open() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("events.jsonl");
         for (before, after) in [("", ""), ("{}", ""), ("{\"a\":1}\n{}", "{\"a\":1}\n"), ("{}\n", "{}\n")] {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_moved_away_is_followed_by_another() {
+    fn a_new_file_is_created_after_the_old_file_is_renamed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("events.jsonl");
         let mut lines = FileLines::open(&path).unwrap();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_is_none_is_for_a_person() {
+    fn a_path_in_a_missing_folder_is_a_permanent_error() {
         let error = FileLines::open(Path::new("/nowhere/events.jsonl")).unwrap_err();
         assert!(!error.can_heal());
         assert_eq!(error.to_string(), "cannot open `/nowhere/events.jsonl` to append lines");

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stalls_only_while_there_is_something_to_do() {
+    fn stall_time_grows_only_while_work_is_pending() {
         let (mut reach, begun) = (LogProgress::default(), Instant::now());
         let at = |seconds| begun + Duration::from_secs(seconds);
         reach.begin(Some(&position(100)));

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_hundred_are_told_of_one_by_one_and_all_are_counted() {
+    fn the_first_hundred_dead_letters_are_listed_and_all_are_counted() {
         let notices = notices();
         add(&notices, 0..60);
         add(&notices, 60..150);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn letters_that_are_there_already_are_not_waited_for() {
+    async fn waiting_returns_at_once_if_notices_were_put_back() {
         let notices = notices();
         add(&notices, 0..1);
         let taken = notices.take().unwrap();

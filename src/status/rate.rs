@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_of_the_last_minute_alone() {
+    fn the_rate_covers_only_the_last_minute() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         let mut rate = Rate::new(begun);

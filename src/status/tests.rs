@@ -13,7 +13,7 @@ fn waiting(reason: &str) -> State {
 }
 
 #[test]
-fn a_pause_is_shown_in_place_of_what_goes_on_behind_it_and_never_of_an_end() {
+fn paused_is_shown_over_running_states_but_not_over_draining_or_stopped() {
     let status = status();
     assert!(status.pause(true));
     assert!(!status.pause(true), "it is paused already");
@@ -36,7 +36,7 @@ fn a_pause_is_shown_in_place_of_what_goes_on_behind_it_and_never_of_an_end() {
 }
 
 #[test]
-fn every_part_says_its_reason() {
+fn readiness_lists_the_reason_of_each_failing_part() {
     let status = status();
     status.enter(State::Streaming);
     status.sink_trouble(Some("no broker".to_owned()));
@@ -51,7 +51,7 @@ fn every_part_says_its_reason() {
 }
 
 #[test]
-fn tries_in_a_row_are_counted_until_one_goes_well() {
+fn consecutive_retries_are_counted_until_the_failed_part_recovers() {
     let status = status();
     let attempt = |status: &PipelineStatus| status.snapshot().retry.map(|retry| retry.attempt);
     assert_eq!(attempt(&status), None);
@@ -73,7 +73,7 @@ fn tries_in_a_row_are_counted_until_one_goes_well() {
 }
 
 #[test]
-fn another_reason_does_not_begin_the_state_anew() {
+fn a_new_reason_does_not_reset_the_state_s_start_time() {
     let status = status();
     status.enter(waiting("refused"));
     let since = status.snapshot().since;
@@ -102,7 +102,7 @@ fn of_three() -> Arc<PipelineStatus> {
 }
 
 #[test]
-fn a_quorum_is_ready_and_as_old_as_the_best_so_many_sinks() {
+fn readiness_and_lag_follow_the_best_sinks_that_form_a_quorum() {
     let status = of_three();
     status.enter(State::Streaming);
     status.sink_trouble(Some("gone".to_owned()));
@@ -123,7 +123,7 @@ fn a_quorum_is_ready_and_as_old_as_the_best_so_many_sinks() {
 }
 
 #[test]
-fn dead_letters_of_late_are_those_of_all_sinks() {
+fn recent_dead_letters_are_summed_over_all_sinks() {
     let status = of_three();
     let dead_lettered = |count| Progress {
         settled: Settled {
@@ -141,7 +141,7 @@ fn dead_letters_of_late_are_those_of_all_sinks() {
 }
 
 #[test]
-fn a_retry_is_of_its_sink_until_that_is_gone() {
+fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
     let status = of_three();
     let retry = SinkRetry {
         attempts: 3,

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_of_another_user_s_is_told_before_the_start() {
+    fn a_path_without_write_permission_fails_the_check_with_a_remedy() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("file");
         fs::write(&file, "").unwrap();
@@ -312,14 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_path_is_seen_from_where_the_process_is() {
+    fn a_relative_path_is_resolved_from_the_working_directory() {
         assert_eq!(nearest(Path::new("no-such-folder/x")), Path::new("."));
         let line = told(Path::new("no-such-file"), Needs::File);
         assert!(line.contains("it is created at the start"), "{line}");
     }
 
     #[test]
-    fn a_disk_that_is_nearly_full_is_told_of_before_it_is() {
+    fn a_nearly_full_disk_gives_a_warning() {
         let told = |free| of_room("file f".to_owned(), "can be written", free).to_string();
         assert_eq!(
             told(5 << 30),

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_progress_of_another_instance_during_a_stop_is_no_loss() {
+    async fn a_slot_advanced_by_another_instance_during_a_stop_is_not_an_error() {
         let ahead = PostgresError::SlotAhead {
             slot: "orders".to_owned(),
             confirmed: Lsn(12),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn saves_are_apart_and_the_last_is_made_at_once() {
+    async fn saves_are_coalesced_and_the_last_position_is_saved_on_shutdown() {
         let (acked, receiver) = watch::channel(None);
         let (confirmed_sender, mut confirmed) = watch::channel(None);
         let store = Recorder::default();

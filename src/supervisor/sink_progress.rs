@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_of_each_batch_and_not_of_the_furthest_sinks() {
+    fn each_batch_needs_its_own_quorum() {
         let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
         let first = progress.given(position(1));
         progress.given(position(2));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_too_many_have_lost_cannot_be_waited_for() {
+    fn the_quorum_is_lost_when_too_many_sinks_lose_the_same_batch() {
         let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
         for end in 1..=3 {
             progress.given(position(end));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_inside_a_batch_moves_nothing() {
+    fn a_partly_acknowledged_batch_does_not_advance_the_position() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true]);
         progress.given(position(5));
         progress.had(0, &position(3));
@@ -209,7 +209,7 @@ mod tests {
         /// and then. The position never passes a batch that does not meet the policy. After all reports, it is just
         /// before the first such batch.
         #[test]
-        fn no_batch_is_passed_that_the_policy_is_not_met_for(
+        fn the_position_passes_a_batch_only_when_the_commit_policy_is_met(
             quorum in prop::option::of(1_usize..=3),
             lost in prop::collection::vec(prop::array::uniform3(prop::bool::weighted(0.2)), 1..20),
             heard in prop::collection::vec((0_usize..3, any::<prop::sample::Index>()), 0..60),

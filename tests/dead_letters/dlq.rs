@@ -214,12 +214,12 @@ fn each_filter_chooses_its_letters(dead_lettered: &DeadLettered) {
 }
 
 #[test]
-fn each_filter_chooses_its_letters_of_a_file() {
+fn each_filter_selects_the_matching_dead_letters_in_a_file() {
     each_filter_chooses_its_letters(&DeadLettered::in_file());
 }
 
 #[test]
-fn each_filter_chooses_its_letters_of_a_topic() {
+fn each_filter_selects_the_matching_dead_letters_in_a_topic() {
     each_filter_chooses_its_letters(&DeadLettered::in_topic());
 }
 
@@ -284,12 +284,12 @@ fn letters_are_shown_counted_and_exported(dead_lettered: &DeadLettered) {
 }
 
 #[test]
-fn letters_of_a_file_are_shown_counted_and_exported() {
+fn dead_letters_in_a_file_are_shown_counted_and_exported() {
     letters_are_shown_counted_and_exported(&DeadLettered::in_file());
 }
 
 #[test]
-fn letters_of_a_topic_are_shown_counted_and_exported() {
+fn dead_letters_in_a_topic_are_shown_counted_and_exported() {
     letters_are_shown_counted_and_exported(&DeadLettered::in_topic());
 }
 
@@ -356,17 +356,17 @@ fn letters_are_sent_again_in_their_order_and_not_twice(dead_lettered: &mut DeadL
 }
 
 #[test]
-fn letters_of_a_file_are_sent_again_in_their_order_and_not_twice() {
+fn dead_letters_in_a_file_are_replayed_in_order_and_only_once() {
     letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::in_file());
 }
 
 #[test]
-fn letters_of_a_topic_are_sent_again_in_their_order_and_not_twice() {
+fn dead_letters_in_a_topic_are_replayed_in_order_and_only_once() {
     letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::in_topic());
 }
 
 #[test]
-fn a_replay_beside_transactions_fences_nobody() {
+fn dlq_replay_does_not_fence_a_running_exactly_once_pipeline() {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     let pipeline = PIPELINE.replace("id: k1", "id: k1, exactly_once: true") + checkpoint;
     letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::with(&pipeline, None));
@@ -405,7 +405,7 @@ fn dead_letters_can_be_replayed_to_another_topic_with_other_headers() {
 }
 
 #[test]
-fn letters_of_a_file_are_purged_by_filter_and_only_when_that_is_meant() {
+fn dlq_purge_of_a_file_obeys_its_filter_and_needs_confirmation() {
     let dead_lettered = DeadLettered::in_file();
     let ids = dead_lettered.ids(&[]);
     fails(&dead_lettered.run("purge", &[]), 2, "--all");

@@ -110,18 +110,18 @@ fn emit(bed: &Bed, events: &[Event]) {
     bed.app().emit_all(events).unwrap();
 }
 
-over_each!(an_event_from_a_file_is_replayed_as_its_first_delivery: postgres + mysql, mariadb);
-fn an_event_from_a_file_is_replayed_as_its_first_delivery(db: Db) {
+over_each!(a_dead_letter_replayed_from_a_file_equals_a_first_delivery: postgres + mysql, mariadb);
+fn a_dead_letter_replayed_from_a_file_equals_a_first_delivery(db: Db) {
     a_replay_equals_a_first_delivery(&Bed::new(db), "<outbox>", DEAD_LETTERS, emit);
 }
 
-over_each!(an_event_from_a_topic_is_replayed_as_its_first_delivery);
-fn an_event_from_a_topic_is_replayed_as_its_first_delivery(db: Db) {
+over_each!(a_dead_letter_replayed_from_a_topic_equals_a_first_delivery);
+fn a_dead_letter_replayed_from_a_topic_equals_a_first_delivery(db: Db) {
     a_replay_equals_a_first_delivery(&Bed::new(db), "<outbox>", IN_TOPIC, emit);
 }
 
 #[test]
-fn a_row_of_postgres_is_replayed_as_its_first_delivery() {
+fn a_replayed_dead_letter_of_a_postgres_row_equals_a_first_delivery() {
     for store in [DEAD_LETTERS, IN_TOPIC] {
         let bed = Bed::new(Db::Postgres);
         bed.app().run("CREATE TABLE outbox (id text, aggregate_type text, aggregate_id text, event_type text, topic text, payload json)");

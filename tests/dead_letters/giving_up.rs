@@ -49,8 +49,8 @@ fn dead_letters(relay: &Relay, count: usize) -> (Vec<String>, String) {
     (lines, letters.into_iter().map(|letter| letter.error + "\n").collect())
 }
 
-over_each!(an_event_has_attempts_and_delays_of_its_own);
-fn an_event_has_attempts_and_delays_of_its_own(db: Db) {
+over_each!(retry_settings_in_an_event_override_the_settings_of_the_sink);
+fn retry_settings_in_an_event_override_the_settings_of_the_sink(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|_, _| Answer::Status(500));
     // The test outbox has no columns for these settings, so two others stand in. With the sink's own delay, the test

@@ -69,7 +69,7 @@ fn count(body: &Value) -> u64 {
 }
 
 #[test]
-fn a_missed_notice_goes_with_the_next_one_and_delays_no_event() {
+fn a_failed_notification_is_merged_into_the_next_and_delays_no_event() {
     let bed = Bed::new(Db::Postgres);
     let webhook = Target::new(|_, _| Answer::Status(503));
     let mut relay = started(&bed, &TO_KAFKA.replace("<notify>", &notify(&webhook)));

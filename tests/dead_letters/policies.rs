@@ -116,8 +116,8 @@ fn arrived(bed: &Bed, count: usize) -> Vec<usize> {
         .collect()
 }
 
-over_each!(by_skip_the_others_arrive_in_order_and_each_is_counted_by_its_reason);
-fn by_skip_the_others_arrive_in_order_and_each_is_counted_by_its_reason(db: Db) {
+over_each!(policy_skip_counts_bad_events_by_reason_and_delivers_the_rest_in_order);
+fn policy_skip_counts_bad_events_by_reason_and_delivers_the_rest_in_order(db: Db) {
     let (bed, mut relay) = started(db, "skip");
     let mut events: Vec<Event> = (0..COUNT).map(good).collect();
     events.insert(800, too_large_for_the_source());
@@ -258,30 +258,30 @@ fn halts_exactly_at(db: Db, culprit: Event, reason: &str, texts: &[&str]) {
     assert_eq!(arrived(&bed, COUNT), (0..COUNT).collect::<Vec<_>>());
 }
 
-over_each!(by_halt_an_unroutable_event_ends_it_exactly_there);
-fn by_halt_an_unroutable_event_ends_it_exactly_there(db: Db) {
+over_each!(policy_halt_stops_exactly_at_an_unroutable_event);
+fn policy_halt_stops_exactly_at_an_unroutable_event(db: Db) {
     halts_exactly_at(db, unroutable(), "unroutable", &["has no topic", "default_topic"]);
 }
 
-over_each!(by_halt_an_invalid_event_ends_it_exactly_there);
-fn by_halt_an_invalid_event_ends_it_exactly_there(db: Db) {
+over_each!(policy_halt_stops_exactly_at_an_invalid_event);
+fn policy_halt_stops_exactly_at_an_invalid_event(db: Db) {
     halts_exactly_at(db, invalid(), "invalid", &["no field `payload`"]);
 }
 
-over_each!(by_halt_an_event_too_large_for_its_topic_ends_it_exactly_there);
-fn by_halt_an_event_too_large_for_its_topic_ends_it_exactly_there(db: Db) {
+over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_its_topic);
+fn policy_halt_stops_exactly_at_an_event_too_large_for_its_topic(db: Db) {
     let texts = ["max.message.bytes of 60000"];
     halts_exactly_at(db, too_large_for_the_topic(), "rejected", &texts);
 }
 
-over_each!(by_halt_an_event_too_large_for_the_source_ends_it_exactly_there);
-fn by_halt_an_event_too_large_for_the_source_ends_it_exactly_there(db: Db) {
+over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_the_source);
+fn policy_halt_stops_exactly_at_an_event_too_large_for_the_source(db: Db) {
     let texts = ["over the limit of 262144", "max_message_bytes"];
     halts_exactly_at(db, too_large_for_the_source(), "rejected", &texts);
 }
 
-over_each!(a_culprit_that_was_mended_is_sent_and_nothing_is_doubled);
-fn a_culprit_that_was_mended_is_sent_and_nothing_is_doubled(db: Db) {
+over_each!(raising_the_topic_limit_after_a_halt_delivers_each_event_once);
+fn raising_the_topic_limit_after_a_halt_delivers_each_event_once(db: Db) {
     let (bed, mut relay) = started(db, "halt");
     let mut events: Vec<Event> = (0..10).map(good).collect();
     events.insert(5, too_large_for_the_topic());
@@ -355,23 +355,23 @@ fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), restarts);
 }
 
-over_each!(a_limit_lowered_while_it_runs_hurts_only_the_culprit_by_skip);
-fn a_limit_lowered_while_it_runs_hurts_only_the_culprit_by_skip(db: Db) {
+over_each!(a_limit_lowered_at_runtime_skips_only_the_oversized_event);
+fn a_limit_lowered_at_runtime_skips_only_the_oversized_event(db: Db) {
     lowered_while_it_runs(db, "skip", "");
 }
 
 #[test]
-fn a_limit_lowered_while_it_runs_halts_exactly_at_the_culprit() {
+fn a_limit_lowered_at_runtime_halts_exactly_at_the_oversized_event() {
     lowered_while_it_runs(Db::Postgres, "halt", "");
 }
 
 #[test]
-fn a_limit_lowered_while_compressed_batches_run_hurts_only_the_culprit_by_skip() {
+fn with_compression_a_lowered_limit_skips_only_the_oversized_event() {
     lowered_while_it_runs(Db::Postgres, "skip", "compression.type: lz4");
 }
 
 #[test]
-fn a_limit_lowered_while_compressed_batches_run_halts_exactly_at_the_culprit() {
+fn with_compression_a_lowered_limit_halts_exactly_at_the_oversized_event() {
     lowered_while_it_runs(Db::Postgres, "halt", "compression.type: zstd");
 }
 

@@ -438,7 +438,7 @@ fn halts_until_there_is_room(client_conf: &str, limit: usize, make_room: impl Fn
 }
 
 #[test]
-fn a_dead_letter_that_is_too_large_for_its_topic_halts_until_that_is_raised() {
+fn a_dead_letter_over_its_topic_limit_halts_until_the_limit_is_raised() {
     let raise = |bed: &Bed, _: &mut Relay| {
         bed.kafka
             .alter_topic(&bed.topic("dead"), &[("max.message.bytes", "1000000")]);
@@ -447,7 +447,7 @@ fn a_dead_letter_that_is_too_large_for_its_topic_halts_until_that_is_raised() {
 }
 
 #[test]
-fn a_record_that_is_over_the_producers_limit_halts_until_that_is_raised() {
+fn a_record_over_the_producer_limit_halts_until_the_limit_is_raised() {
     let raise = |bed: &Bed, relay: &mut Relay| relay.rewrite(&pipeline(bed, "halt", ""));
     halts_until_there_is_room(
         "message.max.bytes: 50000",
@@ -498,7 +498,7 @@ fn stores_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
 }
 
 #[test]
-fn a_dead_letter_that_is_too_large_for_its_topic_is_dead_lettered_as_a_stub_where_that_is_wanted() {
+fn a_dead_letter_over_its_topic_limit_is_stored_as_a_stub_if_configured() {
     stores_a_stub("", TOPIC_LIMIT, false);
 }
 
@@ -513,12 +513,12 @@ fn exactly_once_stores_one_stub_for_a_record_that_is_too_large() {
 }
 
 #[test]
-fn a_record_that_is_over_the_producers_limit_is_dead_lettered_as_a_stub_where_that_is_wanted() {
+fn a_record_over_the_producer_limit_is_dead_lettered_as_a_stub_if_configured() {
     stores_a_stub("message.max.bytes: 50000", ROOMY, false);
 }
 
-over_each!(of_what_is_over_the_sources_limit_only_a_stub_can_be_dead_lettered);
-fn of_what_is_over_the_sources_limit_only_a_stub_can_be_dead_lettered(db: Db) {
+over_each!(an_event_over_the_source_limit_can_be_dead_lettered_only_as_a_stub);
+fn an_event_over_the_source_limit_can_be_dead_lettered_only_as_a_stub(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", ""));
     write(&bed, &[good(0), too_large_for_the_source(), good(1)]);
@@ -582,7 +582,7 @@ fn a_dead_letter_topic_that_is_not_there_is_waited_for() {
 }
 
 #[test]
-fn a_dead_letter_topic_that_may_not_be_written_stops_it_until_it_may() {
+fn delivery_waits_for_write_permission_on_the_dead_letter_topic() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", ""));
@@ -667,8 +667,8 @@ fn a_kill_around_dead_letters_repeats_or_keeps_them_and_loses_none(db: Db) {
     assert!(repeated > 0, "no kill came between an ack and its save");
 }
 
-over_each!(killed_around_dead_letters_within_transactions_each_is_there_once: postgres, mysql);
-fn killed_around_dead_letters_within_transactions_each_is_there_once(db: Db) {
+over_each!(exactly_once_stores_each_dead_letter_once_despite_kills: postgres, mysql);
+fn exactly_once_stores_each_dead_letter_once_despite_kills(db: Db) {
     let bed = Bed::new(db);
     let pipeline = transactional(&bed, &pipeline(&bed, "halt", ""));
     let points = [

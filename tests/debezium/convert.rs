@@ -201,7 +201,7 @@ fn runs_on_mysql(flavor: Flavor, sample: &Sample) {
 }
 
 #[test]
-fn a_table_with_placed_headers() {
+fn a_connector_with_columns_in_headers_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-connect.json",
         worker: Some("worker.properties"),
@@ -223,7 +223,7 @@ fn a_table_with_placed_headers() {
 }
 
 #[test]
-fn messages_by_predicate() {
+fn a_connector_that_routes_logical_messages_by_predicate_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-messages.json",
         worker: None,
@@ -242,7 +242,7 @@ fn messages_by_predicate() {
 }
 
 #[test]
-fn an_expanded_payload_with_names_of_its_own() {
+fn a_connector_with_an_expanded_payload_and_custom_columns_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-expanded.json",
         worker: Some("worker.properties"),
@@ -264,7 +264,7 @@ fn an_expanded_payload_with_names_of_its_own() {
 }
 
 #[test]
-fn a_managed_connector_with_re2_syntax() {
+fn a_managed_connector_with_re2_syntax_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-cloud.json",
         worker: None,
@@ -296,7 +296,7 @@ fn a_managed_connector_with_re2_syntax() {
 }
 
 #[test]
-fn the_server_with_json_headers() {
+fn a_debezium_server_config_with_json_headers_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-server.properties",
         worker: None,
@@ -315,7 +315,7 @@ fn the_server_with_json_headers() {
 }
 
 #[test]
-fn an_ordinary_table_beside_the_outbox() {
+fn a_connector_with_an_outbox_and_an_ordinary_table_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-strimzi.yaml",
         worker: None,
@@ -349,7 +349,7 @@ fn an_ordinary_table_beside_the_outbox() {
 }
 
 #[test]
-fn mysql_with_unknown_options() {
+fn mysql_connector_with_unknown_options_converts_with_exit_1_and_runs() {
     runs_on_mysql(
         Flavor::Mysql,
         &Sample {
@@ -371,7 +371,7 @@ fn mysql_with_unknown_options() {
 }
 
 #[test]
-fn a_standalone_worker_s_properties_of_old() {
+fn old_standalone_worker_properties_convert_with_exit_1_and_run() {
     runs_on_mysql(
         Flavor::Mysql,
         &Sample {
@@ -399,7 +399,7 @@ fn a_standalone_worker_s_properties_of_old() {
 }
 
 #[test]
-fn two_routers_of_mariadb_with_layouts_of_their_own() {
+fn a_mariadb_connector_with_two_routers_converts_with_exit_1_and_runs() {
     runs_on_mysql(
         Flavor::Mariadb,
         &Sample {
@@ -435,7 +435,7 @@ fn two_routers_of_mariadb_with_layouts_of_their_own() {
 }
 
 #[test]
-fn the_server_with_a_trace_and_a_regular_expression() {
+fn a_debezium_server_config_with_tracing_and_a_topic_regex_converts_and_runs() {
     runs_on_mysql(
         Flavor::Mysql,
         &Sample {
@@ -501,7 +501,7 @@ fn a_file_that_is_too_large_is_refused_and_not_cut() {
 }
 
 #[test]
-fn a_file_is_written_once_and_compared_ever_after() {
+fn convert_never_overwrites_its_output_and_check_reports_differences() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("orders.yaml");
     let connector = self::folder().join("postgres-connect.json");

@@ -44,7 +44,7 @@ fn assert_told(ended: &Ended, heading: &str, option: &str) {
 }
 
 #[test]
-fn ordinary_tables_that_a_pattern_captures_are_taken_over() {
+fn convert_keeps_ordinary_tables_that_match_an_include_pattern() {
     let cases = [
         (
             "public.outbox,public.order_.*,public.customer",
@@ -193,7 +193,7 @@ fn options_that_would_be_lost_or_changed_are_reported() {
 }
 
 #[test]
-fn another_s_router_is_none() {
+fn a_third_party_event_router_is_not_converted() {
     let ended = with_options(serde_json::json!({"transforms.outbox.type": "com.acme.kafka.EventRouter"}));
     assert_eq!(ended.code, 2);
     let ended = with_options(serde_json::json!({
@@ -206,7 +206,7 @@ fn another_s_router_is_none() {
 }
 
 #[test]
-fn options_of_the_router_by_the_names_of_other_versions_and_of_its_neighbours() {
+fn alternative_router_options_tracing_and_tombstone_predicates_are_converted() {
     let ended = with_options(serde_json::json!({
         "table.include.list": "public.outbox",
         "transforms": "outbox,trace",
@@ -230,7 +230,7 @@ fn options_of_the_router_by_the_names_of_other_versions_and_of_its_neighbours() 
 }
 
 #[test]
-fn messages_keep_nulls_and_rows_do_not() {
+fn convert_keeps_null_members_for_messages_and_drops_them_for_rows() {
     let ended = with_options(serde_json::json!({
         "table.include.list": "public.outbox",
         "message.prefix.include.list": "outbox",
@@ -336,7 +336,7 @@ fn an_empty_option_is_not_set() {
 }
 
 #[test]
-fn brokers_that_only_the_worker_knows_are_a_variable_and_a_note() {
+fn missing_bootstrap_servers_become_a_variable_and_are_reported() {
     let ended = with_option("producer.override.bootstrap.servers", serde_json::Value::Null);
     assert!(
         ended.code == 0 && ended.stdout.contains("${KAFKA_BROKERS}"),
@@ -346,7 +346,7 @@ fn brokers_that_only_the_worker_knows_are_a_variable_and_a_note() {
 }
 
 #[test]
-fn a_sasl_mechanism_that_this_build_lacks_is_not_taken_over() {
+fn an_unsupported_sasl_mechanism_is_reported_as_not_convertible() {
     let name = "producer.override.sasl.mechanism";
     for mechanism in ["GSSAPI", "OAUTHBEARER"] {
         assert_told(&with_option(name, mechanism.into()), "not possible", name);

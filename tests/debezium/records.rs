@@ -325,7 +325,7 @@ fn payloads_in_messages_are_expanded() {
 }
 
 #[test]
-fn mysql_s_json_has_no_blanks() {
+fn mysql_json_is_published_without_whitespace_as_in_debezium() {
     same_on_mysql("y01", as_it_is);
 }
 
@@ -341,7 +341,7 @@ fn columns_are_placed_in_headers_and_give_the_partition() {
 }
 
 #[test]
-fn columns_stand_beside_the_payload() {
+fn additional_columns_are_placed_in_the_value_beside_the_payload() {
     // Debezium writes a numeric as the Base64 of its unscaled bytes.
     same_on_postgres("p15", |case| {
         for value in case.records.iter_mut().filter_map(|record| record.value.as_mut()) {
@@ -409,7 +409,7 @@ fn a_regular_expression_gives_the_topic() {
 }
 
 #[test]
-fn connect_s_own_headers_are_left_out_either_way() {
+fn headers_that_kafka_connect_adds_are_left_out() {
     same_on_postgres("p23", as_it_is);
 }
 
@@ -425,7 +425,7 @@ fn a_payload_in_a_message_loses_its_quotes() {
 }
 
 #[test]
-fn mysql_s_blobs_keys_and_times_are_the_same() {
+fn mysql_blobs_keys_and_timestamps_match_debezium() {
     // tailpost writes a BINARY(16) as a UUID, and Debezium as Base64.
     same_on_mysql("y03", |case| {
         for (name, value) in case.records.iter_mut().flat_map(|record| &mut record.headers) {
@@ -484,7 +484,7 @@ fn values_that_debezium_corrupts_are_sent_unchanged() {
 }
 
 #[test]
-fn rows_at_which_its_task_ends_have_an_outcome() {
+fn rows_that_fail_a_debezium_task_are_published_or_skipped_as_unroutable() {
     let at = Some(1_577_934_245_678);
     same_on_postgres("p19", |case| case.records = vec![ours("p19", 1, "42", Some(b"x"), at)]);
     same_on_mysql("y04", |case| case.records = vec![ours("y04", 1, "42", Some(b"x"), at)]);

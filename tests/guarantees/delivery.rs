@@ -46,7 +46,7 @@ fn the_example_runs_unchanged() {
 }
 
 #[test]
-fn the_example_runs_unchanged_in_our_own_version() {
+fn the_example_runs_with_api_version_tailpost_v1() {
     the_example_runs(&EXAMPLE.replace("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"));
 }
 
@@ -189,8 +189,8 @@ fn the_example_of_two_outboxes_runs_unchanged(db: Db) {
     the_example_of_two_outboxes_runs(db, TWO_OUTBOXES);
 }
 
-over_each!(the_example_of_two_outboxes_runs_unchanged_in_our_own_version: mysql, mariadb);
-fn the_example_of_two_outboxes_runs_unchanged_in_our_own_version(db: Db) {
+over_each!(the_example_of_two_outboxes_runs_with_api_version_tailpost_v1: mysql, mariadb);
+fn the_example_of_two_outboxes_runs_with_api_version_tailpost_v1(db: Db) {
     the_example_of_two_outboxes_runs(
         db,
         &TWO_OUTBOXES.replace("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"),

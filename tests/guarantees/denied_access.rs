@@ -73,7 +73,7 @@ fn an_http_target_that_answers_403_for_a_while_is_waited_for() {
 }
 
 #[test]
-fn a_stand_by_takes_a_rotated_token_and_no_edit_of_its_file() {
+fn a_stand_by_uses_a_rotated_token_and_ignores_edits_of_its_pipeline_file() {
     let accepts = |token| if token { 200 } else { 401 };
     let target = Target::new(move |request, _| Answer::Status(accepts(request.header("x-token") == Some("new"))));
     let (bed, token) = (Bed::new(Db::Postgres), tempfile::NamedTempFile::new().unwrap());

@@ -44,8 +44,8 @@ fn with_columns(pipeline: &str, columns: &str) -> String {
     pipeline.replace("raw_payload: true", &format!("raw_payload: true, columns: {columns}"))
 }
 
-over_each!(a_counter_that_restarts_is_not_the_id_and_other_counters_are: mysql + mariadb);
-fn a_counter_that_restarts_is_not_the_id_and_other_counters_are(db: Db) {
+over_each!(an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart: mysql + mariadb);
+fn an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start_ready();
@@ -75,8 +75,8 @@ fn a_counter_that_restarts_is_not_the_id_and_other_counters_are(db: Db) {
     relay.expect_error("not captured");
 }
 
-over_each!(a_blackhole_event_has_its_id_again_in_each_kind_of_replay: mysql, mariadb);
-fn a_blackhole_event_has_its_id_again_in_each_kind_of_replay(db: Db) {
+over_each!(a_blackhole_event_keeps_its_id_in_each_kind_of_replay: mysql, mariadb);
+fn a_blackhole_event_keeps_its_id_in_each_kind_of_replay(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     counting_outbox(&bed, "PRIMARY KEY (id)) ENGINE = BLACKHOLE");
     write(&bed, &["a", "b"]);
@@ -114,8 +114,8 @@ fn a_counter_that_restarts_is_found_without_column_names_in_the_binlog() {
     assert_eq!(BTreeSet::from_iter(ids(&bed, "events", 2)).len(), 2);
 }
 
-over_each!(a_field_that_repeats_gets_one_warning_and_event_id_null_mends_it);
-fn a_field_that_repeats_gets_one_warning_and_event_id_null_mends_it(db: Db) {
+over_each!(duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique);
+fn duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique(db: Db) {
     const WARNING: &str = "different events have the same id";
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);

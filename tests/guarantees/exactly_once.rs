@@ -141,8 +141,8 @@ fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
     assert!(!doubled.is_empty(), "another reader sees what was aborted, too");
 }
 
-over_each!(a_transaction_that_is_cut_short_by_a_stop_is_committed_and_the_next_start_goes_on_behind_it);
-fn a_transaction_that_is_cut_short_by_a_stop_is_committed_and_the_next_start_goes_on_behind_it(db: Db) {
+over_each!(sigterm_commits_the_kafka_transaction_and_a_restart_repeats_nothing);
+fn sigterm_commits_the_kafka_transaction_and_a_restart_repeats_nothing(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&pipeline("", ""));
     for run in 0..3 {
@@ -160,8 +160,8 @@ fn a_transaction_that_is_cut_short_by_a_stop_is_committed_and_the_next_start_goe
     assert_eq!(committed(&bed), ["0", "1", "2"]);
 }
 
-over_each!(while_only_a_neighbour_is_busy_positions_are_committed_alone);
-fn while_only_a_neighbour_is_busy_positions_are_committed_alone(db: Db) {
+over_each!(the_checkpoint_advances_while_only_other_tables_are_written);
+fn the_checkpoint_advances_while_only_other_tables_are_written(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&pipeline("", ""));
     relay.start();
@@ -220,7 +220,7 @@ impl Rival {
 }
 
 #[test]
-fn one_that_is_shut_out_once_takes_its_right_back_and_doubles_nothing() {
+fn an_instance_fenced_once_restarts_its_sink_without_duplicates() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline("", ""));
     relay.start();
@@ -264,7 +264,7 @@ fn assert_a_prefix(payloads: &[String]) {
 }
 
 #[test]
-fn one_that_is_shut_out_again_at_once_stands_by_until_the_other_is_gone() {
+fn an_instance_fenced_repeatedly_stands_by_until_the_other_producer_is_gone() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline("", ""));
     relay.start();
@@ -281,7 +281,7 @@ fn one_that_is_shut_out_again_at_once_stands_by_until_the_other_is_gone() {
 }
 
 #[test]
-fn one_that_is_shut_out_again_at_once_stops_where_that_is_asked_for() {
+fn an_instance_fenced_repeatedly_halts_with_on_fenced_stop() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline(", on_fenced: stop", ""));
     relay.start();
@@ -326,8 +326,8 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     load.account(bed.committed_reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_commit_that_a_broker_was_killed_in_is_settled_when_it_is_back: postgres, mysql);
-fn a_commit_that_a_broker_was_killed_in_is_settled_when_it_is_back(db: Db) {
+over_each!(a_commit_interrupted_by_a_broker_crash_is_resolved_after_its_restart: postgres, mysql);
+fn a_commit_interrupted_by_a_broker_crash_is_resolved_after_its_restart(db: Db) {
     over_a_failing_broker(db, |broker| {
         broker.kill();
         broker.up();
@@ -335,7 +335,7 @@ fn a_commit_that_a_broker_was_killed_in_is_settled_when_it_is_back(db: Db) {
 }
 
 #[test]
-fn a_transaction_that_a_frozen_broker_lets_grow_too_old_is_sent_again_and_seen_once() {
+fn a_transaction_that_times_out_on_a_frozen_broker_is_resent_without_duplicates() {
     let _alone = heavy();
     let broker = OwnServer::kafka("");
     let bed = Bed::with(Db::Postgres, None, Some(&broker));

@@ -67,8 +67,8 @@ fn a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events(db: Db) 
     assert_saved_is_not_repeated(records, &starts);
 }
 
-over_each!(exactly_once_killed_between_send_commit_and_ack_it_repeats_nothing: postgres, mysql);
-fn exactly_once_killed_between_send_commit_and_ack_it_repeats_nothing(db: Db) {
+over_each!(with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing: postgres, mysql);
+fn with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing(db: Db) {
     let bed = Bed::new(db);
     let exactly_once = ANY_OUTBOX.replace("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
     let pipeline = format!("{exactly_once}  checkpoint: {{type: kafka, config: {{topic: '<name>.positions'}}}}\n");

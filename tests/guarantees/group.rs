@@ -178,7 +178,7 @@ fn take_over_under_load(db: Db, count: usize) {
 }
 
 #[test]
-fn a_pipeline_continuesly_to_a_machine_with_its_file_and_stays_there_when_it_fails() {
+fn a_pipeline_is_assigned_to_a_machine_with_its_file_and_stays_there_on_failure() {
     let bed = Bed::new(Db::Mysql);
     let files = kafka_pipelines(&bed, 2);
     let [mut first, mut second] = ["first", "second"].map(|name| Machine::new(&bed, name, &files));

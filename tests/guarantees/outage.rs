@@ -267,7 +267,7 @@ fn topics_that_are_made_on_the_way_get_each_event_once() {
 }
 
 #[test]
-fn a_batch_that_is_refused_before_one_that_is_taken_is_sent_again() {
+fn a_refused_batch_is_resent_although_a_later_batch_was_accepted() {
     let (mut ids, restarts) = refused_before_one_that_is_taken("");
     // The next session may choose the other partition.
     ids.sort_unstable();
@@ -277,7 +277,7 @@ fn a_batch_that_is_refused_before_one_that_is_taken_is_sent_again() {
 }
 
 #[test]
-fn a_batch_that_is_refused_before_one_that_is_taken_is_sent_again_in_transactions() {
+fn exactly_once_resends_a_refused_batch_without_duplicating_a_later_batch() {
     let (ids, _) = refused_before_one_that_is_taken(", exactly_once: true");
     assert_eq!(ids, [1, 2]);
 }

@@ -136,8 +136,8 @@ fn is_behind(saved: &Position, first: &Place, events: usize) -> bool {
     }
 }
 
-over_each!(killed_before_a_transaction_each_of_its_rows_comes_once);
-fn killed_before_a_transaction_each_of_its_rows_comes_once(db: Db) {
+over_each!(sigkill_before_a_transaction_delivers_each_of_its_rows_once);
+fn sigkill_before_a_transaction_delivers_each_of_its_rows_once(db: Db) {
     stopped_between(db, 0, Relay::sigkill);
 }
 
@@ -147,8 +147,8 @@ fn a_kill_between_rows_of_one_transaction_delivers_each_event_once(db: Db) {
     stopped_between(db, 2, Relay::sigkill);
 }
 
-over_each!(stopped_inside_a_transaction_the_drain_saves_the_place_and_each_comes_once);
-fn stopped_inside_a_transaction_the_drain_saves_the_place_and_each_comes_once(db: Db) {
+over_each!(sigterm_inside_a_transaction_saves_the_position_and_delivers_each_row_once);
+fn sigterm_inside_a_transaction_saves_the_position_and_delivers_each_row_once(db: Db) {
     for number in [1, 2] {
         stopped_between(db, number, |relay| {
             relay.sigterm();
@@ -240,8 +240,8 @@ fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db
     });
 }
 
-over_each!(busy_neighbours_let_an_idle_outbox_go_on_and_repeat_nothing);
-fn busy_neighbours_let_an_idle_outbox_go_on_and_repeat_nothing(db: Db) {
+over_each!(writes_to_other_tables_advance_an_idle_pipeline_and_repeat_nothing);
+fn writes_to_other_tables_advance_an_idle_pipeline_and_repeat_nothing(db: Db) {
     let (bed, other) = (Bed::new(db), Bed::new(db));
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();

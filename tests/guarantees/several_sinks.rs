@@ -112,8 +112,8 @@ fn texts(numbers: std::ops::RangeInclusive<u32>) -> Vec<String> {
     numbers.map(|number| number.to_string()).collect()
 }
 
-over_each!(the_position_waits_for_the_slowest_and_each_has_every_event_in_its_order);
-fn the_position_waits_for_the_slowest_and_each_has_every_event_in_its_order(db: Db) {
+over_each!(the_checkpoint_waits_for_the_slowest_sink_and_each_gets_all_events_in_order);
+fn the_checkpoint_waits_for_the_slowest_sink_and_each_gets_all_events_in_order(db: Db) {
     let bed = Bed::new(db);
     let (target, open) = gated();
     let mut relay = relay(&bed, &target, ["", "", ""], "");
@@ -223,7 +223,7 @@ fn delivery_continues_with_a_quorum_of_sinks_and_waits_without_one() {
 }
 
 #[test]
-fn a_required_sink_that_fails_begins_anew_with_the_others_and_nothing_is_missing() {
+fn a_failed_required_sink_halts_the_pipeline_and_a_restart_loses_nothing() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
     let halts = ["", ", halt_on: [404]", ""];
@@ -246,7 +246,7 @@ fn a_required_sink_that_fails_begins_anew_with_the_others_and_nothing_is_missing
 }
 
 #[test]
-fn a_letter_names_its_sink_and_is_sent_to_that_one_again() {
+fn a_dead_letter_names_its_sink_and_is_replayed_only_to_that_sink() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 422 } else { 200 }));
     let dead_letter = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
@@ -314,7 +314,7 @@ fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
 }
 
 #[test]
-fn a_quorum_that_cannot_be_met_without_a_person_ends_the_pipeline() {
+fn the_pipeline_halts_when_a_halted_sink_makes_the_quorum_impossible() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 404 } else { 200 }));
     let quorum = "  commit_policy: {mode: quorum, quorum: 3}\n";

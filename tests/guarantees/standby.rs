@@ -44,8 +44,8 @@ fn own(db: Db, relayed: u64) -> u64 {
     if db == Db::Postgres { 0 } else { relayed }
 }
 
-over_each!(a_killed_instance_comes_back_at_once_though_the_server_may_not_know_yet);
-fn a_killed_instance_comes_back_at_once_though_the_server_may_not_know_yet(db: Db) {
+over_each!(an_instance_restarted_right_after_a_kill_resumes_without_duplicates);
+fn an_instance_restarted_right_after_a_kill_resumes_without_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();

@@ -114,8 +114,8 @@ fn a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection(db: Db)
     bed.reader(&["events"]).exactly(61);
 }
 
-over_each!(a_sink_stuck_for_stall_timeout_frees_the_server_until_there_is_room);
-fn a_sink_stuck_for_stall_timeout_frees_the_server_until_there_is_room(db: Db) {
+over_each!(stall_timeout_closes_the_source_connection_until_the_stuck_sink_recovers);
+fn stall_timeout_closes_the_source_connection_until_the_stuck_sink_recovers(db: Db) {
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = Bed::with(db, None, Some(&broker));
     bed.kafka.create_topic(&bed.events(), 4, &[]);
@@ -147,8 +147,8 @@ fn a_sink_stuck_for_stall_timeout_frees_the_server_until_there_is_room(db: Db) {
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(sigterm_with_a_stuck_sink_ends_when_drain_timeout_is_over_and_a_second_one_at_once);
-fn sigterm_with_a_stuck_sink_ends_when_drain_timeout_is_over_and_a_second_one_at_once(db: Db) {
+over_each!(with_a_stuck_sink_sigterm_exits_after_drain_timeout_or_at_a_second_sigterm);
+fn with_a_stuck_sink_sigterm_exits_after_drain_timeout_or_at_a_second_sigterm(db: Db) {
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = Bed::with(db, None, Some(&broker));
     bed.kafka.create_topic(&bed.events(), 4, &[]);

@@ -248,13 +248,13 @@ fn an_instance_that_wakes_after_a_take_over_does_no_harm_and_stands_by(db: Db) {
     takes_over_from_one_that_stood_still(db, Mode::AtLeastOnce);
 }
 
-over_each!(with_exactly_once_nothing_is_seen_of_an_instance_that_wakes_up_behind_its_successor);
-fn with_exactly_once_nothing_is_seen_of_an_instance_that_wakes_up_behind_its_successor(db: Db) {
+over_each!(with_exactly_once_an_instance_that_wakes_after_a_take_over_commits_nothing);
+fn with_exactly_once_an_instance_that_wakes_after_a_take_over_commits_nothing(db: Db) {
     takes_over_from_one_that_stood_still(db, Mode::ExactlyOnce);
 }
 
-over_each!(an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn: mariadb, postgres, mysql);
-fn an_instance_that_is_cut_off_from_the_database_gives_way_and_waits_in_its_turn(db: Db) {
+over_each!(an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by: mariadb, postgres, mysql);
+fn an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by(db: Db) {
     let _alone = heavy();
     let (mut trial, load) = Trial::new(db, Mode::AtLeastOnce);
     let address = server_of(&trial.bed);

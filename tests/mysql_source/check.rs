@@ -150,7 +150,7 @@ fn each_setting_that_loses_events_is_named_with_its_remedy(db: Db) {
 over_each!(each_setting_that_loses_events_is_named_with_its_remedy: mysql, mariadb);
 
 #[test]
-fn mysql_without_gtids_is_warned_of_and_partial_json_where_it_matters() {
+fn mysql_check_warns_without_gtids_and_fails_partial_json_for_ordinary_tables() {
     let (bed, _server) = Binlog::Files.own();
     let relay = bed.relay(ANY_OUTBOX);
     assert_says(&check(&bed, &relay, 0), "warn  gtid_mode: OFF", &["gtid_mode = ON"]);
@@ -182,7 +182,7 @@ fn a_server_without_a_binlog_is_refused(db: Db) {
 over_each!(a_server_without_a_binlog_is_refused: mariadb, mysql);
 
 /// Existing connections keep their setting. A new global value applies only to later connections.
-fn a_setting_that_is_changed_while_it_runs_does_not_end_it(db: Db) {
+fn changing_the_global_binlog_format_does_not_stop_a_running_pipeline(db: Db) {
     let (bed, _server) = binlog_of(db).own();
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();
@@ -198,7 +198,7 @@ fn a_setting_that_is_changed_while_it_runs_does_not_end_it(db: Db) {
     insert(&bed, 1);
     relay.wait_published(1);
 }
-over_each!(a_setting_that_is_changed_while_it_runs_does_not_end_it: mariadb, mysql);
+over_each!(changing_the_global_binlog_format_does_not_stop_a_running_pipeline: mariadb, mysql);
 
 #[test]
 fn a_binlog_that_never_expires_and_a_role_that_is_not_active_are_named() {

@@ -142,7 +142,7 @@ impl Drop for Fresh<'_> {
 
 const USER: &str = "mysql://tailpost:tailpost-pw";
 
-fn each_ssl_mode_trusts_what_it_says_and_no_more(db: Db) {
+fn each_ssl_mode_encrypts_and_verifies_certificates_as_specified(db: Db) {
     let door = Door::open(db, "");
     let ca = "ssl-ca=<tls>/ca.crt";
     let other = "ssl-ca=<tls>/other-ca.crt";
@@ -178,7 +178,7 @@ fn each_ssl_mode_trusts_what_it_says_and_no_more(db: Db) {
         door.refuses(&format!("{USER}{way}"), &[because, "127.0.0.", "ssl-ca"]);
     }
 }
-over_each!(each_ssl_mode_trusts_what_it_says_and_no_more: mysql, mariadb);
+over_each!(each_ssl_mode_encrypts_and_verifies_certificates_as_specified: mysql, mariadb);
 
 fn a_server_without_tls_is_reached_where_the_mode_allows_it(db: Db) {
     let off = match db.flavor() {
@@ -200,7 +200,7 @@ fn a_server_without_tls_is_reached_where_the_mode_allows_it(db: Db) {
 }
 over_each!(a_server_without_tls_is_reached_where_the_mode_allows_it: mariadb, mysql);
 
-fn each_log_in_that_a_server_asks_for_is_taken(db: Db) {
+fn each_authentication_method_works_and_a_refused_login_names_its_cause(db: Db) {
     let door = Door::open(db, "");
     let at = "@127.0.0.1:<port>/";
     let cert = "ssl-cert=<tls>/client.crt&ssl-key=<tls>/client.key";
@@ -265,7 +265,7 @@ fn each_log_in_that_a_server_asks_for_is_taken(db: Db) {
         door.refuses(&way, &because);
     }
 }
-over_each!(each_log_in_that_a_server_asks_for_is_taken: mysql + mariadb);
+over_each!(each_authentication_method_works_and_a_refused_login_names_its_cause: mysql + mariadb);
 
 #[test]
 fn an_uncached_password_is_sent_over_tls_or_with_the_public_key() {
@@ -324,7 +324,7 @@ fn a_user_without_a_right_is_refused_with_the_right_named(db: Db) {
 }
 over_each!(a_user_without_a_right_is_refused_with_the_right_named: mariadb, mysql);
 
-fn each_version_of_tls_carries_a_log_that_is_large(db: Db) {
+fn each_tls_version_delivers_large_rows_without_a_reconnect(db: Db) {
     for version in ["TLSv1.2", "TLSv1.3"] {
         let door = Door::open(db, &format!("--tls-version={version}"));
         let mut relay = door.relay(&format!("{USER}@127.0.0.1:<port>/?ssl-mode=required"));
@@ -343,7 +343,7 @@ fn each_version_of_tls_carries_a_log_that_is_large(db: Db) {
         assert!(!relay.log().contains("is started again"), "{}", relay.log());
     }
 }
-over_each!(each_version_of_tls_carries_a_log_that_is_large: mariadb, mysql);
+over_each!(each_tls_version_delivers_large_rows_without_a_reconnect: mariadb, mysql);
 
 #[test]
 fn a_log_in_that_was_too_slow_for_the_server_is_tried_again() {

@@ -194,8 +194,8 @@ fn a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_come
     relay.metrics().expect("/metrics answers").assert_accounted();
 }
 
-over_each!(a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica: mariadb, mysql);
-fn a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica(db: Db) {
+over_each!(a_partly_published_transaction_resumes_on_the_promoted_replica: mariadb, mysql);
+fn a_partly_published_transaction_resumes_on_the_promoted_replica(db: Db) {
     const ROWS: usize = 24;
     let pair = Pair::new(db);
     let mut app = pair.bed.app();
@@ -229,8 +229,8 @@ fn a_transaction_that_was_relayed_in_part_is_gone_on_with_on_the_replica(db: Db)
     assert_eq!(values[ROWS], "[99]");
 }
 
-over_each!(a_replica_that_lacks_what_was_relayed_halts_and_names_it: mysql, mariadb);
-fn a_replica_that_lacks_what_was_relayed_halts_and_names_it(db: Db) {
+over_each!(failover_to_a_replica_that_lacks_published_events_halts_and_names_the_gtid: mysql, mariadb);
+fn failover_to_a_replica_that_lacks_published_events_halts_and_names_the_gtid(db: Db) {
     let pair = Pair::new(db);
     let mut relay = pair.relay();
     relay.start();
@@ -252,8 +252,8 @@ fn a_replica_that_lacks_what_was_relayed_halts_and_names_it(db: Db) {
     pair.goes_on_at_the_operators_word(&mut relay, &["1", "2", "3", "9"]);
 }
 
-over_each!(a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it: mariadb, mysql);
-fn a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it(db: Db) {
+over_each!(failover_to_a_replica_that_purged_unread_events_halts_and_names_the_gtid: mariadb, mysql);
+fn failover_to_a_replica_that_purged_unread_events_halts_and_names_the_gtid(db: Db) {
     let pair = Pair::new(db);
     let mut relay = pair.relay();
     relay.start();
@@ -285,7 +285,7 @@ fn a_replica_that_has_purged_what_is_still_to_come_halts_and_names_it(db: Db) {
 }
 
 #[test]
-fn a_replica_of_mariadb_that_began_as_a_copy_is_gone_on_with() {
+fn the_pipeline_resumes_on_a_mariadb_replica_restored_from_a_backup() {
     let pair = Pair::new(Db::Mariadb);
     let mut relay = pair.relay();
     relay.start();

@@ -98,7 +98,7 @@ fn change_identity(binlog: Binlog, bed: &MysqlBed, server: &OwnServer) {
 }
 
 #[test]
-fn another_server_with_the_same_transactions_is_gone_on_with() {
+fn the_pipeline_resumes_with_a_warning_on_another_server_with_the_same_gtids() {
     for binlog in [Binlog::Gtids, Binlog::Mariadb] {
         let (bed, mut relay, server) = stopped(binlog);
         change_identity(binlog, &bed, &server);
@@ -140,7 +140,7 @@ fn a_server_whose_gtids_were_turned_off_halts() {
 }
 
 #[test]
-fn a_checkpoint_of_another_kind_of_server_halts_and_is_set_aside_at_the_operators_word() {
+fn a_checkpoint_of_another_database_type_halts_and_from_slot_discards_it() {
     let postgres = TestBed::new();
     let mut other = postgres.relay(OUTBOX);
     other.start();

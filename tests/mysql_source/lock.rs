@@ -113,8 +113,8 @@ impl Bench {
     }
 }
 
-over_each!(the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin: mariadb, mysql);
-fn the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin(db: Db) {
+over_each!(the_lock_is_held_while_the_source_waits_for_its_start_position: mariadb, mysql);
+fn the_lock_is_held_while_the_source_waits_for_its_start_position(db: Db) {
     let mut bench = Bench::asking(db);
     let asked = Instant::now();
     bench.holder();
@@ -135,8 +135,8 @@ fn the_lock_is_held_for_as_long_as_it_takes_to_learn_where_to_begin(db: Db) {
     assert_eq!(bench.second.published(), 0);
 }
 
-over_each!(a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question: mariadb, mysql);
-fn a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question(db: Db) {
+over_each!(losing_the_lock_while_waiting_for_the_start_position_ends_the_session: mariadb, mysql);
+fn losing_the_lock_while_waiting_for_the_start_position_ends_the_session(db: Db) {
     let mut bench = Bench::asking(db);
     let holder = bench.holder();
     bench.bed.admin().run(&format!("KILL {holder}")).unwrap();
@@ -147,8 +147,8 @@ fn a_lock_that_is_lost_while_the_answer_is_waited_for_spends_the_question(db: Db
     bench.runtime.block_on(answer.unwanted());
 }
 
-over_each!(nothing_is_handed_over_once_the_lock_is_lost: mariadb, mysql);
-fn nothing_is_handed_over_once_the_lock_is_lost(db: Db) {
+over_each!(the_source_emits_no_batch_after_the_lock_is_lost: mariadb, mysql);
+fn the_source_emits_no_batch_after_the_lock_is_lost(db: Db) {
     let mut bench = Bench::asking(db);
     let holder = bench.holder();
     bench.answer();

@@ -95,8 +95,8 @@ fn a_server_that_was_rebuilt_with_the_same_id_halts(binlog: Binlog) {
     assert!(relay.fails().contains(OTHER_LOG), "{}", relay.log());
 }
 
-over_each_binlog!(a_checkpoint_without_a_mark_is_compared_by_its_place);
-fn a_checkpoint_without_a_mark_is_compared_by_its_place(binlog: Binlog) {
+over_each_binlog!(a_checkpoint_without_a_mark_detects_a_reset_by_its_binlog_position);
+fn a_checkpoint_without_a_mark_detects_a_reset_by_its_binlog_position(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     let remove_mark = |relay: &Relay| {
         let mut checkpoint = relay.checkpoint().unwrap();

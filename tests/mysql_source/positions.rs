@@ -33,7 +33,7 @@ fn stop(relay: &mut Relay) {
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
 }
 
-fn each_start_begins_where_it_says(binlog: Binlog) {
+fn each_start_setting_selects_its_position_until_a_checkpoint_exists(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     insert(&bed, 1);
     bed.admin().run("FLUSH BINARY LOGS").unwrap();
@@ -77,7 +77,7 @@ fn each_start_begins_where_it_says(binlog: Binlog) {
     }
 }
 
-fn a_start_that_there_is_not_is_refused_with_what_there_is(binlog: Binlog) {
+fn a_start_position_that_the_server_lacks_is_refused_with_the_reason(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     insert(&bed, 1);
     let end = log_end(&bed).to_string();
@@ -125,7 +125,7 @@ fn a_start_that_there_is_not_is_refused_with_what_there_is(binlog: Binlog) {
     }
 }
 
-fn a_place_inside_an_event_is_refused(binlog: Binlog) {
+fn a_start_position_inside_a_binlog_event_is_refused(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     let inside = log_end(&bed).pos + 5;
     insert(&bed, 1);
@@ -140,7 +140,7 @@ fn a_place_inside_an_event_is_refused(binlog: Binlog) {
 }
 
 /// Transactions that were purged before the first start count as done, at that start and at the next.
-fn what_was_purged_before_the_first_start_counts_as_done(binlog: Binlog) {
+fn transactions_purged_before_the_first_start_are_not_a_gap(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     let mut admin = bed.admin();
     insert(&bed, 1);
@@ -184,7 +184,7 @@ fn what_was_purged_before_the_first_start_counts_as_done(binlog: Binlog) {
 
 /// As after a restore from a backup: another server's GTIDs count as executed, but no binlog file has them.
 #[test]
-fn gtids_of_a_backup_count_as_done() {
+fn purged_gtids_from_a_restored_backup_are_not_a_gap() {
     let (bed, _server) = Binlog::Gtids.own();
     let backup = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:8-9";
     bed.admin()
@@ -283,7 +283,7 @@ fn a_quiet_outbox_lets_the_log_be_purged(binlog: Binlog) {
     assert_eq!(values(&bed, 1), ["1"]);
 }
 
-fn without_any_state_it_begins_as_start_says_again(binlog: Binlog) {
+fn the_start_setting_applies_again_after_the_state_folder_is_lost(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     insert(&bed, 1);
     let mut relay = starting(&bed, "earliest", "events");
@@ -349,7 +349,7 @@ fn tagged_gtids_and_holes_are_followed() {
 }
 
 #[test]
-fn domains_of_mariadb_go_on_each_by_itself() {
+fn each_mariadb_gtid_domain_resumes_from_its_own_position() {
     let (bed, _server) = Binlog::Mariadb.own();
     let mut relay = starting(&bed, "latest", "events");
     relay.start();
@@ -415,13 +415,13 @@ fn a_position_by_file_continues_while_gtids_are_turned_on() {
     assert_eq!(values(&bed, 5), ["0", "1", "2", "3", "4"]);
 }
 
-over_each_binlog!(each_start_begins_where_it_says: gtids, files, mariadb);
-over_each_binlog!(a_start_that_there_is_not_is_refused_with_what_there_is);
-over_each_binlog!(a_place_inside_an_event_is_refused: files, gtids, mariadb);
-over_each_binlog!(what_was_purged_before_the_first_start_counts_as_done);
+over_each_binlog!(each_start_setting_selects_its_position_until_a_checkpoint_exists: gtids, files, mariadb);
+over_each_binlog!(a_start_position_that_the_server_lacks_is_refused_with_the_reason);
+over_each_binlog!(a_start_position_inside_a_binlog_event_is_refused: files, gtids, mariadb);
+over_each_binlog!(transactions_purged_before_the_first_start_are_not_a_gap);
 over_each_binlog!(files_are_ordered_as_numbers: files, gtids, mariadb);
 over_each_binlog!(a_quiet_outbox_lets_the_log_be_purged);
-over_each_binlog!(without_any_state_it_begins_as_start_says_again);
+over_each_binlog!(the_start_setting_applies_again_after_the_state_folder_is_lost);
 
 /// Two pipelines use the same server_id. The first reports the conflict and does not reconnect.
 #[test]

@@ -65,11 +65,11 @@ fn own_server(flavor: Flavor, gtids: &str) {
 }
 
 #[test]
-fn mysql_keeps_through_a_crash_what_it_committed() {
+fn mysql_keeps_through_a_crash_all_committed_transactions() {
     own_server(Flavor::Mysql, "SELECT @@GLOBAL.gtid_executed");
 }
 
 #[test]
-fn mariadb_keeps_through_a_crash_what_it_committed() {
+fn mariadb_keeps_through_a_crash_all_committed_transactions() {
     own_server(Flavor::Mariadb, "SELECT @@GLOBAL.gtid_binlog_pos");
 }

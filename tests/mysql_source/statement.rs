@@ -40,7 +40,7 @@ fn end_of_statement(bed: &MysqlBed, text: &str) -> String {
     format!("{file}:{end}")
 }
 
-fn an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_operators_word(db: Db) {
+fn an_outbox_insert_logged_as_a_statement_halts_until_the_gap_is_accepted(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
     relay.start();
     relay.wait_ready();
@@ -73,7 +73,7 @@ fn an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_oper
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 3), ["1", "3", "5"]);
 }
-over_each!(an_outbox_row_that_was_written_as_a_statement_halts_and_is_passed_at_the_operators_word: mysql, mariadb);
+over_each!(an_outbox_insert_logged_as_a_statement_halts_until_the_gap_is_accepted: mysql, mariadb);
 
 /// The forms in which an INSERT of an outbox row can be logged as a statement.
 fn each_form_of_a_statement_that_writes_an_outbox_row_halts(db: Db) {
@@ -277,7 +277,7 @@ over_each!(rolled_back_rows_never_arrive: mysql + mariadb);
 
 /// Rows that were handed over before the rollback was seen cannot be recalled, so the relay can only report them.
 #[test]
-fn an_undone_transaction_that_was_too_large_to_be_held_halts_and_is_passed_at_the_operators_word() {
+fn a_rollback_too_large_to_buffer_halts_until_the_gap_is_accepted() {
     let (bed, mut relay, _server) = own(Db::Mariadb, "");
     let mut app = bed.app();
     app.run("ALTER TABLE outbox ADD COLUMN pad LONGTEXT").unwrap();
@@ -308,7 +308,7 @@ fn an_undone_transaction_that_was_too_large_to_be_held_halts_and_is_passed_at_th
     assert!(of("2", records) <= 20, "{}", of("2", records));
 }
 
-fn all_that_may_stand_between_events_is_passed_over(db: Db) {
+fn ddl_and_admin_statements_between_events_do_not_disturb_delivery(db: Db) {
     let (bed, mut relay, _server) = own(db, "--local-infile=1");
     relay.start();
     relay.wait_ready();
@@ -356,9 +356,9 @@ fn all_that_may_stand_between_events_is_passed_over(db: Db) {
     assert_eq!(relay.skipped("statement_form"), 0, "{}", relay.log());
     assert_eq!(relay.skipped("unknown_event"), 0);
 }
-over_each!(all_that_may_stand_between_events_is_passed_over: mysql + mariadb);
+over_each!(ddl_and_admin_statements_between_events_do_not_disturb_delivery: mysql + mariadb);
 
-fn a_number_that_blackhole_gives_again_leaves_events_with_ids_of_their_own(db: Db) {
+fn events_get_unique_ids_although_blackhole_repeats_auto_increment_values(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
     relay.start();
     relay.wait_ready();
@@ -398,4 +398,4 @@ fn a_number_that_blackhole_gives_again_leaves_events_with_ids_of_their_own(db: D
     assert_eq!(mapped.wait_exit(DEADLINE), 0, "{}", mapped.log());
     assert_eq!(ids("mapped"), ["1", "1", "1", "1", "2", "1"]);
 }
-over_each!(a_number_that_blackhole_gives_again_leaves_events_with_ids_of_their_own: mysql, mariadb);
+over_each!(events_get_unique_ids_although_blackhole_repeats_auto_increment_values: mysql, mariadb);

@@ -141,7 +141,7 @@ fn schema_prints_the_json_schema_of_pipeline_files() {
 }
 
 #[test]
-fn a_reader_that_goes_away_changes_no_exit_code() {
+fn a_closed_stdout_or_a_full_stderr_does_not_change_the_exit_code() {
     let bed = TestBed::new();
     let relay = bed.relay(OUTBOX);
     let pipeline = relay.pipeline_file();
@@ -446,7 +446,7 @@ fn a_halted_pipeline_does_not_stop_another_in_the_same_process() {
 }
 
 #[test]
-fn two_files_with_one_name_or_a_taken_address_end_it_before_anything_starts() {
+fn run_exits_before_starting_on_a_duplicate_pipeline_name_or_a_port_in_use() {
     let bed = TestBed::new();
     let relay = bed.relay(OUTBOX);
     let file = relay.pipeline_file();

@@ -27,7 +27,7 @@ fn postgres_pipeline(example: &str, names: &str) -> String {
 }
 
 #[test]
-fn datasets_are_published_masked_and_held_against_their_rules() {
+fn the_datasets_example_masks_validates_and_audits_its_events() {
     let bed = Bed::new(Db::Postgres);
     let schemas = folder("governed-datasets").join("schemas");
     let pipeline = postgres_pipeline("governed-datasets", "datasets")
@@ -92,7 +92,7 @@ fn datasets_are_published_masked_and_held_against_their_rules() {
 }
 
 #[test]
-fn an_event_bus_says_topic_and_key_by_itself() {
+fn the_event_bus_example_takes_topic_and_key_from_each_row() {
     let bed = Bed::new(Db::Mysql);
     let own = |text: String| text.replace("bus.event_outbox", &format!("{}.event_outbox", bed.name));
     let pipeline = own(text("event-bus-mysql", "pipeline.yaml"))

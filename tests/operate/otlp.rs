@@ -195,7 +195,7 @@ fn an_event_with_a_context_is_a_span_in_the_application_s_trace() {
 }
 
 #[test]
-fn an_event_that_is_refused_has_a_span_with_why() {
+fn the_span_of_a_refused_event_has_an_error_status_and_type() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Status(200));
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 422 } else { 200 }));

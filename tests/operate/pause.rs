@@ -90,8 +90,8 @@ fn a_pipeline_that_is_paused_and_resumed_under_load_loses_and_doubles_nothing(db
     held_back_under_load(&Bed::new(db), ANY_OUTBOX);
 }
 
-over_each!(one_that_delivers_exactly_once_is_paused_and_resumed_as_well: postgres, mysql);
-fn one_that_delivers_exactly_once_is_paused_and_resumed_as_well(db: Db) {
+over_each!(an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates: postgres, mysql);
+fn an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates(db: Db) {
     let positions = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     let text = ANY_OUTBOX.replace("id: k1", "id: k1, exactly_once: true") + positions;
     held_back_under_load(&Bed::new(db), &text);

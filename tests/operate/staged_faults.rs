@@ -138,8 +138,8 @@ fn beside(relay: &Relay, text: &str) -> String {
     path.to_str().expect("a path of text").to_owned()
 }
 
-over_each!(a_wrong_password: postgres, mysql, mariadb);
-fn a_wrong_password(db: Db) {
+over_each!(a_wrong_password_is_reported_with_a_remedy: postgres, mysql, mariadb);
+fn a_wrong_password_is_reported_with_a_remedy(db: Db) {
     let bed = Bed::new(db);
     let (user, said) = match db {
         Db::Postgres => ("user \"repl\"", "password authentication failed"),
@@ -171,7 +171,7 @@ fn a_wrong_password(db: Db) {
 }
 
 #[test]
-fn a_lost_slot() {
+fn an_invalidated_slot_is_reported_with_a_remedy() {
     let server = short_of_space();
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let mut relay = bed.relay(OUTBOX);
@@ -197,7 +197,7 @@ fn a_lost_slot() {
 }
 
 #[test]
-fn a_broker_that_is_gone() {
+fn an_unreachable_broker_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let nobody = free_address().to_string();
     let mut relay = bed.relay(&to(KAFKA).replace("<brokers>", &nobody));
@@ -214,7 +214,7 @@ fn a_broker_that_is_gone() {
 }
 
 #[test]
-fn a_missing_topic() {
+fn a_missing_topic_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let strict = "id: end, client_conf: {allow.auto.create.topics: 'false'}";
     let mut relay = bed.relay(&to(&KAFKA.replace("id: end", strict)));
@@ -240,7 +240,7 @@ fn a_missing_topic() {
 }
 
 #[test]
-fn a_poison_message() {
+fn a_poison_message_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{}{LETTERS}", to(KAFKA)));
     relay.start();
@@ -262,7 +262,7 @@ fn a_poison_message() {
 }
 
 #[test]
-fn a_full_disk() {
+fn a_full_disk_of_a_file_sink_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("events.jsonl");
@@ -287,7 +287,7 @@ fn a_full_disk() {
 }
 
 #[test]
-fn a_full_disk_of_the_state_folder() {
+fn a_full_disk_of_the_state_folder_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&to(KAFKA));
     // The temporary file that a save writes and then renames.
@@ -327,7 +327,7 @@ fn assert_target_is_checked(relay: &Relay, target: &Target) {
 }
 
 #[test]
-fn a_target_that_answers_500() {
+fn a_target_that_answers_500_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(500));
     let mut relay = to_target(&bed, &target, "");
@@ -343,7 +343,7 @@ fn a_target_that_answers_500() {
 }
 
 #[test]
-fn a_slow_target() {
+fn a_slow_target_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Hold);
     let mut relay = to_target(&bed, &target, ", attempt_timeout: 200ms");
@@ -360,7 +360,7 @@ fn a_slow_target() {
 }
 
 #[test]
-fn a_payload_that_breaks_its_schema() {
+fn a_payload_that_breaks_its_schema_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let folder = tempfile::tempdir().expect("a folder");
     let schemas = folder.path().join("schemas");
@@ -392,8 +392,8 @@ fn a_payload_that_breaks_its_schema() {
     checked(&relay.pipeline_file(), "ok    Kafka");
 }
 
-over_each!(a_server_id_that_two_pipelines_have: mariadb, mysql);
-fn a_server_id_that_two_pipelines_have(db: Db) {
+over_each!(a_duplicate_server_id_is_reported_with_a_remedy: mariadb, mysql);
+fn a_duplicate_server_id_is_reported_with_a_remedy(db: Db) {
     let bed = Bed::new(db);
     let id: u32 = rand::random_range(0x0100_0000..0x1000_0000);
     let text = bed.fill(&ANY_OUTBOX.replace("<source>", &format!("<source>, server_id: {id}")));
@@ -490,14 +490,14 @@ fn ran_before(bed: &TestBed, statement: &str) -> Relay {
 }
 
 #[test]
-fn a_dropped_slot() {
+fn a_dropped_slot_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = ran_before(&bed, "SELECT pg_drop_replication_slot('<slot>')");
     assert_foreseen(&bed, &mut relay, &["is gone", &bed.slot, "--accept-gap"]);
 }
 
 #[test]
-fn a_slot_that_was_moved_forward() {
+fn a_slot_that_was_moved_forward_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = ran_before(
         &bed,
@@ -507,7 +507,7 @@ fn a_slot_that_was_moved_forward() {
 }
 
 #[test]
-fn a_dropped_publication() {
+fn a_dropped_publication_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     relay.run_once();
@@ -522,7 +522,7 @@ fn a_dropped_publication() {
 }
 
 #[test]
-fn a_publication_that_lacks_the_outbox() {
+fn a_publication_that_lacks_the_outbox_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     bed.run("CREATE TABLE outbox (payload TEXT)");
     let create = bed.fill("CREATE PUBLICATION <publication>");
@@ -536,14 +536,14 @@ fn a_publication_that_lacks_the_outbox() {
 }
 
 #[test]
-fn an_outbox_table_that_is_not_there() {
+fn a_missing_outbox_table_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let words = ["no table matches `public.outbox`", "create it and start again"];
     assert_foreseen(&bed, &mut bed.outboxes("public.outbox"), &words);
 }
 
 #[test]
-fn a_damaged_checkpoint() {
+fn a_damaged_checkpoint_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     relay.run_once();
@@ -553,14 +553,14 @@ fn a_damaged_checkpoint() {
 }
 
 #[test]
-fn a_role_that_may_not_replicate() {
+fn a_role_that_may_not_replicate_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.app_url));
     assert_foreseen(&bed, &mut relay, &["FATAL 42501", "ALTER ROLE ... REPLICATION"]);
 }
 
 #[test]
-fn a_slot_of_another_kind() {
+fn a_two_phase_slot_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let create = "SELECT pg_create_logical_replication_slot($1, 'pgoutput', false, true)";
     bed.admin().execute(create, &[&bed.slot]).unwrap();
@@ -572,7 +572,7 @@ fn a_slot_of_another_kind() {
 }
 
 #[test]
-fn a_database_that_is_gone() {
+fn an_unreachable_database_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let nobody = free_address();
     let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &format!("postgres://repl:secret@{nobody}/shop")));

@@ -180,7 +180,7 @@ fn status_gives_a_remedy_if_the_process_does_not_answer() {
 }
 
 #[test]
-fn the_prefix_of_metrics_and_the_lag_of_readiness_are_as_asked_for() {
+fn metrics_prefix_and_ready_max_lag_apply_and_invalid_flag_values_exit_2() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start_with(&["--metrics-prefix", "shop_relay", "--ready-max-lag", "1s"]);
@@ -313,7 +313,7 @@ fn a_target_that_cannot_be_reached_keeps_its_pipeline_from_being_ready_at_once()
 }
 
 #[test]
-fn a_delivery_of_a_sink_that_nothing_waits_for_counts_where_it_is_asked_for() {
+fn ready_max_attempts_also_applies_to_an_optional_sink() {
     let bed = Bed::new(Db::Postgres);
     let (target, sink) = refusing("base_delay: 10ms, max_delay: 50ms");
     let further = sink.replace("id: hook", "id: hook, required: false");
@@ -337,7 +337,7 @@ fn a_delivery_of_a_sink_that_nothing_waits_for_counts_where_it_is_asked_for() {
 }
 
 #[test]
-fn a_pipeline_is_not_ready_after_more_dead_letters_of_late_than_it_may_have() {
+fn a_pipeline_is_not_ready_while_recent_dead_letters_exceed_the_limit() {
     let bed = Bed::new(Db::Postgres);
     let letters = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{letters}"));

@@ -108,7 +108,7 @@ fn tail_prints_new_events_and_leaves_no_trace(db: Db) {
 }
 
 #[test]
-fn a_look_is_at_the_records_of_one_sink() {
+fn tail_prints_the_records_of_the_chosen_sink_and_refuses_an_unknown_sink() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut relay = bed.relay(PIPELINE);
@@ -132,7 +132,7 @@ fn a_look_is_at_the_records_of_one_sink() {
 }
 
 #[test]
-fn a_look_makes_nothing_on_the_server() {
+fn tail_creates_no_publication_and_no_state() {
     let bed = Bed::new(Db::Postgres);
     let relay = bed.relay(PIPELINE);
     let ended = tailpost(["tail".as_ref(), relay.pipeline_file().as_os_str()]);

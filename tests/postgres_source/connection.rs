@@ -100,7 +100,7 @@ impl Door {
 }
 
 #[test]
-fn each_sslmode_trusts_what_it_says_and_no_more() {
+fn each_sslmode_encrypts_and_verifies_certificates_as_specified() {
     let door = Door::open();
     let ca = "sslrootcert=<tls>/ca.crt";
     let other = "sslrootcert=<tls>/other-ca.crt";
@@ -138,7 +138,7 @@ fn each_sslmode_trusts_what_it_says_and_no_more() {
 }
 
 #[test]
-fn each_log_in_that_a_server_asks_for_is_taken() {
+fn each_authentication_method_works_and_a_refused_login_names_its_cause() {
     let door = Door::open();
     let cert = "sslcert=<tls>/client.crt sslkey=<tls>/client.key";
     for (way, encrypted) in [

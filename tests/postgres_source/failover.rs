@@ -263,7 +263,7 @@ fn events_that_the_new_primary_lacks_halt_until_the_gap_is_accepted() {
 }
 
 #[test]
-fn idle_progress_that_the_new_primary_never_had_is_taken_back() {
+fn an_idle_checkpoint_ahead_of_the_new_primary_is_rewound_without_loss() {
     let pair = Pair::in_step();
     let mut relay = pair.started();
     pair.bed.app().emit("outbox", r#"{"payload": "before"}"#);
@@ -322,7 +322,7 @@ fn a_server_that_waits_for_a_standby_is_named_as_the_reason_and_its_connection_k
 }
 
 #[test]
-fn a_server_process_that_stands_still_for_no_reason_costs_its_connection_and_is_shown() {
+fn a_frozen_walsender_is_reported_and_the_pipeline_reconnects() {
     let server = OwnServer::postgres("");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let mut relay = bed.relay(&format!("{OUTBOX}  delivery: {{progress_timeout: 5s}}\n"));

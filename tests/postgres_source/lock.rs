@@ -148,7 +148,7 @@ fn held_for(bed: &TestBed) -> Option<Duration> {
 }
 
 #[test]
-fn the_slot_is_held_for_as_long_as_the_answer_takes_and_others_do_not_ask() {
+fn the_slot_is_held_exclusively_while_the_source_waits_for_its_start_position() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     make_slot(&bed);
@@ -218,7 +218,7 @@ fn only_events_after_the_checkpoint_arrive_though_the_slot_is_earlier() {
 }
 
 #[test]
-fn a_connection_that_is_lost_before_the_answer_ends_the_session_and_no_other_takes_that_answer() {
+fn a_connection_lost_while_waiting_for_the_start_position_ends_the_session() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     make_slot(&bed);
@@ -241,7 +241,7 @@ fn a_connection_that_is_lost_before_the_answer_ends_the_session_and_no_other_tak
 }
 
 #[test]
-fn a_missing_slot_is_made_after_the_answer() {
+fn a_missing_slot_is_created_only_after_the_start_position_is_known() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     let pipeline = pipeline(&bed, OUTBOX);
@@ -257,7 +257,7 @@ fn a_missing_slot_is_made_after_the_answer() {
 }
 
 #[test]
-fn a_slot_that_another_instance_made_meanwhile_is_a_reason_to_ask_anew() {
+fn a_slot_created_concurrently_by_another_instance_forces_a_new_session() {
     let runtime = Runtime::new().unwrap();
     let bed = TestBed::new();
     let pipeline = pipeline(&bed, OUTBOX);

@@ -108,7 +108,7 @@ fn a_made_up_process_id_is_not_taken_for_another_instance() {
 }
 
 #[test]
-fn a_pooler_that_drops_the_wish_for_replication_is_named() {
+fn a_pooler_that_drops_the_replication_parameter_is_named_in_the_error() {
     let bed = TestBed::new();
     refuses(
         &mut bed.relay(&OUTBOX.replace("<dsn>", &disguise(&bed, false))),

@@ -97,7 +97,7 @@ fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_nam
 }
 
 #[test]
-fn the_statements_for_a_partitioned_table_mend_each_publication_that_lacks_it() {
+fn the_suggested_sql_fixes_each_publication_that_lacks_a_partitioned_table() {
     for publication in [
         "FOR ALL TABLES",
         "FOR TABLE o WITH (publish_via_partition_root = false)",
@@ -206,7 +206,7 @@ fn a_relation_that_is_never_logged_is_refused_as_an_outbox() {
 }
 
 #[test]
-fn a_publication_that_no_first_start_could_make_is_reported_by_check() {
+fn check_fails_if_the_first_start_could_not_create_the_publication() {
     let bed = TestBed::new();
     bed.admin()
         .batch_execute("CREATE TABLE public.foreign_o (payload TEXT)")
@@ -290,7 +290,7 @@ fn rows_and_columns_that_a_publication_leaves_out_are_reported() {
 }
 
 #[test]
-fn a_publication_that_another_makes_meanwhile_is_compared_and_taken() {
+fn a_concurrently_created_publication_is_used_only_if_it_has_the_tables() {
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE a_outbox (payload text)").unwrap();
     let publication = &bed.publication;
@@ -386,7 +386,7 @@ fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates()
 /// A slot keeps an older catalog if other slots exist. So the catalog's age says nothing about a slot that has been
 /// read before.
 #[test]
-fn a_publication_that_was_made_before_its_slot_is_not_called_younger_for_another_slot() {
+fn an_older_unrelated_slot_causes_no_warning_that_the_publication_is_too_new() {
     let bed = TestBed::new();
     let other = unique_name();
     let mut admin = bed.admin();
@@ -432,7 +432,7 @@ fn no_publication_is_made_that_would_refuse_the_applications_updates() {
 }
 
 #[test]
-fn a_publication_that_was_away_for_a_row_halts_in_any_language() {
+fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() {
     for kind in ["pg18", "pg17"] {
         let server = OwnServer::start(kind, &[("OPTS", "-c lc_messages=de_DE.UTF-8")]);
         let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

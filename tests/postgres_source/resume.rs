@@ -322,7 +322,7 @@ fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit()
 }
 
 #[test]
-fn without_a_checkpoint_it_continues_at_the_slots_confirmed_position() {
+fn without_a_checkpoint_the_pipeline_resumes_at_the_slots_confirmed_position() {
     let bed = TestBed::new();
     let mut relay = bed.relay(crate::support::OUTBOX);
     relay.start();

@@ -11,7 +11,7 @@ fn keys(envelopes: &[(Option<String>, String)]) -> Vec<Option<&str>> {
 
 /// REPLICA IDENTITY FULL, which people set to get the old row, must not break the order of a row's changes.
 #[test]
-fn a_table_with_whole_old_rows_has_its_primary_key_as_key() {
+fn with_replica_identity_full_the_record_key_is_the_primary_key() {
     let bed = TestBed::new();
     let envelopes = relayed(
         &bed,
@@ -50,7 +50,7 @@ fn a_table_with_whole_old_rows_has_its_primary_key_as_key() {
 }
 
 #[test]
-fn the_key_of_whole_old_rows_follows_the_primary_key() {
+fn with_replica_identity_full_the_record_key_follows_an_altered_primary_key() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (a text, id int PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY FULL")
@@ -93,7 +93,7 @@ fn the_key_of_whole_old_rows_follows_the_primary_key() {
 }
 
 #[test]
-fn a_table_with_whole_old_rows_that_is_made_later_has_its_key_too() {
+fn a_table_added_later_with_replica_identity_full_is_keyed_by_its_primary_key() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").unwrap();

@@ -70,7 +70,7 @@ fn a_row_filter_that_turns_an_update_into_an_event_is_reported_with_a_remedy_tha
 }
 
 #[test]
-fn a_publication_is_called_too_young_only_if_the_stream_would_end() {
+fn a_publication_is_reported_as_too_new_only_if_replication_would_fail() {
     // PostgreSQL 18 warns where older versions fail.
     for kind in ["pg18", "pg17"] {
         let server = OwnServer::start(kind, &[]);

@@ -65,13 +65,13 @@ fn delivers(library: &str, table: &str, topic: &str, key: Option<&str>) {
 
 #[test]
 #[ignore = "make test-libraries"]
-fn eventuate_tram() {
+fn events_written_by_eventuate_tram_are_delivered() {
     delivers("eventuate", "message", "com.example.shop.Order", Some("42"));
 }
 
 #[test]
 #[ignore = "make test-libraries"]
-fn spring_modulith() {
+fn events_written_by_spring_modulith_are_delivered() {
     for library in ["spring_modulith", "spring_modulith_v1"] {
         delivers(library, "event_publication", CLASS, None);
     }
@@ -79,6 +79,6 @@ fn spring_modulith() {
 
 #[test]
 #[ignore = "make test-libraries"]
-fn namastack() {
+fn events_written_by_namastack_are_delivered() {
     delivers("namastack", "outbox_record", "outbox-events", Some("42"));
 }

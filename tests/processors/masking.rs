@@ -108,8 +108,8 @@ fn said<'a>(letter: &'a Record, name: &str) -> Option<&'a str> {
     letter.header(&format!("tailpost-dlq-{name}"))
 }
 
-over_each!(masked_values_leave_by_no_way_and_what_is_not_as_agreed_is_dead_lettered);
-fn masked_values_leave_by_no_way_and_what_is_not_as_agreed_is_dead_lettered(db: Db) {
+over_each!(masked_values_never_leak_and_invalid_events_are_dead_lettered);
+fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed);
     let mut app = bed.app();

@@ -90,8 +90,8 @@ const THREE: &str = "INSERT INTO outbox (number, payload) VALUES (1, '1'), (2, '
 const UPDATE: &str = "UPDATE outbox SET payload = '\"updated\"'";
 const FOURTH: &str = "INSERT INTO outbox (number, payload) VALUES (4, '4')";
 
-over_each!(by_warn_updates_are_counted_and_the_log_says_so_once);
-fn by_warn_updates_are_counted_and_the_log_says_so_once(db: Db) {
+over_each!(on_update_warn_counts_updates_and_logs_one_warning);
+fn on_update_warn_counts_updates_and_logs_one_warning(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay("warn");
     relay.start();
@@ -117,8 +117,8 @@ fn by_warn_updates_are_counted_and_the_log_says_so_once(db: Db) {
     assert_eq!(relay.count_log("the outbox row was updated"), 1);
 }
 
-over_each!(by_halt_an_update_ends_it_exactly_there);
-fn by_halt_an_update_ends_it_exactly_there(db: Db) {
+over_each!(on_update_halt_stops_exactly_at_the_update);
+fn on_update_halt_stops_exactly_at_the_update(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay("halt");
     relay.start();
@@ -142,7 +142,7 @@ fn by_halt_an_update_ends_it_exactly_there(db: Db) {
 }
 
 #[test]
-fn an_update_over_the_source_s_limit_and_one_in_statement_form_halt_too() {
+fn on_update_halt_also_stops_at_an_oversized_or_statement_format_update() {
     for statements in [
         "UPDATE outbox SET payload = CONCAT('\"', REPEAT('x', 2000000), '\"')",
         "SET SESSION binlog_format = STATEMENT; UPDATE outbox SET payload = '0'",
@@ -186,7 +186,7 @@ fn a_publication_that_was_made_for_inserts_is_reported_and_sees_no_updates() {
 }
 
 #[test]
-fn a_table_whose_updates_would_fail_then_is_refused() {
+fn on_update_warn_refuses_a_table_without_a_replica_identity() {
     let bed = TestBed::new();
     bed.app()
         .batch_execute("CREATE TABLE outbox (number int, payload text)")

@@ -117,7 +117,7 @@ fn a_payload_of_10_mb_arrives_byte_for_byte() {
 }
 
 #[test]
-fn a_field_that_is_missing_null_or_empty_has_one_outcome() {
+fn missing_null_and_empty_fields_give_the_expected_topic_key_headers_and_value() {
     let bed = TestBed::new();
     let pipeline = OUTBOX.replace(
         "topic: '<topic>'",
@@ -402,7 +402,7 @@ fn a_row_whose_table_lacks_a_column_is_handled_as_a_message_without_that_field()
 }
 
 #[test]
-fn a_column_that_is_null_or_empty_has_the_outcome_of_such_a_member() {
+fn a_null_or_empty_column_gives_the_same_record_as_a_null_or_empty_json_field() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(

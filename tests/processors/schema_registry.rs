@@ -98,8 +98,8 @@ fn with_paid() -> Registered {
     registered
 }
 
-over_each!(a_payload_is_held_against_the_schema_of_its_subject);
-fn a_payload_is_held_against_the_schema_of_its_subject(db: Db) {
+over_each!(a_payload_is_validated_against_the_schema_of_its_subject);
+fn a_payload_is_validated_against_the_schema_of_its_subject(db: Db) {
     let bed = Bed::new(db);
     let registered = with_paid();
     let registry = registry(&registered);

@@ -37,8 +37,8 @@ fn faults(relay: &Relay) -> [u64; 3] {
     ["repeat", "gap", "backwards"].map(count)
 }
 
-over_each!(a_number_out_of_sequence_is_counted_and_goes_its_way);
-fn a_number_out_of_sequence_is_counted_and_goes_its_way(db: Db) {
+over_each!(an_out_of_sequence_number_is_counted_and_handled_by_its_policy);
+fn an_out_of_sequence_number_is_counted_and_handled_by_its_policy(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(PIPELINE);
     relay.start();
@@ -93,8 +93,8 @@ fn survives(bed: &Bed, pipeline: &str, moments: &[&str]) {
     eventually(DEADLINE, "a gap and a repeat", || faults(&relay) == [1, 1, 0]);
 }
 
-over_each!(a_restart_takes_what_comes_again_for_no_repeat);
-fn a_restart_takes_what_comes_again_for_no_repeat(db: Db) {
+over_each!(events_redelivered_after_a_restart_are_not_reported_as_sequence_repeats);
+fn events_redelivered_after_a_restart_are_not_reported_as_sequence_repeats(db: Db) {
     let bed = Bed::new(db);
     survives(
         &bed,
@@ -116,7 +116,7 @@ fn a_restart_with_exactly_once_reports_no_false_repeat() {
 }
 
 #[test]
-fn a_position_that_was_set_by_hand_makes_numbers_be_learned_anew() {
+fn sequence_numbers_are_relearned_if_their_file_is_older_than_the_checkpoint() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(PIPELINE);
     relay.start();

@@ -25,8 +25,8 @@ fn lines(text: &str) -> Vec<Value> {
         .collect()
 }
 
-over_each!(a_file_has_each_event_in_its_order_and_none_in_part);
-fn a_file_has_each_event_in_its_order_and_none_in_part(db: Db) {
+over_each!(the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash);
+fn the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(
         &PIPELINE
@@ -69,7 +69,7 @@ fn a_file_has_each_event_in_its_order_and_none_in_part(db: Db) {
 }
 
 #[test]
-fn a_file_is_one_process_s() {
+fn the_file_sink_halts_if_another_process_has_locked_its_file() {
     let bed = Bed::new(Db::Postgres);
     let text = PIPELINE
         .replace("<sink>", "file")

@@ -69,8 +69,8 @@ fn drain(relay: &mut Relay) {
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 }
 
-over_each!(each_event_has_its_line_and_its_record);
-fn each_event_has_its_line_and_its_record(db: Db) {
+over_each!(each_event_gets_an_audit_line_and_a_dispatch_record);
+fn each_event_gets_an_audit_line_and_a_dispatch_record(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
     let with_dead_letters = audited().replace("raw_payload: true", "raw_payload: true, strict: true");
@@ -250,8 +250,8 @@ fn deliveries(bed: &Bed) -> HashMap<String, usize> {
     counts
 }
 
-over_each!(killed_between_ack_and_save_it_tells_what_comes_again);
-fn killed_between_ack_and_save_it_tells_what_comes_again(db: Db) {
+over_each!(events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates);
+fn events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
     // PostgreSQL keeps no log for a slot that does not exist yet.
@@ -283,8 +283,8 @@ fn killed_between_ack_and_save_it_tells_what_comes_again(db: Db) {
     verified(&relay);
 }
 
-over_each!(exactly_once_each_event_has_one_line_through_any_kill: postgres, mysql);
-fn exactly_once_each_event_has_one_line_through_any_kill(db: Db) {
+over_each!(with_exactly_once_each_event_has_one_audit_line_despite_kills: postgres, mysql);
+fn with_exactly_once_each_event_has_one_audit_line_despite_kills(db: Db) {
     let bed = Bed::new(db);
     let exactly_once = audited().replace("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
     let pipeline = format!("{exactly_once}  checkpoint: {{type: kafka, config: {{topic: '<name>.positions'}}}}\n");
@@ -324,8 +324,8 @@ fn exactly_once_each_event_has_one_line_through_any_kill(db: Db) {
     assert!(!prepared.exists(), "a clean end leaves nothing to look through");
 }
 
-over_each!(events_that_were_settled_before_a_rewind_are_reported: mariadb, mysql);
-fn events_that_were_settled_before_a_rewind_are_reported(db: Db) {
+over_each!(events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates: mariadb, mysql);
+fn events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
     relay.start();
@@ -348,8 +348,8 @@ fn events_that_were_settled_before_a_rewind_are_reported(db: Db) {
     verified(&relay);
 }
 
-over_each!(while_the_disk_is_full_nothing_counts: postgres, mysql);
-fn while_the_disk_is_full_nothing_counts(db: Db) {
+over_each!(no_event_counts_as_published_while_the_audit_disk_is_full: postgres, mysql);
+fn no_event_counts_as_published_while_the_audit_disk_is_full(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
     relay.expect_error("no event counts as published until its line can be written");
@@ -375,7 +375,7 @@ fn while_the_disk_is_full_nothing_counts(db: Db) {
 }
 
 #[test]
-fn full_files_are_followed() {
+fn the_audit_log_rotates_and_verify_detects_a_missing_file() {
     let bed = Bed::new(Db::Postgres);
     let small = audited().replace("l.jsonl,", "l.jsonl, max_size: 64KiB, keep: 3,");
     let mut relay = bed.relay(&small);
@@ -413,7 +413,7 @@ fn event_files(relay: &Relay) -> Vec<PathBuf> {
 }
 
 #[test]
-fn attempts_and_replays_are_on_record() {
+fn failed_attempts_and_replays_get_dispatch_records() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|request, attempt| match (request.text(), attempt) {
         ("2", _) => Answer::Status(422),

@@ -103,16 +103,16 @@ fn save(runtime: &Runtime, store: &mut Store, base: u64) {
     runtime.block_on(store.save(&at(base))).expect("save");
 }
 
-over_each_store!(what_was_never_saved_is_no_position);
-fn what_was_never_saved_is_no_position(shelf: &Shelf) {
+over_each_store!(an_empty_store_loads_no_checkpoint);
+fn an_empty_store_loads_no_checkpoint(shelf: &Shelf) {
     let runtime = runtime();
     let mut store = shelf.open("p").unwrap();
     assert_eq!(load(&runtime, &mut store), None);
     assert_eq!(load(&runtime, &mut store), None, "nor after it was looked for");
 }
 
-over_each_store!(the_last_save_is_what_a_later_instance_finds);
-fn the_last_save_is_what_a_later_instance_finds(shelf: &Shelf) {
+over_each_store!(a_later_instance_loads_the_last_saved_checkpoint);
+fn a_later_instance_loads_the_last_saved_checkpoint(shelf: &Shelf) {
     let runtime = runtime();
     let mut store = shelf.open("p").unwrap();
     load(&runtime, &mut store);
@@ -275,7 +275,7 @@ fn reading_a_checkpoint_waits_for_the_open_transaction_of_another_pipeline() {
 }
 
 #[test]
-fn a_checkpoint_that_was_there_and_is_gone_is_no_first_start() {
+fn a_checkpoint_that_disappears_is_an_error_and_not_a_first_start() {
     let runtime = runtime();
     for writer in [WrittenBy::Own, WrittenBy::Sink] {
         let shelf = Shelf::kafka();
@@ -318,7 +318,7 @@ fn behind_a_proxy(runtime: &Runtime) -> (OwnServer, BrokerProxy, Shelf) {
 }
 
 #[test]
-fn a_partition_without_a_leader_is_waited_for_and_not_taken_for_one_without_a_position() {
+fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
     let runtime = runtime();
     let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
     proxy.lead_none(true);

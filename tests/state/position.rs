@@ -110,7 +110,7 @@ fn refused(ended: &Ended, code: i32, texts: &[&str]) {
 }
 
 #[test]
-fn nothing_saved_is_shown_as_that_and_not_exported() {
+fn without_a_checkpoint_show_prints_none_and_export_fails() {
     let offline = Offline::new();
     let shown = offline.run("", "show", "state", &[]);
     assert_eq!(shown.code, 0, "{shown:?}");
@@ -266,7 +266,7 @@ fn position_set_needs_accept_gap_and_one_position_of_the_right_kind() {
 }
 
 #[test]
-fn a_store_that_a_process_holds_is_only_looked_at() {
+fn a_store_in_use_allows_show_and_export_but_refuses_import() {
     let offline = Offline::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut running = FileStore::open(&offline.state("state"), Heading::new("orders", "pg1")).unwrap();

@@ -6,7 +6,7 @@ use crate::support::target::{Answer, Target};
 use crate::support::{ANY_OUTBOX, Bed, Db, Event, TestBed, over_each};
 
 #[test]
-fn check_misses_the_right_to_create_the_table() {
+fn check_fails_without_the_privilege_to_create_the_state_table() {
     let bed = Bed::new(Db::Postgres);
     bed.admin()
         .run("CREATE SCHEMA closed; GRANT USAGE ON SCHEMA closed TO repl");

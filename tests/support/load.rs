@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_names_what_is_lost_doubled_out_of_order_and_made_up() {
+    fn the_load_check_finds_lost_duplicate_reordered_and_unexpected_records() {
         let (committed, records) = arrived();
         assert_eq!(committed.account(&records), Account::default());
         let account = committed.account(&[&records[..1], &records[2..]].concat());

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_is_doubled_and_not_out_of_order() {
+    fn a_redelivery_counts_as_a_duplicate_and_not_as_out_of_order() {
         let found = verdict(
             3,
             &[
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_outside_are_told() {
+    fn an_event_number_that_was_never_written_is_an_error() {
         let mut count = Count::new(2);
         assert_eq!(count.arrived("a", 0, "0"), Err(NeverWritten));
         assert_eq!(count.arrived("a", 3, "3"), Err(NeverWritten));

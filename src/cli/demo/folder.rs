@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_parent_keeps_the_user_out() {
+    fn another_user_cannot_enter_a_folder_whose_parent_is_private() {
         let folder = tempfile::tempdir().expect("a folder");
         let inner = folder.path().join("inner");
         fs::create_dir(&inner).expect("a folder");
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_goes_with_its_owner() {
+    fn the_folder_is_deleted_on_drop() {
         let folder = Folder::new().expect("a folder");
         let path = folder.path().to_owned();
         fs::write(path.join("file"), "text").expect("a file");

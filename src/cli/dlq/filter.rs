@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_published_is_replayed() {
+    fn the_replayed_filter_matches_only_successful_replays() {
         let listed = |id, outcome: Option<&str>| ListedDeadLetter {
             id: DeadLetterId::Row(id),
             letter: letter(),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_a_time_or_so_long_ago() {
+    fn a_time_argument_is_a_timestamp_or_a_duration_before_now() {
         assert_eq!(moment("1970-01-01T00:00:05Z"), Ok(UNIX_EPOCH + Duration::from_secs(5)));
         assert_eq!(
             moment("1970-01-01T01:00:05+01:00"),

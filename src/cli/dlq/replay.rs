@@ -417,7 +417,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_letter_keeps_its_own_headers_and_says_what_it_is() {
+    fn a_replay_swaps_dead_letter_headers_for_replay_headers_and_keeps_the_rest() {
         let letter = letter(&[
             ("a", "1"),
             ("b", "2"),

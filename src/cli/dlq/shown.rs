@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_aligned_and_leaves_the_terminal_alone() {
+    fn a_table_is_aligned_and_escapes_control_characters() {
         let lines = table(&[listed(b"1")]);
         let lines: Vec<&str> = lines.lines().collect();
         assert_eq!(lines[0].find("REASON"), lines[1].find("permanent_failure"));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_text_is_dumped() {
+    fn a_binary_value_is_shown_as_a_hex_dump() {
         let text = whole(&listed(b"{\"a\":1}"));
         assert!(text.ends_with("value (7 bytes)\n{\"a\":1}\n"), "{text}");
         assert!(
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_bytes_that_are_no_text_as_base64() {
+    fn json_output_encodes_binary_values_as_base64() {
         let line: Value = serde_json::from_slice(&json_line(&listed(b"\xff")).unwrap()).unwrap();
         assert_eq!(line["value_base64"], json!("/w=="));
         assert_eq!(line["headers"], json!([{"name": "a", "value_base64": "/g=="}]));

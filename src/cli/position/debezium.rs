@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_offset_is_a_place() {
+    fn a_debezium_offset_is_parsed_into_a_start_position() {
         let set = format!("{UUID}:1-5");
         let offset = format!(
             r#"{{"transaction_id":null,"ts_sec":1,"file":"binlog.000003","pos":197,"gtids":"{set}","row":1,"server_id":1,"event":2}}"#
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_is_the_last_of_this_server_and_no_other_s() {
+    fn the_last_offset_of_this_server_is_used_and_a_foreign_offset_needs_as_this() {
         let line =
             |server: &str, gtids: &str| format!("[\"c\",{{\"server\":\"{server}\"}}]\t{{\"gtids\":\"{gtids}\"}}\n");
         let of_two = line("shop", "0-1-5") + &line("shop", "0-1-6") + &line("other", "0-1-9");

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_that_the_help_names_are_the_limits() {
+    fn the_defaults_in_the_help_match_the_default_thresholds() {
         use clap::CommandFactory;
         let command = Line::command();
         let help = |flag: &str| {

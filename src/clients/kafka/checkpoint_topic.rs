@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refusal_by_rule_is_tried_again_and_only_with_the_cleanup_policy() {
+    fn a_topic_with_refused_settings_is_created_with_only_the_cleanup_policy() {
         use RDKafkaErrorCode as Code;
         for (code, is_tried_again) in [
             (Code::PolicyViolation, true),

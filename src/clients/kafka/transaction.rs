@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_code_is_fenced_however_it_is_flagged_and_what_has_no_flag_is_fatal() {
+    fn fencing_codes_override_error_flags_and_other_unflagged_errors_are_fatal() {
         use super::TransactionErrorKind as Kind;
         use RDKafkaErrorCode as Code;
         for code in [Code::Fenced, Code::ProducerFenced, Code::InvalidProducerEpoch] {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_nobody_wants_any_more_or_that_takes_too_long_is_left_unfinished() {
+    fn a_cancelled_or_timed_out_call_is_not_retried() {
         let unfinished = |_| Err(error(TransactionErrorKind::Unfinished));
         for (is_over, patience) in [(true, None), (false, Some(Duration::ZERO))] {
             let known = until_known(&AtomicBool::new(is_over), patience, unfinished, |_, _| {

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_before_and_after_the_log_in() {
+    fn error_packets_are_parsed_with_and_without_a_sql_state() {
         let error = MysqlServerError::parse(&Bytes::from_static(b"\xff\x15\x04#28000Access denied")).unwrap();
         assert_eq!((error.code, error.state.as_str()), (1045, "28000"));
         assert!(error.to_string().contains("check the user and password"), "{error}");
@@ -214,7 +214,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_packet_or_none(bytes: Vec<u8>, columns in 0_u64..5) {
+        fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>, columns in 0_u64..5) {
             let bytes = Bytes::from(bytes);
             let _ = MysqlServerError::parse(&bytes);
             let _ = text_row(&bytes, columns);

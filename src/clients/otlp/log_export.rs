@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collector_can_reject_some() {
+    fn a_partial_success_reports_the_rejected_count_and_the_reason() {
         let rejected = |count| ExportLogsServiceResponse {
             partial_success: Some(ExportLogsPartialSuccess {
                 rejected_log_records: count,

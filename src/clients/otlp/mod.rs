@@ -216,7 +216,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_url_is_asked_for() {
+    fn an_invalid_collector_url_is_refused() {
         for url in ["", "127.0.0.1:4318", "grpc://h:4317", "http://"] {
             assert!(
                 matches!(Exporter::start(&Collector::below(url)), Err(OtlpError::Url { .. })),

@@ -250,7 +250,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_cause_a_panic(bytes in "([-+:$*]-?[0-9]{0,22}(\r\n)?|[a\r\n]){0,12}", read in 1..40_usize) {
+        fn parsing_arbitrary_bytes_never_panics(bytes in "([-+:$*]-?[0-9]{0,22}(\r\n)?|[a\r\n]){0,12}", read in 1..40_usize) {
             for answer in taken(bytes.as_bytes(), read).unwrap_or_default() {
                 let _ = (answer.decode(), answer.list_len());
             }

@@ -72,7 +72,7 @@ fn carriage_returns_do_not_move_a_line() {
 }
 
 #[test]
-fn lines_end_only_where_an_editor_ends_them() {
+fn unicode_line_separators_do_not_count_as_line_breaks() {
     let text = "a: \"x\u{85}y\u{2028}z\"\r\n# \u{2029}\r\nb: {é: 1, c: 2}\n";
     assert_eq!(place(text, &["b"]), (3, 4));
     assert_eq!(place(text, &["b", "c"]), (3, 14));
@@ -97,7 +97,7 @@ fn duplicate_and_merge_keys_stay_as_they_are_written() {
 }
 
 #[test]
-fn a_tagged_value_is_kept_apart_and_does_not_shift_what_follows() {
+fn a_yaml_tag_is_recognized_and_later_values_keep_their_line_and_column() {
     let text = "a: !secret {x: [1, 2]}\nb: 1\nc: !x y\nd: 2\n";
     let root = parse(text).unwrap();
     assert!(matches!(number_of(&root, &["a"]).value, NodeValue::Tagged));
@@ -113,7 +113,7 @@ fn a_syntax_error_has_its_line() {
 }
 
 #[test]
-fn nothing_and_only_comments_are_empty() {
+fn a_blank_or_comment_only_document_is_empty() {
     for text in ["", "\n\n", "  \n", "# only a comment\n"] {
         let unreadable = parse(text).map(|node| node.value);
         assert!(

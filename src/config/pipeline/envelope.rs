@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uri_references_are_told_by_their_characters() {
+    fn a_uri_reference_needs_valid_characters_and_percent_escapes() {
         for text in [
             "/orders",
             "orders",

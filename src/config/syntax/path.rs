@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn names_items_and_quoted_names_are_steps() {
+    fn dot_index_and_bracket_notation_parse_into_path_steps() {
         let steps = [member("payload"), member("items"), PathStep::EveryItem, member("price")];
         for text in [
             "payload.items[*].price",
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_covers_what_is_at_its_end_and_inside() {
+    fn a_path_covers_itself_and_its_descendants() {
         for (outer, inner) in [("a", "a"), ("a", "a.b[0]"), ("a[*]", "a[3].b"), ("a[*]", "a[*]")] {
             assert!(path(outer).covers(&path(inner)), "{outer} {inner}");
         }
@@ -255,7 +255,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_path_that_reads_back_or_refused(text in "\\PC*|[a-c.\\[\\]*'\"\\\\0-9$ ]{0,12}") {
+        fn any_text_that_parses_as_a_path_round_trips(text in "\\PC*|[a-c.\\[\\]*'\"\\\\0-9$ ]{0,12}") {
             if let Ok(path) = EventPath::parse(&text) {
                 prop_assert_eq!(EventPath::parse(&path.to_string()), Ok(path));
             }

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_looked_up_and_defaults_stand_in() {
+    fn a_variable_resolves_to_its_value_or_its_default() {
         assert_eq!(resolved("HOST"), Ok("db".to_owned()));
         assert_eq!(resolved("env:HOST"), Ok("db".to_owned()));
         assert_eq!(resolved("EMPTY"), Ok(String::new()));

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_go_by_name_and_by_number() {
+    fn a_replacement_refers_to_capture_groups_by_name_or_number() {
         let regex = r"(.*)\.(?P<kind>.*)";
         assert_eq!(
             rewritten(regex, "${kind}.from.${1}", "a.b.c").as_deref(),

@@ -22,7 +22,7 @@ fn an_audit_log_has_its_defaults() {
 }
 
 #[test]
-fn a_line_s_members_are_the_file_s_to_name() {
+fn audit_log_fields_can_be_renamed_and_added() {
     let found = audit(
         ", max_size: 1MiB, keep: 5, names: {outbox_id: id, time: at}, fields: {dataset_id: '${dataset.id}', outbox_id: 'x'}",
     );

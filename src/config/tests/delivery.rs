@@ -15,7 +15,7 @@ fn policies(text: &str) -> [ErrorPolicy; 3] {
 }
 
 #[test]
-fn with_a_place_for_dead_letters_they_are_the_default() {
+fn a_dead_letter_store_makes_dead_letter_the_default_error_policy() {
     let pipeline = loaded(&spec_with(DEAD_LETTER)).pipeline;
     let dead_letter = pipeline.dead_letter.unwrap();
     assert_eq!(dead_letter.place, DeadLetterStorage::Topic("dead".to_owned()));
@@ -37,7 +37,7 @@ fn with_a_place_for_dead_letters_they_are_the_default() {
 }
 
 #[test]
-fn a_dead_letter_without_a_place_is_refused_with_the_remedy() {
+fn a_dead_letter_policy_without_a_store_is_refused_with_a_remedy() {
     for policy in ["invalid", "unroutable", "rejected"] {
         let line = violation(&spec_with(&format!("errors: {{{policy}: dead_letter}}")));
         assert!(
@@ -53,7 +53,7 @@ fn a_dead_letter_without_a_place_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn a_place_for_dead_letters_follows_its_rules() {
+fn dead_letter_store_settings_are_validated() {
     for (dead_letter, expected) in [
         (
             "{type: kafka, config: {}}",
@@ -95,7 +95,7 @@ fn a_place_for_dead_letters_follows_its_rules() {
 }
 
 #[test]
-fn whoever_is_told_of_dead_letters_is_named_by_a_url() {
+fn dead_letter_webhook_settings_are_read_and_validated() {
     let with = |notify: &str| {
         spec_with(&format!(
             "dead_letter: {{type: kafka, config: {{topic: dead}}, notify: {notify}}}"
@@ -137,7 +137,7 @@ fn whoever_is_told_of_dead_letters_is_named_by_a_url() {
 }
 
 #[test]
-fn how_long_a_source_may_hand_over_nothing_is_bounded() {
+fn progress_timeout_must_be_between_5s_and_24h() {
     let progress = |text: &str| spec_with(&format!("delivery: {{progress_timeout: {text}}}"));
     for (text, seconds) in [("5s", 5), ("24h", 86_400)] {
         let delivery = loaded(&progress(text)).pipeline.delivery;
@@ -150,7 +150,7 @@ fn how_long_a_source_may_hand_over_nothing_is_bounded() {
 }
 
 #[test]
-fn waits_between_tries_take_any_number_in_their_bounds() {
+fn restart_backoff_settings_are_accepted_only_within_their_bounds() {
     let restart = |text: &str| spec_with(&format!("restart: {text}"));
     let default = Restart {
         base_delay: Duration::from_millis(200),

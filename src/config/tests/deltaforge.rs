@@ -90,7 +90,7 @@ fn options_that_would_change_the_result_are_refused_by_name() {
 }
 
 #[test]
-fn start_position_is_start() {
+fn start_position_is_an_alias_of_start_only_in_deltaforge_files() {
     assert_eq!(
         postgres(&loaded(&their_source("start_position: latest"))).start,
         Start::Latest
@@ -138,7 +138,7 @@ fn a_placeholder_in_capitals_is_taken_from_the_environment_where_it_is_set() {
 }
 
 #[test]
-fn a_wrong_version_of_theirs_does_not_drown_in_unknown_keys() {
+fn a_wrong_deltaforge_api_version_causes_no_unknown_key_violations() {
     let text = theirs("spec:\n", "spec:\n  batch: {}\n").replace("deltaforge/v1", "deltaforge/v2");
     assert!(violation(&text).contains("did you mean `deltaforge/v1`?"));
 }

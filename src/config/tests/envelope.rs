@@ -45,7 +45,7 @@ fn an_envelope_is_a_name_or_a_mapping() {
 }
 
 #[test]
-fn a_deltaforge_file_s_types_have_no_table() {
+fn a_deltaforge_file_omits_the_table_from_cloudevents_types() {
     let text =
         sink_with("envelope: {type: cloudevents, type_prefix: com.acme}").replace("tailpost/v1", "deltaforge/v1");
     let Envelope::CloudEvents(config) = kafka(&loaded(&text)).envelope.clone() else {

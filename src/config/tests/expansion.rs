@@ -25,7 +25,7 @@ fn a_variable_is_read_as_its_keys_type() {
 }
 
 #[test]
-fn a_value_never_becomes_yaml_nor_a_template() {
+fn an_expanded_variable_is_not_parsed_as_yaml_or_as_a_template() {
     let mut variables = environment();
     variables.insert("ID".to_owned(), "a: [b] # ${X}".to_owned());
     variables.insert("TOPIC".to_owned(), "x-${event_type}".to_owned());
@@ -42,7 +42,7 @@ fn a_value_never_becomes_yaml_nor_a_template() {
 }
 
 #[test]
-fn dollars_and_defaults() {
+fn double_dollars_are_unescaped_and_unset_variables_use_their_defaults() {
     let text = with("id: pg1", "id: \"$$${NONE:-a}$ $${B}\"");
     assert_eq!(postgres(&loaded(&text)).id, "$a$ ${B}");
     let text = processor_with("key: \"${env:NONE:-k}.${a.b}$$\"");
@@ -91,7 +91,7 @@ fn missing_variables_and_malformed_placeholders_are_violations() {
 }
 
 #[test]
-fn a_file_fills_a_text_and_a_template() {
+fn a_file_placeholder_expands_in_strings_and_templates() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secret");
     std::fs::write(&file, "from.file\n").unwrap();

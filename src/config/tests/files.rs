@@ -204,7 +204,7 @@ fn the_ready_files_load_without_a_note() {
 }
 
 #[test]
-fn the_ready_file_with_secrets_loads_where_they_are() {
+fn the_shipped_tls_pipeline_loads_only_if_its_secret_files_exist() {
     let secrets = tempfile::tempdir().unwrap();
     for name in ["pg-password", "kafka-password", "ca.crt"] {
         fs::write(secrets.path().join(name), "it is a secret\n").unwrap();

@@ -94,7 +94,7 @@ fn every_key_reaches_the_source() {
 }
 
 #[test]
-fn a_server_id_that_is_not_given_follows_the_pipelines_name_alone() {
+fn the_default_server_id_depends_only_on_the_pipeline_name() {
     let id_of = |text: &str| mysql(&loaded(text)).server_id;
     let id = id_of(&ours_mysql());
     for same in [mysql_with("id: m1", "id: m2"), mysql_with("[shop.orders, ", "[")] {
@@ -104,7 +104,7 @@ fn a_server_id_that_is_not_given_follows_the_pipelines_name_alone() {
 }
 
 #[test]
-fn start_is_a_word_a_gtid_or_a_place_in_a_file() {
+fn start_accepts_a_keyword_a_gtid_or_a_binlog_position() {
     assert_eq!(start_of("earliest"), MysqlStart::Earliest);
     let gtid_of = |text: String| match start_of(&format!("{{gtid: \"{text}\"}}")) {
         MysqlStart::Gtid(gtid) => gtid,
@@ -302,7 +302,7 @@ fn a_source_with_nothing_to_publish_is_refused() {
 }
 
 #[test]
-fn deltaforge_keys_are_those_of_every_source() {
+fn common_deltaforge_source_keys_also_apply_to_mysql() {
     let theirs = |line: &str| mysql_source_with(line).replace("tailpost/v1", "deltaforge/v1");
     for line in [
         "snapshot: {mode: never, max_parallel_tables: 8}",
@@ -371,7 +371,7 @@ fn violations_of_a_source_are_all_reported_each_with_its_line() {
 }
 
 #[test]
-fn a_misspelt_type_hides_nothing_that_stands_behind_it() {
+fn an_unknown_source_type_does_not_hide_other_violations() {
     for kind in ["mysqll", "MySQL", "maria-db", "oracle"] {
         let found = violations(&mysql_source_with("server_id: 0").replace("type: mysql", &format!("type: {kind}")));
         assert_eq!(found.len(), 2, "{found:?}");

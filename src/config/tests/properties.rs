@@ -80,7 +80,7 @@ proptest! {
 
     /// An unknown key put anywhere into a mapping is reported exactly there.
     #[test]
-    fn an_unknown_key_is_placed_exactly(which in 0..2_usize, at in any::<prop::sample::Index>(), note in "(# [a-zé]{0,9}\n){0,3}") {
+    fn an_unknown_key_is_reported_at_its_exact_line_and_column(which in 0..2_usize, at in any::<prop::sample::Index>(), note in "(# [a-zé]{0,9}\n){0,3}") {
         let text = &rich()[which];
         let lines: Vec<&str> = text.lines().collect();
         let keys: Vec<usize> = (1..lines.len())

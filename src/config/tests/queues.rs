@@ -83,7 +83,7 @@ fn a_setting_that_cannot_work_is_refused_without_showing_the_password() {
 }
 
 #[test]
-fn exactly_once_with_redis_is_refused_where_it_cannot_be_true() {
+fn exactly_once_with_redis_refuses_incompatible_settings() {
     let text = |keys: &str, more| {
         let keys = format!("id: q, url: 'redis://a', exactly_once: true, {keys}");
         file(&[("redis", &keys)], more)
@@ -123,7 +123,7 @@ fn two_sinks_may_not_send_the_same_ids_to_one_stream() {
 }
 
 #[test]
-fn a_shared_store_needs_a_place() {
+fn a_shared_store_needs_a_matching_sink_or_valid_connection_settings() {
     for (more, expected) in [
         ("checkpoint: {type: redis}", "the pipeline has no such sink"),
         ("dead_letter: {type: nats}", "the pipeline has no such sink"),

@@ -38,7 +38,7 @@ fn the_example_loads_in_both_versions() {
 }
 
 #[test]
-fn defaults_are_those_of_the_contract() {
+fn a_minimal_file_gets_the_expected_defaults() {
     let text = "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {name: a}\nspec:\n  source: {type: postgres, config: {id: s, dsn: host=h, slot: s, publication: p, outbox: {prefixes: ['*']}}}\n  processors: [{type: outbox}]\n  sinks: [{type: kafka, config: {id: k, brokers: 'h:1'}}]\n";
     let loaded = loaded(text);
     let source = postgres(&loaded);
@@ -417,7 +417,7 @@ fn a_source_with_nothing_to_publish_is_refused() {
 }
 
 #[test]
-fn sinks_and_processors_of_others_are_refused_by_name() {
+fn unsupported_source_processor_and_sink_types_are_refused_by_name() {
     for (text, expected) in [
         (
             with("type: kafka", "type: s3"),
@@ -450,7 +450,7 @@ fn sinks_and_processors_of_others_are_refused_by_name() {
 }
 
 #[test]
-fn client_conf_clashes_name_both_sides() {
+fn a_client_conf_conflict_names_the_property_and_the_tailpost_setting() {
     for (property, ours) in [
         ("bootstrap.servers", "`brokers`"),
         ("metadata.broker.list", "`brokers`"),
@@ -502,7 +502,7 @@ fn client_conf_clashes_name_both_sides() {
 }
 
 #[test]
-fn processors_may_be_none_and_share_only_the_default_id() {
+fn processors_are_optional_and_explicit_ids_must_be_unique() {
     let without = ours().replace(
         &ours()[ours().find("  processors:").unwrap()..ours().find("  sinks:").unwrap()],
         "",
@@ -526,7 +526,7 @@ fn processors_may_be_none_and_share_only_the_default_id() {
 }
 
 #[test]
-fn a_processor_behind_one_that_takes_all_is_noted() {
+fn a_processor_after_a_catch_all_outbox_processor_is_noted_as_unreachable() {
     let text = with("    - type: outbox\n", "    - {type: outbox}\n    - type: outbox\n");
     assert_eq!(
         notes(&text),

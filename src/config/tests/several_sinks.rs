@@ -40,7 +40,7 @@ fn id(text: &str) -> String {
 }
 
 #[test]
-fn the_first_required_sink_of_kafka_leads_or_else_the_first_required() {
+fn the_lead_sink_is_the_first_required_sink_with_kafka_preferred() {
     let kafka = file(
         &[
             ("http", "id: a"),
@@ -63,7 +63,7 @@ fn the_first_required_sink_of_kafka_leads_or_else_the_first_required() {
 }
 
 #[test]
-fn the_position_waits_for_what_the_policy_says() {
+fn each_commit_policy_mode_is_read() {
     let two = [("stdout", "id: a"), ("http", "id: b")];
     let policy = |more: &str| loaded(&file(&two, more)).pipeline.commit_policy;
     assert_eq!(policy("  commit_policy: {mode: all}\n"), CommitPolicy::Required);
@@ -185,7 +185,7 @@ fn sink_settings_that_lose_events_or_have_no_effect_are_refused() {
 }
 
 #[test]
-fn a_file_of_deltaforge_may_say_the_policy_of_its_one_sink() {
+fn a_deltaforge_commit_policy_with_a_single_sink_is_accepted_with_a_note() {
     let policy = "  commit_policy: {mode: quorum, quorum: 1}\n";
     let text = file(&[("stdout", "id: a")], policy).replace("tailpost/v1", "deltaforge/v1");
     let noted = notes(&text);

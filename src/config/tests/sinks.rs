@@ -40,7 +40,7 @@ fn a_missing_key_has_its_default() {
 }
 
 #[test]
-fn attempts_have_an_end_only_where_an_event_has_a_place_to_go() {
+fn max_attempts_defaults_to_unlimited_unless_rejected_events_are_stored_or_skipped() {
     let attempts = |keys: &str, more: &str| {
         let sink = format!("{{type: http, config: {{id: h, url: 'http://h/'{keys}}}}}");
         http(&file("", &sink, more)).retry.max_attempts
@@ -54,7 +54,7 @@ fn attempts_have_an_end_only_where_an_event_has_a_place_to_go() {
 }
 
 #[test]
-fn an_events_fields_never_say_which_host_it_goes_to() {
+fn an_http_sink_url_must_be_valid_and_have_a_fixed_host() {
     let url = |url: &str| file("", &format!("{{type: http, config: {{id: h, url: '{url}'}}}}"), "");
     for sound in [
         "http://h",
@@ -188,7 +188,7 @@ fn settings_that_need_kafka_are_refused_without_it() {
 }
 
 #[test]
-fn a_file_of_dead_letters_is_no_part_of_a_transaction() {
+fn exactly_once_refuses_a_sqlite_dead_letter_store() {
     let file = |exactly_once| {
         let sink = format!("{{type: kafka, config: {{id: k, brokers: 'h:1', exactly_once: {exactly_once}}}}}");
         file("", &sink, "  dead_letter: {type: sqlite, config: {path: d}}\n")
@@ -202,7 +202,7 @@ fn a_file_of_dead_letters_is_no_part_of_a_transaction() {
 }
 
 #[test]
-fn a_topic_means_nothing_to_a_sink_that_has_none() {
+fn topic_and_partition_settings_are_refused_with_an_http_sink() {
     let http = "{type: http, config: {id: h, url: 'http://h/'}}";
     for (keys, path) in [
         ("topic: a", "topic"),
@@ -222,7 +222,7 @@ fn a_topic_means_nothing_to_a_sink_that_has_none() {
 
 /// A table may have a JSON column `source`; most likely a fact is meant.
 #[test]
-fn a_member_of_source_that_no_change_has_is_noted() {
+fn a_reference_to_an_unknown_source_field_is_noted() {
     let file = |sink: &str, condition: &str| {
         format!(
             "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {{name: a}}\nspec:\n  source: {{type: postgres, config: {{id: s, \

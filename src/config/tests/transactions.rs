@@ -43,7 +43,7 @@ fn exactly_once_keeps_the_position_in_kafka() {
 }
 
 #[test]
-fn a_checkpoint_in_kafka_takes_its_topic() {
+fn kafka_checkpoint_topic_settings_are_read_and_validated() {
     for (config, expected) in [
         ("", default_topic()),
         (
@@ -129,7 +129,7 @@ fn transaction_settings_are_refused_without_transactions() {
 }
 
 #[test]
-fn a_rule_waits_for_the_values_that_it_joins() {
+fn a_cross_key_rule_is_skipped_only_if_its_own_keys_are_invalid() {
     // Whether these have an effect is not known yet, and nothing is said of it.
     let text = sink_with("exactly_once: maybe\n        transactional_id: x\n        on_fenced: stop");
     assert!(violation(&text).contains("exactly_once: expected true or false"));

@@ -171,7 +171,7 @@ fn each_further_occurrence_of_a_key_is_a_violation() {
 }
 
 #[test]
-fn places_are_exact_in_flow_style_and_after_anything() {
+fn line_and_column_are_exact_in_flow_style_and_after_multiline_or_unicode_text() {
     let text = with("slot: orders_slot", "slot: {slot: &s Öä, x: *s}")
         .replace("publication: orders_pub", "publication: |-\n        a\n        b");
     assert!(violation(&text).starts_with("15:13: spec.source.config.slot"));
@@ -212,7 +212,7 @@ fn a_byte_order_mark_and_windows_lines_are_harmless() {
 }
 
 #[test]
-fn an_aliased_value_is_complained_about_where_it_is_written() {
+fn a_violation_in_an_aliased_value_is_reported_at_its_anchor() {
     let text = with("id: pg1", "id: &long AAA").replace("slot: orders_slot", "slot: *long");
     assert_eq!(violation(&text)[..6], *"10:11:");
 }
@@ -274,7 +274,7 @@ fn a_huge_file_of_nothing_but_violations_is_refused_soon() {
 }
 
 #[test]
-fn a_misspelt_type_hides_nothing_that_stands_behind_it() {
+fn a_misspelt_type_does_not_hide_other_violations() {
     for (from, to) in [
         ("type: postgres", "type: postgress"),
         ("type: outbox", "type: outbx"),

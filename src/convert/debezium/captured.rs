@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_schemas_cut_patterns() {
+    fn include_and_exclude_lists_narrow_table_patterns() {
         let list = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>();
         assert_eq!(
             within("*.outbox", &list(&["shop", "bank"])).unwrap(),

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_are_variables_and_escaped_ones_are_the_router_s() {
+    fn property_expressions_are_translated_and_escaped_expressions_stay_literal() {
         let properties = [("prefix".to_owned(), "shop-${STAGE}".to_owned())];
         let cases = [
             (r"outbox.event.\${routedByValue}", "outbox.event.${routedByValue}"),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_end_somewhere() {
+    fn recursive_exponential_or_too_deeply_nested_expressions_are_refused() {
         let named = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let doubled = (0..40).map(|at| named(&format!("a{at}"), &format!("${{a{0}}}${{a{0}}}", at + 1)));
         let mut properties: Vec<_> = doubled.collect();

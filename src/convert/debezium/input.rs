@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connector_s_json_with_and_without_its_frame() {
+    fn connector_json_is_read_with_or_without_the_config_wrapper() {
         let options =
             r#"{"slot.name": " orders ", "tasks.max": 1, "x": true, "none": null, "producer.override.acks": "all"}"#;
         let framed = format!(
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn strimzi_s_resource() {
+    fn a_strimzi_kafka_connector_resource_is_read() {
         let text = "apiVersion: kafka.strimzi.io/v1beta2\nkind: KafkaConnector\nmetadata: {name: c}\nspec:\n  class: K\n  \
                     tasksMax: 1\n  config:\n    slot.name: s\n    database.port: 5432\n";
         let mut settings = read(text).unwrap().settings;
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_of_a_worker_and_of_the_server() {
+    fn kafka_connect_and_debezium_server_properties_files_are_read() {
         let mut settings = read("# a comment\nname = c\nslot.name:s\\u0031\ntable.include.list=a,\\\n  b\n")
             .unwrap()
             .settings;

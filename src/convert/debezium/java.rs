@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotations_are_escaped_and_the_rest_stays() {
+    fn quoted_sections_of_a_java_regex_are_escaped_and_the_rest_is_unchanged() {
         let cases = [
             (r"\Qsrv.public\E\..*", r"srv\.public\..*"),
             (r"a\Qb+", r"ab\+"),
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_possessive_quantifier_is_none_of_the_crate_s() {
+    fn a_regex_with_a_possessive_quantifier_is_not_translated() {
         for java in [
             ".*+",
             "a++x",

@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_decides_where_it_does_something() {
+    fn an_option_is_classified_by_its_name_and_value() {
         let cases = [
             ("binary.handling.mode", "bytes", OptionFate::NotNeeded),
             ("binary.handling.mode", "hex", OptionFate::NotPossible),

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_runs_are_patterns() {
+    fn table_regexes_are_translated_to_glob_patterns() {
         let cases: [(&str, &[&str]); 13] = [
             ("public.outbox", &["public.outbox"]),
             (r"public\.outbox", &["public.outbox"]),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_have_no_dot_of_their_own() {
+    fn a_dot_in_a_prefix_regex_is_a_wildcard_and_not_a_separator() {
         assert_eq!(prefixes("outbox").unwrap(), ["outbox"]);
         assert_eq!(prefixes("outbox.*").unwrap(), ["outbox*"]);
         assert_eq!(prefixes("my.outbox").unwrap(), ["my?outbox"]);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_give_tables_behind_their_prefix() {
+    fn topic_regexes_become_table_patterns_without_the_topic_prefix() {
         assert_eq!(
             tables_of_topics(r"my\.srv\.public\.outbox", "my.srv").unwrap(),
             ["public.outbox"]
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_cover_and_cut_each_other() {
+    fn containment_and_intersection_of_patterns_are_computed() {
         assert!(covers("*.*", "public.order_*"));
         assert!(covers("public.o*", "public.outbox"));
         assert!(!covers("public.?", "public.*"));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_parted_at_commas() {
+    fn lists_are_split_at_unescaped_commas() {
         assert_eq!(
             expressions(r" public.a , public\.b,, c\,d"),
             ["public.a", r"public\.b", "c,d"]

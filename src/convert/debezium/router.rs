@@ -489,7 +489,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn java_s_replacements_are_templates() {
+    fn java_regex_replacements_are_translated_to_templates() {
         let cases = [
             ("outbox.event.${routedByValue}", "outbox.event.${routedByValue}"),
             ("$2.from.$1", "${2}.from.${1}"),

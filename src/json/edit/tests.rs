@@ -34,7 +34,7 @@ fn removed(text: &str, paths: &[&str]) -> String {
 }
 
 #[test]
-fn members_go_with_their_comma_and_all_else_stays() {
+fn removing_a_member_removes_its_comma_and_keeps_the_other_bytes() {
     let text = "{ \"a\" : 1.50 ,\n \"b\":{ } , \"a\":2, \"c\" : \"\\u0041\" }\n";
     for (paths, expected) in [
         (&["none"][..], text),
@@ -56,7 +56,7 @@ fn members_go_with_their_comma_and_all_else_stays() {
 }
 
 #[test]
-fn items_are_counted_as_they_were() {
+fn array_indexes_refer_to_the_array_before_any_removal() {
     for (path, expected) in [
         ("[0]", "[ 2 , 3 ]"),
         ("[1]", "[ 1  , 3 ]"),
@@ -72,7 +72,7 @@ fn items_are_counted_as_they_were() {
 }
 
 #[test]
-fn paths_go_on_inside() {
+fn paths_edit_values_in_nested_objects_and_arrays() {
     let text = r#"{"p": {"items": [{"x": 1, "y": 2}, {"y": 3}, null, {"x": {"y": 4}}], "x": 5}, "x": 6}"#;
     let replaced = |path| edit(text, &[(path, Does::Replace)]).unwrap();
     assert_eq!(
@@ -99,7 +99,7 @@ fn paths_go_on_inside() {
 }
 
 #[test]
-fn the_first_that_does_not_leave_a_value_has_it_and_outer_values_come_first() {
+fn overlapping_edits_apply_outermost_first_and_then_in_list_order() {
     let text = r#"{"a":[{"b":1},{"b":2}]}"#;
     for (paths, expected) in [
         (
@@ -136,7 +136,7 @@ fn the_first_that_does_not_leave_a_value_has_it_and_outer_values_come_first() {
 }
 
 #[test]
-fn a_path_that_cannot_go_on_says_where() {
+fn a_path_that_cannot_descend_reports_the_blocking_value() {
     let path = EventPath::parse("a.b").unwrap();
     for (text, expected) in [
         (r#"{"a":"x"}"#, &["\"x\""][..]),
@@ -182,7 +182,7 @@ fn invalid_json_is_reported_wherever_the_fault_is() {
 }
 
 #[test]
-fn depth_is_no_limit() {
+fn deeply_nested_json_is_edited_without_stack_overflow() {
     let deep = format!("{}1{}", "[".repeat(200_000), "]".repeat(200_000));
     let text = format!("{{\"a\":{deep},\"b\":{{\"c\":{deep}}}}}");
     assert_eq!(removed(&text, &["a", "b.c"]), "{\"b\":{}}");
@@ -251,7 +251,7 @@ fn tokens(text: &str) -> String {
 
 proptest! {
     #[test]
-    fn an_edit_gives_the_same_json_as_a_second_method(document in document(), path in path()) {
+    fn removing_a_path_agrees_with_a_reference_implementation(document in document(), path in path()) {
         let edited = removed(&document, &[&path]);
         let mut value: serde_json::Value = serde_json::from_str(&document).unwrap();
         let found: serde_json::Value = serde_json::from_str(&edited).unwrap();
@@ -286,7 +286,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_edited_or_refused_as_another_parser_says(text in "\\PC{0,40}|[\\[\\]{}:, \"\\\\abn0-9eE.+tru-]{0,24}", path in path()) {
+    fn editing_accepts_the_same_texts_as_serde_json(text in "\\PC{0,40}|[\\[\\]{}:, \"\\\\abn0-9eE.+tru-]{0,24}", path in path()) {
         let is_json = serde_json::from_str::<&serde_json::value::RawValue>(&text).is_ok();
         prop_assert_eq!(edit(&text, &[(&path, Does::Remove)]).is_ok(), is_json);
     }

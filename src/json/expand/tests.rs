@@ -29,7 +29,7 @@ fn becomes_either_way(text: &str, expected: &str) {
 }
 
 #[test]
-fn objects_are_written_again() {
+fn objects_are_rewritten_compactly_with_normalized_escapes() {
     becomes_either_way("{}", "{}");
     becomes_either_way(
         "{ \"b\" : 1,\n\"a\": {\"y\": \"s\", \"n\": {\"d\": true}}, \"l\": [1, 2] } \r\n",
@@ -52,7 +52,7 @@ fn a_duplicate_member_keeps_its_first_place_and_last_value() {
 }
 
 #[test]
-fn many_members_are_told_apart() {
+fn a_large_object_merges_only_members_with_the_same_name() {
     let names = (0..100).map(|n| format!("n{n}")).collect::<Vec<_>>();
     let object = |value: &dyn Fn(usize) -> usize| {
         let members = names
@@ -112,7 +112,7 @@ fn nulls_and_empty_arrays_are_left_out_where_they_are_members() {
 }
 
 #[test]
-fn what_says_no_shape_is_not_expanded_where_it_would_be_left_out() {
+fn arrays_of_unknown_item_type_are_not_expanded_when_empty_values_are_omitted() {
     becomes(r#"{"l": [null]}"#, r#"{"l":[null]}"#, "");
     becomes(r#"{"l": [[]]}"#, r#"{"l":[[]]}"#, "");
     becomes(r#"{"l": [[], [1]]}"#, r#"{"l":[[],[1]]}"#, "");
@@ -120,7 +120,7 @@ fn what_says_no_shape_is_not_expanded_where_it_would_be_left_out() {
 }
 
 #[test]
-fn objects_of_an_array_have_one_shape() {
+fn objects_in_an_array_get_null_for_their_missing_members() {
     becomes_either_way(
         r#"{"l": [{"s": "a", "q": 1}, null, {"x": 3, "s": "b"}]}"#,
         r#"{"l":[{"s":"a","q":1,"x":null},null,{"s":"b","q":null,"x":3}]}"#,
@@ -165,14 +165,14 @@ fn an_array_of_several_kinds_is_not_expanded() {
 }
 
 #[test]
-fn an_array_by_itself_is_made_compact() {
+fn a_top_level_array_is_compacted() {
     becomes_either_way("[1, 2.50, \"a\", \"\\u00e9\"]", r#"[1,2.50,"a","\u00e9"]"#);
     becomes(r#"[{"a": null, "b": []}]"#, r#"[{"a":null,"b":[]}]"#, "[{}]");
     becomes_either_way("[1, 2", "");
 }
 
 #[test]
-fn other_text_is_not_expanded() {
+fn scalars_and_malformed_objects_are_not_expanded() {
     for text in [
         "",
         "null",
@@ -204,7 +204,7 @@ fn json_that_is_too_deep_is_not_expanded() {
 
 proptest! {
     #[test]
-    fn any_text_is_expanded_or_not(text in "[\\[{]\\PC{0,40}", null_members: bool, empty_arrays: bool) {
+    fn expanded_output_is_always_valid_json(text in "[\\[{]\\PC{0,40}", null_members: bool, empty_arrays: bool) {
         let left_out = LeftOut { null_members, empty_arrays };
         if let Some(expanded) = text_of(&text, left_out) {
             prop_assert!(crate::json::is_value(&expanded));

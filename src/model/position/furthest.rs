@@ -317,7 +317,7 @@ mod tests {
     proptest! {
         /// Even after going back, an event is covered if it or a later event was reached.
         #[test]
-        fn the_furthest_covers_what_was_reached(kind in 0..4u8, runs in prop::collection::vec((0..21usize, 0..21usize), 1..5)) {
+        fn the_furthest_position_covers_the_events_of_all_sessions(kind in 0..4u8, runs in prop::collection::vec((0..21usize, 0..21usize), 1..5)) {
             let identity = postgres(1);
             let events = match kind {
                 0 => stream(postgres_event, &identity),

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_further_outbox_gets_only_the_place_of_an_idle_one() {
+    fn at_the_outbox_limit_a_new_outbox_can_only_replace_an_idle_outbox() {
         let mut run = FirstRun::default();
         let placed = (0..100).filter(|number| run.outbox_mut(&number.to_string(), 0).is_some());
         assert_eq!(placed.count(), FirstRun::MOST_OUTBOXES);

@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_done_with_its_transaction_or_its_row() {
+    fn a_position_covers_an_event_once_past_its_transaction_or_row() {
         let gtids = |last: u64| MysqlBase::Gtids(format!("{UUID}:1-{last}").parse().unwrap());
         let mariadb = |last: u64| MysqlBase::Mariadb(format!("0-1-{last}").parse().unwrap());
         let by_file = |_| MysqlBase::File(ByFile);

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_done_behind_its_unit_or_inside_of_it() {
+    fn a_position_covers_an_event_once_past_its_commit_or_at_its_change() {
         let partial = |change, index| Partial {
             commit: Lsn(0x90),
             change: Lsn(change),

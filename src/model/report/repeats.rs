@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_repeat_themselves_are_one_a_minute_of_each_table() {
+    fn a_repeated_line_is_logged_once_a_minute_per_table() {
         let mut repeats = Repeats::default();
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_the_calendar_s_counted_one_by_one() {
+    fn unix_days_convert_to_the_right_date_over_400_years() {
         let (mut year, mut month, mut day) = (1970, 1, 1);
         // More than 400 years: 2000 has a leap day, but 2100, 2200 and 2300 do not.
         for days in 0..150_000 {

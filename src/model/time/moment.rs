@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_by_their_unit_or_their_size() {
+    fn an_epoch_number_uses_the_given_unit_or_infers_the_unit_from_its_size() {
         for count in [
             "1577934245",
             "1577934245000",
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_is_too_small_to_tell_its_unit_needs_one() {
+    fn a_small_epoch_number_needs_an_explicit_unit() {
         for text in ["0", "2026", "-1", "99999999.9", "2.026e3"] {
             assert_eq!(millis(text, None), None, "{text}");
         }
@@ -276,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_not(text in any::<String>()) {
+        fn parsing_arbitrary_text_never_panics(text in any::<String>()) {
             let _ = millis(&text, None);
         }
 

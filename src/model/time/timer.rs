@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_wait_lasts_its_own_time_also_after_one_that_was_given_up() {
+    async fn each_wait_lasts_its_full_duration_even_after_a_cancelled_wait() {
         let mut pause = Pause::new().unwrap();
         let (short, long) = (Duration::from_micros(200), Duration::from_millis(20));
         for time in [short, long, short] {

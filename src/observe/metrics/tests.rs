@@ -45,7 +45,7 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn the_sum_holds_in_every_rendering() {
+fn rendered_event_counts_add_up_to_the_received_total() {
     let status = PipelineStatus::named(
         "p",
         "k",
@@ -107,7 +107,7 @@ fn the_rendered_metrics_match_the_table() {
 }
 
 #[test]
-fn a_prefix_is_a_name_and_all_metrics_have_it() {
+fn the_prefix_is_validated_and_applied_to_all_metrics() {
     for text in ["tailpost", "a", "_a", "Shop_relay2"] {
         let prefix: MetricPrefix = text.parse().unwrap();
         let rendered = render(&[eventful()], &prefix);
@@ -125,7 +125,7 @@ const BEGIN: &str = "<!-- metrics: written by a test of src/observe/metrics -->"
 const END: &str = "<!-- end of metrics -->";
 
 #[test]
-fn the_table_of_the_documentation_is_this_one() {
+fn the_documented_metrics_table_is_up_to_date() {
     let mut table = "| name | kind | unit | meaning |\n|---|---|---|---|\n".to_owned();
     for metric in METRICS {
         let labels = match metric.labels {

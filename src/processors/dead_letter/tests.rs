@@ -110,7 +110,7 @@ fn own(letter: &Record) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn a_record_is_dead_lettered_with_its_bytes_and_headers_and_why() {
+fn a_dead_letter_keeps_the_record_and_adds_failure_headers() {
     let letter = of_record(record());
     assert_eq!(letter.partition, None, "that of another topic");
     assert_eq!(&*letter.topic, "events.dead");
@@ -138,7 +138,7 @@ fn a_record_is_dead_lettered_with_its_bytes_and_headers_and_why() {
 }
 
 #[test]
-fn a_tombstone_is_dead_lettered_as_one() {
+fn the_dead_letter_of_a_tombstone_has_no_value() {
     let letter = of_record(Record {
         value: None,
         key: None,
@@ -148,7 +148,7 @@ fn a_tombstone_is_dead_lettered_as_one() {
 }
 
 #[test]
-fn a_message_is_dead_lettered_whole_with_all_that_could_be_told() {
+fn the_dead_letter_of_an_unroutable_message_keeps_its_content_key_and_headers() {
     let content = "{\"id\": \"7f\",\"aggregate_id\":42, \"event_type\":\"Created\",\"trace\":\"t\",\"payload\":{}}";
     let config = pipeline::Outbox {
         default_topic: None,
@@ -203,7 +203,7 @@ fn an_event_that_lacks_a_field_still_names_its_destination() {
 }
 
 #[test]
-fn a_field_that_strict_misses_is_a_schema_violation() {
+fn a_missing_field_in_strict_mode_is_a_schema_violation() {
     let config = || pipeline::Outbox {
         strict: true,
         topic: Some(rule("orders")),
@@ -237,7 +237,7 @@ fn a_field_that_is_no_text_leaves_the_other_fields_in_the_headers() {
 }
 
 #[test]
-fn a_message_that_no_processor_takes_has_an_id_of_its_place() {
+fn a_message_that_matches_no_processor_uses_its_position_as_event_id() {
     let config = pipeline::Outbox {
         tables: vec![pattern("orders")],
         ..outbox()
@@ -347,7 +347,7 @@ fn a_discarded_event_is_dead_lettered_as_a_stub() {
 }
 
 #[test]
-fn a_stub_says_what_it_stands_for() {
+fn a_stub_replaces_the_value_with_size_and_sha256_headers() {
     let letter = rejected(record());
     let stub = letters(OversizedDeadLetter::Stub).stub(letter.clone()).unwrap();
     let (letter, stub) = (letter.to_record(), stub.to_record());
@@ -372,7 +372,7 @@ fn a_stub_says_what_it_stands_for() {
 }
 
 #[test]
-fn a_stub_is_made_once_and_only_where_it_is_wanted() {
+fn a_stub_needs_the_stub_policy_and_is_never_stubbed_again() {
     let letter = rejected(record());
     let halted = letters(OversizedDeadLetter::Halt).stub(letter.clone()).unwrap_err();
     for word in [

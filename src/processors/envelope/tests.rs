@@ -28,7 +28,7 @@ fn source(place: &str) -> String {
 const ORDERS: &str = r#""db":"shop","schema":"public","table":"orders""#;
 
 #[test]
-fn each_operation_is_wrapped_or_bare() {
+fn each_operation_is_written_with_or_without_the_schema_wrapper() {
     let table = table("orders", &[("id", ColumnKind::Integer), ("note", ColumnKind::Text)]);
     let old = || Some(vec![text("1"), text("a")]);
     let new = || Some(vec![text("1"), text("b")]);

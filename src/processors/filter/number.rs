@@ -108,19 +108,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whole_numbers_have_their_own_order(one in any::<i64>(), other in any::<i64>(), zeros in 0..3_usize) {
+        fn comparing_whole_numbers_agrees_with_integer_comparison(one in any::<i64>(), other in any::<i64>(), zeros in 0..3_usize) {
             let text = format!("{one}.{}", "0".repeat(zeros));
             prop_assert_eq!(compare(&text, i128::from(other)), Some(one.cmp(&other)));
         }
 
         #[test]
-        fn fractions_have_the_order_of_what_they_are_made_of(one in -1_000_000_i64..1_000_000, other in -1000_i64..1000) {
+        fn comparing_fractions_agrees_with_scaled_integer_comparison(one in -1_000_000_i64..1_000_000, other in -1000_i64..1000) {
             let text = format!("{one}e-3");
             prop_assert_eq!(compare(&text, i128::from(other)), Some(one.cmp(&(other * 1000))));
         }
 
         #[test]
-        fn any_text_has_an_order_or_none(text in "[-+0-9.eE]{0,9}|\\PC{0,9}", number in any::<i128>()) {
+        fn comparing_never_panics_on_any_text(text in "[-+0-9.eE]{0,9}|\\PC{0,9}", number in any::<i128>()) {
             let _ = compare(&text, number);
         }
     }

@@ -105,7 +105,7 @@ fn insert(status: Value) -> ChangeEvent {
 }
 
 #[test]
-fn each_test_is_one_of_a_field_s_text() {
+fn each_condition_is_evaluated_on_text_null_and_missing_fields() {
     let placed = || insert(text("placed"));
     let null = || insert(Value::Null);
     let of = |texts: &[&str]| texts.iter().map(|text| literal(text)).collect::<Vec<_>>();
@@ -143,7 +143,7 @@ fn each_test_is_one_of_a_field_s_text() {
 }
 
 #[test]
-fn numbers_and_booleans_are_held_against_values() {
+fn number_and_boolean_literals_are_compared_by_value() {
     let holds = |field, test| keeps(&by(field, test), insert(text("placed")));
     let number = |number| Test::OneOf(vec![Literal::Integer(number)]);
     assert!(holds("total", number(100)) && holds("id", number(1)));
@@ -165,7 +165,7 @@ fn numbers_and_booleans_are_held_against_values() {
 }
 
 #[test]
-fn fields_are_found_where_templates_find_them() {
+fn conditions_use_the_same_field_paths_as_templates() {
     let update = || {
         change(
             Operation::Update,
@@ -257,7 +257,7 @@ fn a_change_is_kept_if_the_tested_value_is_not_logged() {
 }
 
 #[test]
-fn operations_that_are_not_asked_for_end_there() {
+fn unlisted_operations_are_dropped() {
     let row = || Some(cells(text("placed")));
     let events = || {
         [
@@ -359,7 +359,7 @@ fn tables_to_keep_are_those_that_are_included_and_not_excluded() {
 }
 
 #[test]
-fn outbox_events_pass_unless_they_are_asked_for() {
+fn outbox_events_are_filtered_only_if_outboxes_is_enabled() {
     let inserted = || {
         outbox_row(&[
             ("payload", ColumnKind::Text, text("1")),
@@ -447,7 +447,7 @@ fn dropped_changes_are_counted_for_their_filter() {
 
 /// A misspelt column name would filter out every change of the table.
 #[test]
-fn a_column_that_a_table_does_not_have_is_told_once() {
+fn an_unknown_filter_column_is_reported_once() {
     let mut chain = chain_of(by("sttaus.state", equals("new")));
     for unknown in [&["sttaus.state"][..], &[]] {
         chain.process(insert(text("new"))).unwrap();

@@ -138,7 +138,7 @@ mod tests {
     proptest! {
         /// The reference computes in units of 10^-9, which fit into 128 bits.
         #[test]
-        fn it_agrees_with_whole_numbers(units in -1_000_000_000_000_000_000_i64..1_000_000_000_000_000_000, digits in 0_u32..=9) {
+        fn rounding_agrees_with_integer_arithmetic(units in -1_000_000_000_000_000_000_i64..1_000_000_000_000_000_000, digits in 0_u32..=9) {
             let magnitude = i128::from(units).abs();
             let sign = if units < 0 { "-" } else { "" };
             let text = format!("{sign}{}.{:09}", magnitude / 1_000_000_000, magnitude % 1_000_000_000);

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn members_can_be_json() {
+    fn header_values_can_be_encoded_as_json() {
         let as_json = |text| members_as(HeadersAs::Json, text, true);
         let object = r#"{"a": "x\u000a", "b": 1.50, "c": true, "n": null, "o": {}}"#;
         let expected = [("a", r#""x\n""#), ("b", "1.50"), ("c", "true"), ("n", "null")];
@@ -369,7 +369,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_not(text in any::<String>()) {
+        fn parsing_headers_and_trace_context_never_panics(text in any::<String>()) {
             let _ = members(&text, true);
             trace(&text);
         }

@@ -152,7 +152,7 @@ mod tests {
 
     /// The expected digests were computed by another implementation.
     #[test]
-    fn a_hash_is_of_all_parts_and_the_separator() {
+    fn a_sha256_key_hashes_all_parts_joined_by_the_separator() {
         let text = r#"{"recordId": 42, "meta": {"hash": "ab"}, "payload": 1}"#;
         let parts = &["orders", "${recordId}", "v${meta.hash}"];
         for (separator, expected) in [
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_a_header_like_the_others() {
+    fn the_idempotency_header_follows_headers_as_and_is_kept_for_dead_letters() {
         let config = pipeline::Outbox {
             headers_as: HeadersAs::Json,
             additional_headers: vec![("a".to_owned(), "a".to_owned())],

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_numbers_within_the_bounds_are_settings() {
+    fn retry_settings_accept_only_numbers_within_their_bounds() {
         assert_eq!(
             ["1", "1000000"].map(|text| whole(text, &ATTEMPTS)),
             [Some(1), Some(1_000_000)]

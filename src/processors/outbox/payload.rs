@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn members_in_each_form() {
+    fn a_json_member_is_written_in_each_payload_format() {
         let string = r#""{\"b\":1, \"a\":\u006eull}""#;
         member(
             string,
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_in_each_form() {
+    fn a_cell_is_written_in_each_payload_format() {
         let object = r#"{"a": "é😀"}"#;
         let compact = r#"{"a":"é😀"}"#;
         let expanded = r#"{"a":"é\uD83D\uDE00"}"#;
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_are_left_out() {
+    fn null_members_and_empty_arrays_can_be_omitted() {
         let text = Value::Text(Bytes::from_static(br#"{"a": null, "e": [ ], "n": 1.50}"#));
         let field = Field::of_cell(&text, ColumnKind::Json);
         for (as_form, expected) in [
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_stands_around_the_value() {
+    fn a_configured_schema_wraps_the_value_in_a_schema_envelope() {
         let with_schema = |tombstone_on_empty| PayloadForm {
             schema: Some(SchemaEnvelope::new(r#"{ "type": "string", "optional": true }"#)),
             ..form(PayloadAs::JsonString, tombstone_on_empty)
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_null_is_a_tombstone_or_the_word() {
+    fn a_null_payload_becomes_a_tombstone_or_json_null() {
         assert_eq!(written(PayloadAs::Raw, false, Field::Null), Ok(None));
         assert_eq!(written(PayloadAs::Text, false, Field::Null), Ok(None));
         assert_eq!(written(PayloadAs::Compact, false, Field::Null), Ok(None));
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_refused_where_text_is_due() {
+    fn invalid_unicode_is_refused_by_payload_formats_that_need_text() {
         let value = Value::Bytes(Bytes::from_static(b"\xff"));
         let field = Field::of_cell(&value, ColumnKind::Binary);
         for form in [PayloadAs::JsonString, PayloadAs::Expanded] {

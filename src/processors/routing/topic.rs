@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_one_topic_shares_its_name() {
+    fn consecutive_equal_topic_names_share_one_allocation() {
         let mut names = TopicNames::default();
         let mut next = |text: &str| {
             names.draft().push_str(text);

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_stays_one_piece_of_the_url() {
+    fn a_field_value_is_percent_encoded_in_the_url() {
         let to = |field| url("http://h/in/${type}?a=1", Some(field)).unwrap().to_string();
         assert_eq!(to("Order-1.a_b~"), "http://h/in/Order-1.a_b~?a=1");
         assert_eq!(to("a/b?c=d&e#f%20 g"), "http://h/in/a%2Fb%3Fc%3Dd%26e%23f%2520%20g?a=1");

@@ -100,7 +100,7 @@ fn a_topic_without_its_field_is_unroutable() {
 
 /// The error must name the remedy that fits the case.
 #[test]
-fn a_topic_or_url_without_its_field_says_what_helps() {
+fn a_missing_topic_or_url_field_is_reported_with_a_remedy() {
     let nulls = vec![text("1"), Value::Null, Value::Null];
     let cases = [
         ("${kind}", delete(), "REPLICA IDENTITY FULL"),
@@ -129,7 +129,7 @@ fn a_topic_or_url_without_its_field_says_what_helps() {
 
 /// A change without its key would go to another partition than the other changes of its row.
 #[test]
-fn a_key_that_the_log_does_not_have_is_invalid_and_a_null_one_is_none() {
+fn an_unlogged_key_column_is_invalid_and_a_null_column_gives_no_key() {
     let invalid = |template: &str, event: ChangeEvent| {
         let (kind, text) = failed(chain(vec![], &sink(Some("t"), Some(template))).process(event));
         assert_eq!(kind, ErrorKind::Invalid, "{text}");
@@ -168,7 +168,7 @@ fn a_key_that_the_log_does_not_have_is_invalid_and_a_null_one_is_none() {
 
 /// The log has the old row only if the key changed, or if it logs whole old rows.
 #[test]
-fn the_old_key_of_an_update_that_left_it_alone_is_the_new_row_s() {
+fn an_update_without_an_old_row_takes_the_old_key_from_the_new_row() {
     let change = |operation, cells: [Value; 3]| row(Selection::Table, operation, &orders(), None, Some(cells.to_vec()));
     let updated = || change(Operation::Update, [text("7"), text("new"), Value::Null]);
     assert_eq!(key(Some("${before.id}"), updated()).as_deref(), Some("7"));
@@ -201,7 +201,7 @@ fn an_unchanged_cell_is_read_from_the_old_row() {
 }
 
 #[test]
-fn keys_are_the_table_s_or_the_template_s() {
+fn the_record_key_comes_from_the_template_or_else_the_primary_key() {
     assert_eq!(key(None, update()).as_deref(), Some(r#"{"id":2}"#));
     assert_eq!(key(None, delete()).as_deref(), Some(r#"{"id":1}"#));
     assert_eq!(key(None, truncate()), None);
@@ -251,7 +251,7 @@ fn an_insert_or_update_without_a_new_row_is_invalid() {
 }
 
 #[test]
-fn a_key_of_a_column_that_a_table_does_not_have_is_told_once() {
+fn an_unknown_column_in_the_key_template_is_reported_once() {
     let mut chain = chain(vec![], &sink(Some("t"), Some("${id}-${kid}-${op}-${before.doc.x}")));
     let mut unknown_after = |event: ChangeEvent| {
         published(chain.process(event));
@@ -278,7 +278,7 @@ fn a_key_of_a_column_that_a_table_does_not_have_is_told_once() {
 
 /// The fields that the sink's templates use also exist for outbox events.
 #[test]
-fn an_outbox_event_has_the_same_facts_as_a_row() {
+fn sink_templates_resolve_source_and_op_for_outbox_events() {
     let facts = "${source.name}.${source.db}.${source.schema}.${source.table}.${op}";
     let outbox = || crate::config::pipeline::Outbox {
         default_topic: None,

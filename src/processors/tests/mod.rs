@@ -36,7 +36,7 @@ fn the_first_processor_whose_tables_match_takes_the_event() {
 }
 
 #[test]
-fn other_changes_of_outbox_rows_are_skipped_and_counted() {
+fn outbox_updates_deletes_and_truncates_are_skipped_with_a_reason() {
     let table = table(
         "orders_outbox",
         &[("id", ColumnKind::Uuid), ("payload", ColumnKind::Json)],
@@ -62,7 +62,7 @@ fn other_changes_of_outbox_rows_are_skipped_and_counted() {
 }
 
 #[test]
-fn the_processor_whose_outbox_was_updated_has_the_say() {
+fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
     let of = |table: &str, on_update| pipeline::Outbox {
         tables: vec![pattern(table)],
         on_update,
@@ -164,7 +164,7 @@ fn the_same_event_gives_the_same_record() {
 }
 
 #[test]
-fn a_message_that_is_a_unit_by_itself_has_its_lsn_for_an_id() {
+fn a_non_transactional_message_uses_its_lsn_as_event_id() {
     let mut event = message("x");
     event.position = EventPosition::Postgres(PostgresEventPosition {
         base: Lsn(0xABC),

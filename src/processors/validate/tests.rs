@@ -140,7 +140,7 @@ fn a_payload_must_match_the_schema_of_its_type_and_version() {
 }
 
 #[test]
-fn a_schema_that_the_log_does_not_tell_is_none_to_match() {
+fn the_schema_check_is_skipped_if_type_version_or_payload_is_not_logged() {
     let config = pipeline::Validate {
         schemas: with_schemas(OnMissingSchema::Reject)
             .schemas
@@ -293,7 +293,7 @@ fn required_paths_must_be_there_and_not_null() {
 }
 
 #[test]
-fn required_fields_are_the_event_s_own() {
+fn require_fields_checks_event_fields_and_not_payload_members() {
     let config = requiring_fields(&["idempotency_key", "meta.care_label"]);
     assert_eq!(
         refusal(
@@ -334,7 +334,7 @@ fn required_fields_are_the_event_s_own() {
 }
 
 #[test]
-fn new_rows_of_ordinary_tables_are_looked_at_as_far_as_the_log_has_them() {
+fn ordinary_tables_are_validated_on_the_logged_cells_of_the_new_row() {
     let table = table(
         "orders",
         &[
@@ -376,7 +376,7 @@ fn new_rows_of_ordinary_tables_are_looked_at_as_far_as_the_log_has_them() {
 }
 
 #[test]
-fn tables_say_whose_events_are_looked_at() {
+fn only_events_that_match_tables_are_validated() {
     let config = pipeline::Validate {
         tables: vec![pattern("outbox"), pattern("orders")],
         ..requiring_fields(&["none"])
@@ -401,7 +401,7 @@ fn tables_say_whose_events_are_looked_at() {
 }
 
 #[test]
-fn a_refused_event_has_the_outline_of_its_record_and_is_counted() {
+fn a_refused_event_keeps_its_topic_and_key_and_is_counted() {
     let processors = [
         pipeline::Processor::Validate(Box::new(with_schemas(OnMissingSchema::Reject))),
         pipeline::Processor::Outbox(Box::new(outbox())),

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_payload_of_a_key_stays_the_right_one() {
+    fn a_repeated_key_passes_only_with_its_first_payload() {
         let (one, two) = (r#"{"k":"a","p":1}"#, r#"{"k":"a","p":2}"#);
         let (other_key, null) = (r#"{"k":"b","p":2}"#, r#"{"k":"a","p":null}"#);
         assert_eq!(

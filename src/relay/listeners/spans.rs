@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_sink_that_refuses_singly_none_waits_for_one_before_it() {
+    fn spans_end_out_of_order_if_the_sink_refuses_records_individually() {
         let mut fixture = Fixture::new(true, None);
         let acks = fixture.window.acks();
         acks.acked(Seq(2));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_sink_that_commits_nothing_ends_before_the_commit() {
+    fn spans_of_a_transactional_sink_end_only_at_the_commit() {
         let mut fixture = Fixture::new(false, Some(10));
         let acks = fixture.window.acks();
         (0..3).for_each(|seq| acks.acked(Seq(seq)));

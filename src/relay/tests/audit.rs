@@ -96,7 +96,7 @@ fn about(pipeline: &Pipeline) -> Option<Box<crate::model::record::About>> {
 }
 
 #[test]
-fn where_nothing_is_written_down_nothing_is_kept_of_an_event() {
+fn event_details_are_kept_only_for_an_audit_log_or_dispatch_records() {
     assert_eq!(about(&pipeline("")), None);
     let kept = about(&pipeline_with("", ", dispatches: {type: stdout}")).unwrap();
     assert_eq!((kept.event_type, kept.audited), (None, Vec::new()));
@@ -106,7 +106,7 @@ fn where_nothing_is_written_down_nothing_is_kept_of_an_event() {
 }
 
 #[tokio::test]
-async fn each_event_has_its_line_in_its_order_when_it_counts() {
+async fn each_settled_event_gets_an_audit_line_in_log_order() {
     let mut audited = Audited::start(Script::default(), |_| {});
     audited.bench.give(batch(1..=4, Some(3))).await;
     audited.bench.sent(3).await;
@@ -120,7 +120,7 @@ async fn each_event_has_its_line_in_its_order_when_it_counts() {
 }
 
 #[tokio::test]
-async fn nothing_counts_while_the_window_cannot_be_written() {
+async fn no_event_is_settled_while_the_audit_log_cannot_be_written() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let mut audited = Audited::start(Script::default(), full);
     audited.bench.give(batch(1..=2, None)).await;
@@ -183,7 +183,7 @@ async fn an_event_that_was_settled_before_is_marked() {
 }
 
 #[tokio::test]
-async fn a_commit_begins_when_its_lines_are_written_down_beside() {
+async fn audit_lines_are_prepared_before_a_commit_and_recovered_after_a_crash() {
     let audited = Audited::committing(|_| {}).await;
     let script = Arc::clone(&audited.bench.sink.0);
     let prepared = fs::read_to_string(audited.path(".prepared.k")).unwrap();
@@ -234,7 +234,7 @@ async fn a_commit_begins_when_its_lines_are_written_down_beside() {
 }
 
 #[tokio::test]
-async fn an_end_leaves_no_lines_beside_but_those_of_a_commit_that_nobody_knows_of() {
+async fn shutdown_keeps_the_prepared_file_only_if_the_commit_s_outcome_is_unknown() {
     for is_known in [true, false] {
         let audited = Audited::committing(|_| {}).await;
         if is_known {

@@ -127,7 +127,7 @@ async fn a_stub_that_was_refused_halts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_of_an_invalid_event_that_was_refused_follows_no_policy_of_records() {
+async fn a_refused_dead_letter_of_an_invalid_event_halts_under_any_rejected_policy() {
     for rejected in [ErrorPolicy::Skip, ErrorPolicy::Halt, ErrorPolicy::DeadLetter] {
         let errors = ErrorPolicies {
             rejected,
@@ -144,7 +144,7 @@ async fn a_dead_letter_of_an_invalid_event_that_was_refused_follows_no_policy_of
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_that_its_topic_never_takes_halts_in_its_place() {
+async fn a_permanently_refused_dead_letter_halts_the_relay_before_its_event() {
     for (fault, text) in [
         (RecordFault::Refused, "the event would be lost"),
         (RecordFault::UnknownTopic, "the event would be lost"),

@@ -358,7 +358,7 @@ fn refused(kind: DeliveryErrorKind) -> DeliveryError {
 }
 
 #[tokio::test(start_paused = true)]
-async fn everything_acked_reaches_the_batchs_end_and_the_account_is_even() {
+async fn a_fully_acked_batch_advances_the_position_and_leaves_nothing_in_flight() {
     let mut bench = start("", 0, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(3).await, ["1", "2", "3"]);
@@ -401,7 +401,7 @@ async fn records_linger_only_if_more_follow_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn halt_publishes_what_comes_before_and_saves_the_place_behind_it() {
+async fn halt_publishes_earlier_events_and_stops_the_position_before_the_invalid_event() {
     let bench = start("", 0, Script::default());
     bench.give(batch(1..=5, Some(3))).await;
     assert_eq!(bench.sent(2).await, ["1", "2"]);
@@ -449,7 +449,7 @@ async fn a_change_that_the_source_skips_is_never_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_waits_for_what_is_in_flight_no_longer_than_the_drain_may_take() {
+async fn a_stop_waits_for_in_flight_records_only_until_the_drain_timeout() {
     let mut bench = start("", 0, Script::default());
     bench.give(batch(1..=2, None)).await;
     bench.sent(2).await;

@@ -70,7 +70,7 @@ async fn a_stop_in_a_pause_ends_at_once_when_what_was_sent_is_settled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn log_without_events_is_passed_in_a_pause() {
+async fn an_empty_batch_advances_the_position_during_a_pause() {
     let mut bench = start("", 0, Script::default());
     bench.status.pause(true);
     let nothing = LogBatch {

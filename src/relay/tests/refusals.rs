@@ -22,7 +22,7 @@ async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn among_many_events_the_culprit_is_searched_in_groups() {
+async fn a_search_among_many_events_sends_records_in_groups() {
     // The relay sends 9 records at once, the square root of the 81 suspects.
     let bench = start("", 81, Script::default());
     bench.give(batch(1..=90, None)).await;
@@ -74,7 +74,7 @@ async fn the_relay_waits_for_the_refusal_if_the_sink_breaks_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_culprit_that_travels_alone_is_left_to_the_next_session() {
+async fn an_isolated_refused_record_is_handed_to_the_next_session() {
     let bench = start("rejected: skip", 3, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(1).await, ["1"]);
@@ -119,7 +119,7 @@ async fn a_culprit_from_an_earlier_session_follows_the_policy_in_log_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_culprit_that_travels_alone_halts_by_default() {
+async fn an_isolated_refused_record_halts_by_default() {
     let bench = start("", 1, Script::default());
     bench.give(batch(1..=1, None)).await;
     bench.sent(1).await;
@@ -131,7 +131,7 @@ async fn the_culprit_that_travels_alone_halts_by_default() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_the_sink_will_never_take_is_rejected_in_its_place() {
+async fn a_record_refused_before_sending_is_skipped_in_the_same_session() {
     let script = Script {
         not_ready: vec!["2".to_owned()],
         ready: [Err(SinkError::Delivery(refused(DeliveryErrorKind::Record(
@@ -149,7 +149,7 @@ async fn a_record_that_the_sink_will_never_take_is_rejected_in_its_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_culprit_that_was_not_come_to_is_left_to_the_next_session_again() {
+async fn a_known_refused_record_is_remembered_if_the_session_fails_before_it() {
     let known = culprit(3, RecordFault::TooLarge);
     let bench = start_with_dead_letters(
         DEAD_LETTERS,
@@ -167,7 +167,7 @@ async fn a_culprit_that_was_not_come_to_is_left_to_the_next_session_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_culprit_of_another_history_of_the_log_is_none() {
+async fn a_refusal_from_another_log_history_is_ignored() {
     let culprit = culprit(2, RecordFault::Refused);
     let search_state = SearchState {
         culprits: vec![culprit],

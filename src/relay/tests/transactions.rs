@@ -167,7 +167,7 @@ async fn a_record_that_takes_long_waits_for_the_batches_before_it_to_be_committe
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_is_shut_out_ends_the_session_as_that_whatever_is_in_flight() {
+async fn a_fenced_sink_ends_the_session_with_a_fenced_error() {
     let fenced = || KafkaSinkError::Fenced {
         transactional_id: "t".to_owned(),
         reason: "newer".to_owned(),
@@ -242,7 +242,7 @@ async fn a_search_begins_at_the_last_commit_also_beside_other_sinks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_that_failed_tells_the_next_session_what_it_would_have_settled() {
+async fn a_failed_commit_hands_its_position_and_counts_to_the_next_session() {
     let mut script = committing();
     script.ready.push_back(Err(SinkError::Kafka(KafkaSinkError::Fatal {
         reason: "unknown".to_owned(),
@@ -259,7 +259,7 @@ async fn a_commit_that_failed_tells_the_next_session_what_it_would_have_settled(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_commits_what_was_taken() {
+async fn a_stop_commits_all_received_events() {
     let mut bench = start("", 0, committing());
     bench.give(batch(1..=2, None)).await;
     let (seq, _) = bench.commit(0).await;
@@ -275,7 +275,7 @@ async fn a_stop_commits_what_was_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_halt_commits_the_place_before_the_culprit() {
+async fn a_halt_commits_the_position_before_the_invalid_event() {
     let bench = start("", 0, committing());
     bench.give(batch(1..=5, Some(3))).await;
     assert_eq!(bench.commit(0).await, (Seq(2), Some(2)));
@@ -285,7 +285,7 @@ async fn a_halt_commits_the_place_before_the_culprit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_commits_what_was_taken_at_once_and_nothing_after_it() {
+async fn a_pause_commits_the_sent_records_at_once_and_sends_no_more() {
     let mut bench = start("", 0, committing());
     // More events than the in-flight window holds, so that the pause comes inside the batch.
     bench.give(batch(1..=150, None)).await;

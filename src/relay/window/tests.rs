@@ -97,7 +97,7 @@ fn the_watermark_stops_at_a_failure() {
 }
 
 #[test]
-fn a_full_window_has_a_place_for_the_position_that_is_committed_with_it() {
+fn a_full_window_still_has_room_for_the_checkpoint_record() {
     let mut window = committing(64, u64::MAX, 64);
     while window.has_room(1) {
         window.sent(1, 0, Instant::now(), Fate::Published);
@@ -148,7 +148,7 @@ fn an_acknowledged_record_makes_room_and_only_its_commit_settles_it() {
 }
 
 #[tokio::test]
-async fn a_report_is_heard_at_once_unless_much_is_in_flight() {
+async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
     async fn is_heard(window: &InFlightWindow) -> bool {
         tokio::select! {
             biased; // a change that is already pending counts as immediate

@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_waits_for_its_own_and_for_no_other() {
+    fn a_record_waits_only_for_earlier_records_of_the_same_key() {
         let mut queues = queues(1, 100);
         for (seq, key) in [(0, Some(1)), (1, Some(1)), (2, Some(2)), (3, None), (4, None)] {
             queues.push(item(seq, key, 0));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_holds_what_is_ready_for_one_url_within_its_limits() {
+    fn a_batch_holds_the_ready_records_of_one_url_within_its_limits() {
         let mut batches = queues(10, 20);
         for (seq, key, url) in [
             (0, Some(1), 0),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_split_goes_one_by_one_before_what_follows() {
+    fn a_split_batch_is_sent_singly_before_later_records_of_its_keys() {
         let mut queues = queues(10, 100);
         for (seq, key) in [(0, Some(1)), (1, Some(2)), (2, Some(1))] {
             queues.push(item(seq, key, 0));

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_job_that_was_tried_most_often_is_shown_with_the_keys_of_all() {
+    fn the_status_shows_the_most_retried_job_and_the_total_key_count() {
         let mut troubled = RetriedJobs::default();
         assert_eq!(troubled.shown(), None);
         let (young, old, away) = (trouble(1, 5, 1, true), trouble(7, 9, 2, true), trouble(7, 8, 3, false));

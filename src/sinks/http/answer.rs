@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn statuses_mean_what_the_file_says() {
+    fn http_statuses_are_classified_by_success_and_retry_on() {
         assert_eq!(verdict(204, &[], b""), AnswerVerdict::Accepted);
         assert!(matches!(
             verdict(500, &[], b""),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_says_how_long_it_wants_to_be_left_alone() {
+    fn retry_after_is_read_as_seconds_or_a_date_and_capped_at_an_hour() {
         let after = |text| match verdict(429, &[(RETRY_AFTER, text)], b"") {
             AnswerVerdict::Later { after, .. } => after.map(|after| after.as_secs()),
             other => panic!("{other:?}"),

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_report_is_told_of_and_taken() {
+    async fn each_delivery_report_wakes_the_waiter_and_reaches_the_window() {
         let window = window();
         let (producer, reports) = settings(&window).make(1_000_000).unwrap();
         // The first notifications are about the unreachable brokers. Later ones are about the records of each purge.

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_event_hubs_has_a_limit_without_telling_it() {
+    fn only_event_hubs_uses_a_documented_request_limit() {
         assert_eq!(documented(KafkaService::EventHubs, None), Some(1_046_528));
         assert_eq!(documented(KafkaService::EventHubs, Some("20000000")), Some(20_000_000));
         assert_eq!(documented(KafkaService::Msk, Some("20000000")), None);

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_alone_is_its_bytes_and_the_batch_around_them() {
+    fn the_batch_length_of_one_record_includes_the_batch_overhead() {
         let record = Record {
             topic: "t".into(),
             key: None,
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_are_being_opened_are_waited_for_longer_than_those_that_are_away() {
+    fn new_partitions_get_a_longer_timeout_than_unavailable_partitions() {
         let begun = Instant::now();
         let after = |seconds| begun + Duration::from_secs(seconds);
         let gives_up_after = |is_being_made: bool| {

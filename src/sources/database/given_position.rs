@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_event_is_the_saved_one_of_the_same_log_up_to_the_new_place() {
+    fn a_given_position_keeps_the_saved_last_event_if_earlier_and_on_the_same_server() {
         let last_event =
             |saved: Option<Position>| match keep_last_event(Position::Postgres(at(1, 100, 100)), saved.as_ref()) {
                 Position::Postgres(position) => (position.base.0, position.last_event_end.0),

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_inside_a_transaction_is_said_in_full() {
+    fn a_position_inside_a_transaction_is_shown_with_its_change_and_commit_lsn() {
         let position = PostgresPosition {
             system_identifier: 7,
             timeline: 2,
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_binlog_is_shown_by_what_counts_in_it() {
+    fn a_mysql_position_is_shown_as_gtids_or_as_file_and_offset() {
         let position = |base| MysqlPosition {
             server: ServerIdentity { uuid: None, id: 5 },
             base,

@@ -40,7 +40,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
 }
 
 #[test]
-fn rows_that_another_delivery_owns_give_no_message() {
+fn rows_that_the_library_delivers_itself_give_no_message() {
     let cases: [(TableLayout, &Cells<'_>); 6] = [
         (TableLayout::MassTransit, &[("inbox_message_id", b"1"), ("body", b"{}")]),
         (TableLayout::Wolverine, &[("destination", b"rabbitmq://queue/a")]),
@@ -76,7 +76,7 @@ fn a_scheduled_message_is_unpacked_and_marked() {
 }
 
 #[test]
-fn the_payload_keeps_its_bytes_whatever_the_case_of_its_member() {
+fn a_cap_payload_keeps_its_exact_bytes_when_the_json_keys_are_lower_case() {
     let content = br#"{"headers":{"a":null,"b":1},"value":{ "z": 1.10, "a": "\u00e9" }}"#;
     let message = &unpacked(TableLayout::Cap, &[("Id", b"1"), ("Name", b"t"), ("Content", content)]).unwrap()[0];
     assert_eq!(&message.payload[..], br#"{ "z": 1.10, "a": "\u00e9" }"#);
@@ -92,7 +92,7 @@ fn an_envelope_gives_its_time_as_a_header() {
 
 proptest! {
     #[test]
-    fn an_envelope_is_read_whole_or_not_at_all(value in "\\PC{0,200}", data: Vec<u8>, cut: prop::sample::Index) {
+    fn a_wolverine_envelope_is_decoded_and_a_truncated_envelope_is_refused(value in "\\PC{0,200}", data: Vec<u8>, cut: prop::sample::Index) {
         let mut body = vec![0; 8];
         body.put_u32_le(1);
         body.put_slice(b"\x01k");

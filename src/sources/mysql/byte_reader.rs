@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_beyond_the_bytes_say_what_was_there() {
+    fn a_bad_length_prefix_is_an_error_that_names_the_field_and_the_bytes_found() {
         let error = ByteReader::new(b"\xFE\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7Fab").lenenc_bytes("column name");
         let found = error.unwrap_err().to_string();
         assert_eq!(

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_stay_the_same_in_every_version() {
+    fn the_lock_number_for_a_name_is_stable_across_versions() {
         assert_eq!(number(&["orders"]), 2_833_757_381_148_182_413);
     }
 
@@ -202,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn files_with_a_common_table_know_each_other(
+        fn badges_with_the_same_name_and_overlapping_tables_are_the_same_pipeline(
             one in prop::collection::vec("([abA*?]{1,2}\\.)?[abA*?]{1,2}", 1..24),
             other in prop::collection::vec("([abA*?]{1,2}\\.)?[abA*?]{1,2}", 1..24),
         ) {

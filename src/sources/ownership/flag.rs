@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_that_stays_applies_once() {
+    fn a_flag_repeated_on_the_next_start_does_not_apply_again() {
         for given in [accept_gap(None), accept_gap(Some(1))] {
             let (applies, first) = FlagHistory::default().judge(given);
             assert!(applies);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_on_another_machine_does_not_free_the_flag_that_stays_here() {
+    fn a_start_without_the_flag_on_another_machine_does_not_rearm_it_here() {
         let (_, here) = FlagHistory::default().judge(accept_gap(None));
         let (_, elsewhere) = after(here).judge(None);
         let history = FlagHistory {

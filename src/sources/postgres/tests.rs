@@ -109,7 +109,7 @@ fn decoded_messages_read_as_the_independent_decoder_wrote_them() {
 }
 
 #[test]
-fn frames_around_them_give_back_lsns_and_payload() {
+fn xlog_data_frames_parse_to_their_lsns_clock_and_payload() {
     for Line {
         start, end, payload, ..
     } in plain_streams().flat_map(|stream| &stream.lines)

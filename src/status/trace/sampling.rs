@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variables_say_how_many() {
+    fn the_sampler_variables_decide_which_traces_are_recorded() {
         let records = |sampler, argument, low| Sampling::of(Some(sampler), argument).records(&context(low));
         assert!(Sampling::of(None, None).records(&context(u64::MAX)));
         for sampler in ["always_on", "parentbased_always_on", "jaeger_remote", ""] {

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_in_the_future_was_not_waited_for() {
+    fn a_commit_time_in_the_future_gives_a_wait_of_zero() {
         let now = UNIX_EPOCH + Duration::from_secs(2);
         assert_eq!(waited(500_000, now), Duration::from_millis(1500));
         assert_eq!(waited(3_000_000, now), Duration::ZERO);

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_s_hash_is_of_all_that_comes_before_it() {
+    fn a_line_s_hash_covers_its_body_sequence_number_and_previous_hash() {
         let mut lines = b"{\"a\":1".to_vec();
         let mut head = Head::NONE;
         head.seal(&mut lines, 0);
@@ -168,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_line_or_none(line: Vec<u8>) {
+        fn parsing_arbitrary_bytes_never_panics(line: Vec<u8>) {
             let _ = ChainLink::read(&line);
         }
 

@@ -201,7 +201,7 @@ mod tests {
     use crate::status::trace::dispatch::Severity;
 
     #[test]
-    fn a_line_that_was_cut_off_is_ended_and_skips_are_no_dispatches() {
+    fn an_incomplete_line_gets_a_newline_and_skipped_events_are_not_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("new/dispatches.jsonl");
         fs::create_dir(path.parent().unwrap()).unwrap();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collector_s_records_say_how_bad_they_are() {
+    fn the_severity_of_an_otlp_record_follows_its_outcome() {
         let (queue, mut records) = queue(8);
         let place = config::Dispatches::Otlp { endpoint: None };
         let mut dispatches = DispatchOutput::new(&place, Path::new(""), Some(queue)).unwrap();

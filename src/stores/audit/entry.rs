@@ -213,7 +213,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_line_has_the_names_that_the_file_gives() {
+    fn an_audit_line_uses_the_configured_field_names() {
         let names = AuditNames {
             outbox_id: "id".to_owned(),
             ..AuditNames::default()

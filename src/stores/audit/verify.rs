@@ -190,7 +190,7 @@ mod tests {
         }
 
         #[test]
-        fn a_line_that_is_gone_is_missed(bodies in bodies(), at: prop::sample::Index) {
+        fn a_deleted_line_is_reported_as_missing(bodies in bodies(), at: prop::sample::Index) {
             let mut lines = chain(&bodies);
             // A missing last line cannot be detected.
             let at = at.index(lines.len() - 1);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_with_a_new_hash_is_found_by_the_next() {
+    fn a_rehashed_line_breaks_the_link_of_the_next_line() {
         let words = ["a", "b", "c"].map(str::to_owned);
         let mut lines = chain(&words);
         let mut head = Head::NONE;
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_line_that_continues_a_file_begins_later() {
+    fn a_log_may_start_mid_chain_only_with_a_continuation_line() {
         let mut lines = chain(&["a", "b"].map(str::to_owned));
         let mut head = verified(&lines).last();
         let mut opening = [CONTINUES, br#""l.1""#].concat();

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_counts_what_it_does_not_list() {
+    fn a_notification_counts_the_unlisted_dead_letters() {
         let unreported = UnreportedDeadLetters {
             letters: Vec::new(),
             reasons: [("permanent_failure", 1), ("poison_message", 2)].into(),

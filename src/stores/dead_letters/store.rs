@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_come_back_as_they_were_and_an_event_has_one() {
+    fn dead_letters_round_trip_and_are_stored_once_per_event() {
         let folder = tempfile::tempdir().unwrap();
         let mut store = DeadLetterStore::open(&file(folder.path()), "orders").unwrap();
         let (one, mut two) = (letter("0/1"), letter("0/2"));
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_past_their_time_are_taken_away() {
+    fn only_this_pipeline_s_expired_dead_letters_are_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let file = DeadLetterFile {
             retention: Some(Duration::from_secs(24 * 60 * 60)),

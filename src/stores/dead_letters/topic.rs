@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_tells_of_its_letter_and_is_none() {
+    fn a_replay_marker_decodes_to_its_dead_letter_id_and_outcome() {
         let made = marker("dead", 2, 17, UNIX_EPOCH, "published");
         let expected = Meaning::Marker {
             of: DeadLetterId::Record {

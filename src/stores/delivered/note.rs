@@ -209,7 +209,7 @@ mod tests {
         }
 
         #[test]
-        fn a_name_is_never_later_or_smaller_than_its_note(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
+        fn a_note_id_never_overstates_the_time_or_understates_the_size(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
             let id = NoteId::new(time, bytes);
             prop_assert!(id.0 > 0 && id.earliest_us() <= time && id.bytes() >= bytes as u64);
         }

@@ -64,7 +64,7 @@ fn repeats_after_either_checkpoint_are_not_judged_again() {
 }
 
 #[test]
-fn where_all_that_is_known_is_done_nothing_comes_again() {
+fn a_repeat_is_a_fault_if_the_checkpoint_covers_all_stored_numbers() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);
@@ -76,7 +76,7 @@ fn where_all_that_is_known_is_done_nothing_comes_again() {
 }
 
 #[test]
-fn numbers_of_another_place_in_the_log_or_another_sink_are_not_taken() {
+fn stored_numbers_of_another_position_sink_or_processor_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);
@@ -92,7 +92,7 @@ fn numbers_of_another_place_in_the_log_or_another_sink_are_not_taken() {
 }
 
 #[test]
-fn a_file_that_cannot_be_used_holds_nothing_back() {
+fn sequence_checks_continue_in_memory_if_the_file_is_unusable() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("orders.sequences.sqlite")).unwrap();
     let sequences = Sequences::new(folder.path(), "orders");

@@ -31,8 +31,8 @@ fn accept_gap_that_was_left_in_a_chart_accepts_no_second_gap() {
     relay.wait_halted(&["give --accept-gap=4 "]);
 }
 
-over_each!(a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart: mysql, mariadb);
-fn a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart(db: Db) {
+over_each!(a_recovery_flag_repeated_at_a_restart_skips_no_event: mysql, mariadb);
+fn a_recovery_flag_repeated_at_a_restart_skips_no_event(db: Db) {
     let bed = Bed::new(db);
     let Bed::Mysql(mysql) = &bed else { unreachable!() };
     let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
@@ -58,7 +58,7 @@ fn a_flag_that_was_left_in_a_unit_skips_nothing_at_a_restart(db: Db) {
 }
 
 #[test]
-fn a_start_by_hand_does_not_free_the_flag_that_was_left_in_a_unit() {
+fn a_manual_start_does_not_reactivate_accept_gap_left_in_a_systemd_unit() {
     let bed = Bed::new(Db::Postgres);
     let mut by_hand = bed.relay(ANY_OUTBOX);
     let mut unit = by_hand.twin().env("INVOCATION_ID", "set by systemd");

@@ -165,8 +165,8 @@ fn a_renamed_pipeline_halts_and_its_remedy_neither_loses_nor_repeats(db: Db) {
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(a_first_start_in_a_binlog_says_from_which_date_it_sends_or_skips: mysql, mariadb);
-fn a_first_start_in_a_binlog_says_from_which_date_it_sends_or_skips(db: Db) {
+over_each!(a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent: mysql, mariadb);
+fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db) {
     let bed = Bed::new(db);
     write(&bed, "outbox", 1..=1);
     let earliest = ANY_OUTBOX.replace("<source>", "id: src1, dsn: '<dsn>'");
@@ -238,7 +238,7 @@ fn a_halt_for_an_advanced_slot_holds_although_the_checkpoint_is_deleted() {
 }
 
 #[test]
-fn a_start_in_a_slot_without_marks_says_what_it_cannot_know() {
+fn a_start_without_state_warns_that_the_owner_of_the_slot_is_unknown() {
     let bed = Bed::new(Db::Postgres);
     as_admin(&bed, "CREATE PUBLICATION <publication>");
     let mut relay = bed.relay(ANY_OUTBOX);

@@ -42,7 +42,7 @@ fn a_publication_that_was_changed_and_put_back_is_reported_once_and_the_remedy_s
 }
 
 #[test]
-fn a_running_pipeline_tells_of_a_table_that_came_back_but_not_of_a_table_that_it_added() {
+fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     let mut relay = bed.relay(&for_table().replace(".outbox]", ".outbox*]"));

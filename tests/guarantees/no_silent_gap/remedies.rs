@@ -93,7 +93,7 @@ fn a_slot_that_is_ahead_of_a_restored_state_folder_is_read_with_the_newer_folder
 }
 
 #[test]
-fn a_changed_publication_is_changed_back_and_a_dropped_one_costs_only_the_time_without_it() {
+fn remedies_for_a_changed_or_dropped_publication_lose_only_events_in_the_gap() {
     loses_its_publication(&for_table());
     loses_its_publication(&(for_table() + IN_KAFKA));
 }

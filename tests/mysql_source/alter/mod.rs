@@ -115,8 +115,8 @@ fn migrations(db: Db) -> Vec<&'static str> {
     statements
 }
 
-over_each!(alters_before_the_first_start_while_stopped_and_while_behind: mysql + mariadb);
-fn alters_before_the_first_start_while_stopped_and_while_behind(db: Db) {
+over_each!(rows_survive_alters_before_the_first_start_while_stopped_and_while_lagging: mysql + mariadb);
+fn rows_survive_alters_before_the_first_start_while_stopped_and_while_lagging(db: Db) {
     let mut outbox = Outbox::new(db);
     let mut relay = outbox.bed.relay(ANY_OUTBOX);
     outbox.write_around(&migrations(db));
@@ -193,8 +193,8 @@ fn without_the_create_statement_later_alters_are_undone(db: Db) {
     outbox.assert_all_published();
 }
 
-over_each!(names_that_cannot_be_rebuilt_are_invalid_and_check_names_the_start: mysql, mariadb);
-fn names_that_cannot_be_rebuilt_are_invalid_and_check_names_the_start(db: Db) {
+over_each!(rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start: mysql, mariadb);
+fn rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start(db: Db) {
     let mut outbox = Outbox::new(db);
     purge_all(&outbox.bed);
     outbox.write_around(&[SWAP]);

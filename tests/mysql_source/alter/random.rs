@@ -67,8 +67,8 @@ fn create(bed: &MysqlBed, table: &str) {
     ));
 }
 
-over_each!(every_row_has_the_columns_of_its_time: mariadb, mysql);
-fn every_row_has_the_columns_of_its_time(db: Db) {
+over_each!(after_random_alters_each_row_has_the_columns_it_was_written_with: mariadb, mysql);
+fn after_random_alters_each_row_has_the_columns_it_was_written_with(db: Db) {
     let Outbox { bed, .. } = &Outbox::new(db);
     create(bed, "t");
     let written = write_and_alter(bed, &mut StdRng::seed_from_u64(1), "t", 60);

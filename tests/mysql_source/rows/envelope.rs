@@ -218,7 +218,7 @@ fn an_update_of_the_key_is_one_change(db: Db) {
 
 over_each!(an_update_of_the_key_is_one_change: mysql, mariadb);
 
-fn rows_that_go_with_their_partition_are_no_changes(db: Db) {
+fn dropping_or_truncating_a_partition_emits_no_event(db: Db) {
     let bed = bed(db);
     // Use the administrator: these statements need the DROP privilege.
     bed.admin()
@@ -236,4 +236,4 @@ fn rows_that_go_with_their_partition_are_no_changes(db: Db) {
     assert_eq!(operations, ["c", "c", "c", "t"]);
 }
 
-over_each!(rows_that_go_with_their_partition_are_no_changes: mysql, mariadb);
+over_each!(dropping_or_truncating_a_partition_emits_no_event: mysql, mariadb);

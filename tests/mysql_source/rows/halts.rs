@@ -19,7 +19,7 @@ fn sent(bed: &MysqlBed) -> Vec<String> {
 }
 
 /// One connection of the application changes its `binlog_row_image`. The server's setting is FULL.
-fn an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event(db: Db) {
+fn an_outbox_row_with_a_partial_row_image_halts_and_is_not_published(db: Db) {
     for (image, insert, column) in [
         (
             "MINIMAL",
@@ -64,7 +64,7 @@ fn an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event(db: Db) {
     }
 }
 
-over_each!(an_outbox_row_that_the_log_holds_in_part_halts_and_is_no_event: mysql, mariadb);
+over_each!(an_outbox_row_with_a_partial_row_image_halts_and_is_not_published: mysql, mariadb);
 
 fn a_partial_row_of_an_ordinary_table_has_only_the_logged_columns(db: Db) {
     let bed = bed(db);
@@ -99,7 +99,7 @@ over_each!(a_partial_row_of_an_ordinary_table_has_only_the_logged_columns: mysql
 
 /// One connection sets `binlog_row_value_options = PARTIAL_JSON`.
 #[test]
-fn differences_of_json_documents_halt_an_ordinary_table_and_are_no_matter_to_an_outbox() {
+fn partial_json_updates_halt_for_an_ordinary_table_but_not_for_an_outbox() {
     let bed = bed(Db::Mysql);
     let mut admin = bed.admin();
     admin
@@ -147,7 +147,7 @@ fn differences_of_json_documents_halt_an_ordinary_table_and_are_no_matter_to_an_
 
 /// With PARTIAL_JSON, a connection's other UPDATEs are logged as the same type of event, but with whole rows.
 #[test]
-fn only_differences_of_documents_are_unreadable_where_the_log_may_have_them() {
+fn with_partial_json_only_rows_logged_as_json_diffs_are_invalid() {
     let bed = bed(Db::Mysql);
     bed.admin()
         .run(

@@ -147,7 +147,7 @@ fn ten_megabytes_arrive_whole(db: Db) {
 
 over_each!(ten_megabytes_arrive_whole: mysql, mariadb);
 
-fn sixteen_bytes_are_a_uuid_as_id_and_key_and_others_hexadecimal_digits(db: Db) {
+fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) {
     let bed = bed(db);
     run(
         &bed,
@@ -178,7 +178,7 @@ fn sixteen_bytes_are_a_uuid_as_id_and_key_and_others_hexadecimal_digits(db: Db) 
     assert_eq!(keys(&records), [Some(zero), Some("0100000000000000")]);
 }
 
-over_each!(sixteen_bytes_are_a_uuid_as_id_and_key_and_others_hexadecimal_digits: mysql, mariadb);
+over_each!(binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise: mysql, mariadb);
 
 fn numbers_and_other_cells_are_exact_in_keys_and_headers(db: Db) {
     let pipeline = OUTBOXES.replace(
@@ -223,7 +223,7 @@ fn numbers_and_other_cells_are_exact_in_keys_and_headers(db: Db) {
 over_each!(numbers_and_other_cells_are_exact_in_keys_and_headers: mysql, mariadb);
 
 #[test]
-fn mariadbs_own_types_are_ids_by_their_text() {
+fn mariadb_uuid_and_inet6_columns_are_published_as_text() {
     let bed = bed(Db::Mariadb);
     run(
         &bed,

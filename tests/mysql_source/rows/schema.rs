@@ -159,7 +159,7 @@ fn an_update_after_an_alter_has_the_new_columns_on_both_sides(db: Db) {
 over_each!(an_update_after_an_alter_has_the_new_columns_on_both_sides: mysql, mariadb);
 
 /// Like online schema change tools: the new table takes the name of the old one.
-fn a_table_counts_by_the_name_that_it_has_when_a_row_is_written(db: Db) {
+fn a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write(db: Db) {
     let bed = bed(db);
     run(
         &bed,
@@ -182,7 +182,7 @@ fn a_table_counts_by_the_name_that_it_has_when_a_row_is_written(db: Db) {
     assert_eq!(bed.values(3), ["renamed", "swapped", "back"]);
 }
 
-over_each!(a_table_counts_by_the_name_that_it_has_when_a_row_is_written: mysql, mariadb);
+over_each!(a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write: mysql, mariadb);
 
 /// If the log has no column names, they come from the database and from the DDL in the log.
 fn a_binlog_without_column_names_is_read_with_the_catalog(db: Db) {
@@ -313,7 +313,7 @@ over_each!(a_binlog_without_column_names_is_read_with_the_catalog: mariadb, mysq
 
 /// In MariaDB's log, UUID, INET4, INET6 and BINARY look the same, even if it names the columns.
 #[test]
-fn mariadbs_fixed_bytes_are_what_the_database_says() {
+fn mariadb_uuid_inet6_and_binary_columns_are_decoded_by_their_declared_type() {
     let bed = bed(Db::Mariadb);
     let mut live = bed.relay(TABLES);
     live.start();
@@ -353,7 +353,7 @@ fn mariadbs_fixed_bytes_are_what_the_database_says() {
 
 /// The column's type is no longer known. As an id or key, its 16 bytes are still formatted as a UUID.
 #[test]
-fn ids_of_a_table_that_is_gone_are_the_same() {
+fn uuid_ids_and_keys_keep_their_format_after_the_table_is_dropped() {
     let bed = bed(Db::Mariadb);
     run(
         &bed,

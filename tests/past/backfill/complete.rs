@@ -36,7 +36,7 @@ fn a_count_that_differs_halts_also_after_a_restart() {
 }
 
 #[test]
-fn complete_waits_for_the_target_and_rows_that_vanish_are_counted() {
+fn a_backfill_is_not_reported_complete_if_unacknowledged_rows_were_deleted() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..100);
     let target = Target::new(|_, _| Answer::Hold);

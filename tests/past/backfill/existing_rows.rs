@@ -3,8 +3,8 @@
 use crate::support::beds::kept_rows;
 use crate::support::{Db, over_each};
 
-over_each!(the_file_decides_about_a_table_that_is_selected_later: postgres + mysql, mariadb);
-fn the_file_decides_about_a_table_that_is_selected_later(db: Db) {
+over_each!(existing_rows_decides_whether_a_newly_selected_table_is_backfilled: postgres + mysql, mariadb);
+fn existing_rows_decides_whether_a_newly_selected_table_is_backfilled(db: Db) {
     let by_default = if db == Db::Postgres { 21 } else { 1 };
     for (key, records) in [
         ("existing_rows: publish", 21),

@@ -42,7 +42,7 @@ fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() 
 }
 
 #[test]
-fn an_update_and_a_statement_that_fills_several_pages_put_the_order_in_doubt() {
+fn check_warns_of_the_backfill_order_after_an_update_or_a_multi_page_insert() {
     let insert =
         |rows: u32| format!("INSERT INTO events SELECT gen_random_uuid(), 'k', n FROM generate_series(1, {rows}) n;");
     let undone = "BEGIN; DELETE FROM events WHERE payload = '5'; ROLLBACK".to_owned();
@@ -58,8 +58,8 @@ fn an_update_and_a_statement_that_fills_several_pages_put_the_order_in_doubt() {
     }
 }
 
-over_each!(ids_in_blocks_give_way_to_the_time_and_ties_are_counted: postgres + mysql, mariadb);
-fn ids_in_blocks_give_way_to_the_time_and_ties_are_counted(db: Db) {
+over_each!(rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported: postgres + mysql, mariadb);
+fn rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported(db: Db) {
     let bed = bed_with_key(db, "bigint");
     let mut app = bed.app();
     let rows = [
@@ -89,8 +89,8 @@ fn ids_in_blocks_give_way_to_the_time_and_ties_are_counted(db: Db) {
     assert_eq!(bed.values(14)[7..].concat(), "1345602");
 }
 
-over_each!(a_time_that_each_update_sets_puts_the_order_in_doubt: mysql, mariadb);
-fn a_time_that_each_update_sets_puts_the_order_in_doubt(db: Db) {
+over_each!(check_warns_of_the_backfill_order_if_updates_change_the_time_column: mysql, mariadb);
+fn check_warns_of_the_backfill_order_if_updates_change_the_time_column(db: Db) {
     let bed = bed_with_key(db, "char(36)");
     bed.app()
         .run("ALTER TABLE events MODIFY created_at timestamp DEFAULT now() ON UPDATE now()");

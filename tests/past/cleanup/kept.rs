@@ -79,7 +79,7 @@ fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
 }
 
 #[test]
-fn delete_unpublished_covers_the_first_rows_and_no_later_gap() {
+fn delete_unpublished_deletes_preexisting_rows_but_not_rows_of_a_later_gap() {
     let bed = bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..5);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
@@ -99,7 +99,7 @@ fn delete_unpublished_covers_the_first_rows_and_no_later_gap() {
 }
 
 #[test]
-fn the_row_of_a_stub_stays_and_the_row_of_a_whole_dead_letter_goes() {
+fn a_dead_lettered_row_is_deleted_unless_only_a_stub_was_stored() {
     let bed = bed(Db::Postgres);
     bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "2000")]);
     let more = format!("{AT_ONCE}\n  dead_letter: {{type: kafka, config: {{topic: '<name>.dead', oversized: stub}}}}");

@@ -80,7 +80,7 @@ fn a_partition_that_the_application_may_write_to_stays() {
 }
 
 #[test]
-fn a_drop_gives_way_to_the_table_of_a_foreign_key_and_ends_after_a_restart() {
+fn a_partition_drop_times_out_on_a_foreign_key_lock_and_succeeds_after_a_restart() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut app, mut report) = (bed.app(), bed.app());
     app.run("CREATE TABLE orders (id int PRIMARY KEY); ALTER TABLE events ADD order_id int REFERENCES orders");

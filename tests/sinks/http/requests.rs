@@ -108,7 +108,7 @@ fn a_retry_holds_back_its_own_key_and_no_other(db: Db) {
 }
 
 #[test]
-fn a_target_that_misbehaves_gets_it_again_until_it_has_it() {
+fn an_event_is_retried_after_broken_connections_500_and_429_until_accepted() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, count| match count {
         0 => Answer::Cut,
@@ -128,8 +128,8 @@ fn a_target_that_misbehaves_gets_it_again_until_it_has_it() {
     relay.wait_ready();
 }
 
-over_each!(what_the_target_does_not_take_is_dead_lettered_with_why_and_the_rest_goes_on);
-fn what_the_target_does_not_take_is_dead_lettered_with_why_and_the_rest_goes_on(db: Db) {
+over_each!(failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive);
+fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| match request.text() {
         "1" => Answer::Full(422, String::new(), "no such field".to_owned()),
@@ -195,8 +195,8 @@ fn what_the_target_does_not_take_is_dead_lettered_with_why_and_the_rest_goes_on(
     assert_eq!(target.requests().len(), 7, "nothing comes again");
 }
 
-over_each!(without_a_place_for_it_an_event_that_is_refused_stops_the_pipeline_before_it);
-fn without_a_place_for_it_an_event_that_is_refused_stops_the_pipeline_before_it(db: Db) {
+over_each!(without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event);
+fn without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 400 } else { 200 }));
     let mut relay = relay(&bed, &target, "ordering: source", "");
@@ -228,8 +228,8 @@ fn a_target_that_forbids_everything_ends_the_pipeline_and_says_what_to_correct()
     relay.wait_halted(&["answers 401", "correct `auth`, `tls` or `headers` of the sink"]);
 }
 
-over_each!(what_was_under_way_at_a_crash_is_sent_again);
-fn what_was_under_way_at_a_crash_is_sent_again(db: Db) {
+over_each!(requests_in_flight_at_a_crash_are_sent_again);
+fn requests_in_flight_at_a_crash_are_sent_again(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| match request.text() {
         "2" => Answer::Hold,

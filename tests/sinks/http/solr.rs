@@ -131,7 +131,7 @@ fn a_refused_document_is_dead_lettered_and_its_record_continues_from_mysql() {
 /// At the crash, the acknowledged documents are only in Solr's own log, and not yet visible to searches.
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn solr_may_crash_at_any_time() {
+fn a_solr_crash_under_load_loses_no_document() {
     let mut solr = JavaServer::solr();
     let bed = Bed::new(Db::Postgres);
     let mut relay = relay(&bed, &core(&solr));

@@ -13,7 +13,7 @@ fn with_checkpoint(topic: &str, sink_keys: &str) -> String {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_policy_gets_a_plainer_checkpoint_topic_or_is_quoted() {
+fn topic_creation_refused_by_a_broker_policy_falls_back_or_quotes_the_refusal() {
     let broker = BrokerNode::with_policy();
     for sink_keys in ["", ", exactly_once: true"] {
         let bed = TestBed::on(Postgres::shared(), &broker.brokers());

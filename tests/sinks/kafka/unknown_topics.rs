@@ -51,7 +51,7 @@ fn values(bed: &Bed, topic: &str) -> Vec<String> {
 }
 
 #[test]
-fn with_dead_letters_such_an_event_is_dead_lettered_and_the_others_go_on() {
+fn an_event_for_an_unknown_topic_is_dead_lettered_and_the_others_arrive() {
     let broker = strict_broker();
     for more in ["", ", exactly_once: true"] {
         let bed = bed(&broker);
@@ -91,7 +91,7 @@ fn a_dead_letter_whose_own_topic_does_not_exist_waits_for_it() {
 }
 
 #[test]
-fn with_any_other_policy_such_an_event_waits_for_its_topic() {
+fn with_policy_skip_or_halt_an_event_waits_for_its_unknown_topic() {
     let broker = strict_broker();
     for errors in [
         "unroutable: dead_letter, rejected: skip",

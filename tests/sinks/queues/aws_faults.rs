@@ -49,7 +49,7 @@ fn an_error_of_the_whole_request_is_quoted_and_makes_no_dead_letter() {
 }
 
 #[test]
-fn a_queue_that_cannot_be_looked_up_names_the_permission_and_a_url_is_no_name() {
+fn check_names_the_queue_lookup_permission_and_refuses_a_url_as_queue_name() {
     let (bed, aws) = (Bed::new(Db::Postgres), AwsMock::start("sqs"));
     let mut relay = aws.relay(&bed);
     relay.checked(0, &["sqs:GetQueueUrl"]);

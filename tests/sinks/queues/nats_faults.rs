@@ -95,7 +95,7 @@ fn a_message_that_is_larger_than_its_stream_is_refused() {
 }
 
 #[test]
-fn a_subject_with_a_listener_and_no_stream_is_named_and_then_suspected() {
+fn a_subject_with_a_subscriber_but_no_stream_is_reported_as_the_likely_cause() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let _listener = nats.subscribe("orders");
     let mut relay = relay(&bed, &nats, "orders", ONE_ATTEMPT, DEAD_LETTERS);
@@ -116,7 +116,7 @@ fn a_subject_with_a_listener_and_no_stream_is_named_and_then_suspected() {
 }
 
 #[test]
-fn a_user_who_may_only_publish_outlives_the_leader_and_only_server_of_its_url() {
+fn a_publish_only_user_fails_over_when_the_only_configured_server_crashes() {
     let (bed, servers) = (Bed::new(Db::Postgres), Nats::cluster(&users(&["orders"])));
     servers[0].create_with("orders", json!({"num_replicas": 3}));
     let info = |server: &Nats| server.ask("STREAM.INFO.orders", &json!({}));

@@ -88,7 +88,7 @@ fn a_commit_whose_outcome_is_unknown_is_not_repeated() {
 }
 
 #[test]
-fn the_session_continues_when_the_server_closes_the_idle_connection_for_questions() {
+fn the_session_continues_when_redis_closes_the_idle_lookup_connection() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let mut relay = relay(&bed, &redis, "orders", EXACTLY_ONCE, "");
     relay.start_ready();

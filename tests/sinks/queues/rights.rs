@@ -19,7 +19,7 @@ fn allow_orders(nats: &Nats, allows: bool) {
 }
 
 #[test]
-fn nats_with_jetstream() {
+fn nats_with_jetstream_loses_nothing_while_access_is_denied() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(&users(&["orders"])));
     let keys = format!("{AS_RELAY}{ONE_ATTEMPT}, stream: orders");
     let mut relay = relay(&bed, &nats, &nats.create("orders"), &keys, DEAD_LETTERS);
@@ -31,7 +31,7 @@ fn nats_with_jetstream() {
 }
 
 #[test]
-fn core_nats() {
+fn core_nats_loses_nothing_while_access_is_denied() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(&users(&["orders"])));
     let (keys, mut subscriber) = (
         format!("{AS_RELAY}{ONE_ATTEMPT}, jetstream: false"),
@@ -86,7 +86,7 @@ fn the_documented_subjects_are_enough_for_check_and_for_the_stores_in_nats() {
 
 #[test]
 #[ignore = "make test-all"]
-fn rabbitmq() {
+fn rabbitmq_loses_nothing_while_access_is_denied() {
     let (bed, rabbitmq) = (Bed::new(Db::Postgres), Rabbitmq::start());
     let allow = |allows| {
         let exchanges = if allows { "^amq.default$" } else { "^$" };
@@ -122,12 +122,12 @@ fn redis_with(keys: &str, rights: &[&str]) {
 }
 
 #[test]
-fn redis() {
+fn redis_loses_nothing_while_access_is_denied() {
     redis_with(ONE_ATTEMPT, &[]);
 }
 
 #[test]
-fn redis_exactly_once() {
+fn redis_exactly_once_loses_nothing_while_access_is_denied() {
     redis_with(
         ", exactly_once: true",
         &["~tailpost:*", "+watch", "+hset", "+hget", "+hdel", "+hkeys"],
@@ -146,11 +146,11 @@ fn aws(service: &'static str, code: &'static str) {
 }
 
 #[test]
-fn sqs() {
+fn sqs_loses_nothing_while_access_is_denied() {
     aws("sqs", "AccessDenied");
 }
 
 #[test]
-fn sns() {
+fn sns_loses_nothing_while_access_is_denied() {
     aws("sns", "AuthorizationError");
 }

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_as_servers_say_them() {
+    fn the_version_is_parsed_from_the_server_s_version_output() {
         for (said, version) in [
             (
                 "/usr/sbin/mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))",
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dsn_of_any_socket_is_read_as_the_same() {
+    fn a_socket_path_with_special_characters_round_trips_through_the_dsn() {
         let socket = Path::new("/run/a b%/käse/mysql.sock");
         let read = MysqlDsn::parse(&dsn(socket).to_string()).expect("a DSN");
         let socket = MysqlHost::Socket(socket.to_owned());

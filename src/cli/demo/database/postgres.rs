@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_as_servers_say_them() {
+    fn the_version_is_parsed_from_the_server_s_version_output() {
         for (said, version) in [
             ("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)", Some("15.18")),
             ("postgres (PostgreSQL) 17.5", Some("17.5")),

@@ -109,7 +109,7 @@ mod tests {
     use crate::cli::demo::database::{mysql, postgres};
 
     #[test]
-    fn numbers_of_versions() {
+    fn a_version_is_parsed_into_major_and_minor() {
         for (version, numbers) in [
             ("17.5", (17, 5)),
             ("18beta1", (18, 0)),

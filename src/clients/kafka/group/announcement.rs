@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn announcements_and_ids_survive_their_texts(files in btree_map(any::<u64>(), btree_set(".{0,9}", 0..4), 0..5)) {
+        fn announcements_and_machine_ids_round_trip_through_text(files in btree_map(any::<u64>(), btree_set(".{0,9}", 0..4), 0..5)) {
             let all = files.into_iter().map(|(id, tables)| (MachineId(id), announcement(tables)));
             let all: Announcements = all.collect();
             prop_assert!(all.keys().all(|id| MachineId::of_rack(&id.rack()) == Some(*id)));
@@ -117,7 +117,7 @@ mod tests {
         }
 
         #[test]
-        fn a_foreign_text_announces_nothing(text in ".*", bytes in vec(any::<u8>(), 0..64)) {
+        fn arbitrary_text_decodes_to_no_announcements(text in ".*", bytes in vec(any::<u8>(), 0..64)) {
             for text in [text, TEXT_PREFIX.to_owned() + &STANDARD_NO_PAD.encode(&bytes), text_of(&bytes)] {
                 prop_assert!(decode(&text).unwrap_or_default().is_empty());
             }

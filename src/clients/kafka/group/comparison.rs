@@ -149,7 +149,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_the_widest_file_replaces_the_assignee() {
+    fn only_the_machine_with_the_widest_scope_replaces_the_assignee() {
         let chosen = |files: &[&str]| substitute("p", MachineId(0), &announcements(files)).map(|id| id.0);
         assert_eq!(chosen(&["a", "a b", "a b c", "d"]), Some(2));
         assert_eq!(chosen(&["ab", "a*"]), Some(1));
@@ -192,7 +192,7 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn the_chosen_machine_never_gives_way_itself(files in vec("([ab*?]{1,2} ){1,3}", 1..6)) {
+        fn no_machine_has_a_wider_scope_than_the_chosen_machine(files in vec("([ab*?]{1,2} ){1,3}", 1..6)) {
             let all = announcements(&files);
             let gives_way = |id: MachineId| {
                 let own = all[&id].scope.as_ref().unwrap();

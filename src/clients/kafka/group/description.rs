@@ -158,7 +158,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_subscription_gives_its_topics_and_a_part_of_it_gives_no_rack(
+        fn a_subscription_decodes_to_topics_and_rack_and_has_no_rack_if_truncated(
             topics in vec(".{0,9}", 0..4),
             data in proptest::option::of(vec(any::<u8>(), 0..9)),
             rack in proptest::option::of(".{0,9}"),
@@ -176,7 +176,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_give_more_topics_than_they_can_hold(bytes in vec(prop_oneof![Just(0), 0..4_u8, any::<u8>()], 0..48)) {
+        fn the_number_of_decoded_topics_is_bounded_by_the_input_length(bytes in vec(prop_oneof![Just(0), 0..4_u8, any::<u8>()], 0..48)) {
             let topics = [subscription(&bytes).map(|(topics, _)| topics), assigned_topics(&bytes)];
             prop_assert!(topics.iter().flatten().all(|topics| 2 * topics.len() <= bytes.len()));
         }

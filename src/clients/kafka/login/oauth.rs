@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_s_life_is_a_number_a_text_or_the_usual_one() {
+    fn expires_in_is_read_from_a_number_or_string_and_defaults_to_5_minutes() {
         for (life, seconds) in [("10", 10), ("\"3599\"", 3599), ("null", 300), ("0", 300), ("-1", 300)] {
             let token = read(200, &format!(r#"{{"access_token": "a.b-c", "expires_in": {life}}}"#));
             assert_eq!(token.unwrap(), ("a.b-c".to_owned(), Duration::from_secs(seconds)));

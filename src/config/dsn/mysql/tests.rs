@@ -33,7 +33,7 @@ fn tcp(name: &str, port: u16) -> MysqlHost {
 }
 
 #[test]
-fn servers_that_replicate_from_one_another_are_named_in_their_order() {
+fn multiple_hosts_are_parsed_and_printed_in_order() {
     let text = "mysql://u@db-1:3307,[::1],db-3/d";
     let dsn = parse(text);
     assert_eq!(dsn.hosts, [tcp("db-1", 3307), tcp("::1", 3306), tcp("db-3", 3306)]);
@@ -43,7 +43,7 @@ fn servers_that_replicate_from_one_another_are_named_in_their_order() {
 }
 
 #[test]
-fn each_place_of_a_url_is_read() {
+fn each_url_component_is_parsed_or_gets_its_default() {
     for scheme in ["mysql", "mariadb"] {
         let dsn = parse(&format!(
             "{scheme}://me%40:p%40ss@db-1.example:3307/my%2Fshop?connect-timeout=7"
@@ -85,7 +85,7 @@ fn a_socket_is_an_option_or_a_host_that_begins_with_a_slash() {
 }
 
 #[test]
-fn ssl_mode_has_the_words_of_the_mysql_client() {
+fn ssl_mode_accepts_the_values_of_the_mysql_client() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     let modes = [
@@ -135,7 +135,7 @@ fn ssl_mode_has_the_words_of_the_mysql_client() {
 }
 
 #[test]
-fn a_mode_that_cannot_do_what_is_asked_is_refused() {
+fn conflicting_or_incomplete_ssl_options_are_refused() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     for (options, expected) in [
@@ -254,7 +254,7 @@ fn an_error_names_the_wrong_option() {
 }
 
 #[test]
-fn options_of_other_clients_are_refused_with_what_to_write() {
+fn options_of_other_clients_are_refused_with_a_remedy() {
     let by_mode = "use `ssl-mode` instead";
     for (option, remedy) in [
         ("require_ssl=true", by_mode),

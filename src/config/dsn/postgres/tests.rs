@@ -88,7 +88,7 @@ fn a_unix_socket_is_a_host_that_begins_with_a_slash() {
 }
 
 #[test]
-fn sslmode_and_its_files_are_kept_apart() {
+fn sslmode_and_certificate_files_are_parsed_and_validated() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     assert_eq!(parse("host=h").ssl.mode, SslMode::Prefer);

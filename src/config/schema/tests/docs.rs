@@ -164,7 +164,7 @@ fn with_tables(document: &str) -> String {
 }
 
 #[test]
-fn the_tables_of_the_documentation_are_those_of_the_description() {
+fn the_documentation_tables_match_the_key_declarations() {
     let path = at_root(FILE);
     let document = std::fs::read_to_string(&path).unwrap();
     let wanted = with_tables(&document);
@@ -185,7 +185,7 @@ fn the_tables_of_the_documentation_are_those_of_the_description() {
 }
 
 #[test]
-fn every_key_has_a_meaning() {
+fn every_declared_key_has_documentation_text() {
     for Entry { at, key, .. } in walk::all() {
         // That a mapping is called `config` says it all.
         let says_enough = matches!(key.takes, Takes::Mapping(_)) || key.is_of_deltaforge() || key.name == "[]";

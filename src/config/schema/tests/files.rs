@@ -30,14 +30,14 @@ fn base_with(pointer: &str, value: Value) -> Value {
 }
 
 #[test]
-fn it_is_a_schema_of_the_draft_that_it_names() {
+fn the_json_schema_is_valid_under_draft_2020_12() {
     let schema = json_schema();
     assert_eq!(schema["$schema"], "https://json-schema.org/draft/2020-12/schema");
     jsonschema::meta::validate(&schema).unwrap();
 }
 
 #[test]
-fn the_ready_files_and_those_of_all_keys_are_accepted() {
+fn the_json_schema_accepts_all_shipped_and_sample_pipeline_files() {
     for folder in [
         "pipelines",
         "examples/orders-postgres",
@@ -130,7 +130,7 @@ fn overlay(whole: &mut Value, example: Value) {
 }
 
 #[test]
-fn values_can_come_from_the_environment_whatever_the_key_takes() {
+fn the_json_schema_accepts_placeholders_for_keys_of_any_type() {
     for (pointer, value) in [
         ("/spec/source/config/create", json!("${CREATE:-true}")),
         ("/spec/source/config/max_message_bytes", json!("${SIZE}")),
@@ -149,7 +149,7 @@ fn values_can_come_from_the_environment_whatever_the_key_takes() {
 }
 
 #[test]
-fn wrong_files_are_refused_at_their_fault() {
+fn the_json_schema_refuses_invalid_files_at_the_path_of_the_error() {
     let base = parsed(BASE);
     assert_eq!(refusals(&base), []);
     for (pointer, value, place) in [

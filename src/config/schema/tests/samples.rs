@@ -84,7 +84,7 @@ fn the_reader_and_the_json_schema_agree_on_the_bounds_of_whole_numbers_and_sizes
 }
 
 #[test]
-fn the_described_defaults_are_what_a_file_without_the_key_gets() {
+fn omitting_a_key_equals_setting_its_documented_default() {
     let mut seen: BTreeMap<String, bool> = BTreeMap::new();
     let mut faults = BTreeSet::new();
     for (_, text) in yaml_files(FILES) {

@@ -139,7 +139,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_narrowed_pattern_keeps_what_both_match_and_adds_nothing(one in "[aA*?]{1,3}", other in "[aA*?]{1,3}", text in "[aAb]{0,4}") {
+        fn a_narrowed_glob_keeps_all_common_matches_and_adds_no_new_match(one in "[aA*?]{1,3}", other in "[aA*?]{1,3}", text in "[aAb]{0,4}") {
             let (one, other) = (Glob::parse(&one).unwrap(), Glob::parse(&other).unwrap());
             for case in [NameCase::Sensitive, NameCase::Insensitive] {
                 let is_kept = one.within(&other).is_some_and(|both| both.matches_in(case, &text));

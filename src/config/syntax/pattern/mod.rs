@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_pattern_does_not_reach_over_its_dot() {
+    fn a_schema_wildcard_does_not_match_into_the_table_name() {
         let pattern = NamePattern::parse("a*.c").unwrap();
         assert!(pattern.matches("ab", "c") && !pattern.matches("a", "b.c"));
     }
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn many_runs_do_not_explode() {
+    fn many_wildcards_do_not_cause_exponential_backtracking() {
         let pattern = PrefixPattern::parse(&"*a".repeat(200)).unwrap();
         assert!(!pattern.matches(&"a".repeat(20_000).replace("aa", "ab")[..398]));
         assert!(

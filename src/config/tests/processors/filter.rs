@@ -99,7 +99,7 @@ fn every_key_of_a_filter_is_read() {
 }
 
 #[test]
-fn a_value_is_filled_in_and_an_expression_is_not() {
+fn a_filter_value_expands_variables_and_a_regex_keeps_its_dollar_sign() {
     let text = ours("where: {region: {eq: '${REGION}'}, kind: {regex: '[a-z]+$'}}");
     let loaded = load_with(&text, &variables(&[("REGION", "eu")])).unwrap();
     let Processor::Filter(filter) = &loaded.pipeline.processors[0] else {
@@ -201,13 +201,13 @@ fn all_that_is_wrong_with_a_filter_is_reported_at_once() {
 }
 
 #[test]
-fn names_of_processors_are_distinct_over_their_types() {
+fn processor_ids_must_be_unique_across_processor_types() {
     let text = ours("id: a\nops: [insert]\n").replace("  sinks:", "  - {type: outbox, id: a}\n  sinks:");
     assert!(violation(&text).contains("processors[1].id: another processor has this id"));
 }
 
 #[test]
-fn a_filter_takes_no_outbox() {
+fn a_filter_does_not_count_as_an_outbox_processor() {
     let text = ours("ops: [insert]").replace("tables: [orders]", "tables: [orders], outbox: {prefixes: [a]}");
     let all = notes(&text);
     assert_eq!(all.len(), 1, "{all:#?}");

@@ -14,7 +14,7 @@ fn outbox_with(keys: &str) -> String {
 }
 
 #[test]
-fn an_idempotency_key_is_a_field_or_what_it_is_a_hash_of() {
+fn an_idempotency_key_is_configured_as_a_column_or_a_sha256_of_templates() {
     let by_column = loaded(&outbox_with("idempotency_key: request_id"));
     let found = outbox(&by_column).idempotency.clone().unwrap();
     assert_eq!(found.header, "idempotency-key");

@@ -167,7 +167,7 @@ fn an_invalid_mask_rule_is_refused_at_its_key() {
 }
 
 #[test]
-fn a_rule_that_another_leaves_nothing_for_is_refused() {
+fn a_mask_rule_shadowed_by_another_rule_is_refused() {
     let remove = |path: &str| format!("path: '{path}', action: remove");
     let round = |path: &str| format!("path: '{path}', action: round, digits: 1");
     for (first, second, culprit) in [
@@ -228,7 +228,7 @@ fn in_order(processors: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn a_processor_that_never_sees_the_outbox_events_that_it_is_for_is_refused() {
+fn a_processor_shadowed_by_an_earlier_outbox_processor_is_refused() {
     for kind in INSPECTORS {
         for (outbox, tables, taken) in [
             ("", "", "outbox"),

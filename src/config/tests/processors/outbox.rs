@@ -87,7 +87,7 @@ fn a_route_that_cannot_work_is_refused() {
 }
 
 #[test]
-fn names_and_forms_are_read() {
+fn header_key_and_payload_format_settings_are_read() {
     let keys = "header_names: {event_id: id, aggregate_type: null}\nadditional_headers: {df-aggregate-type: t}\non_missing: \
                 reject\non_null: keep\nkey_as: json\nkeep_empty_key: true\nraw_payload: true\npayload_as: \
                 json_string\ntombstone_on_empty: true";
@@ -193,13 +193,13 @@ fn a_compact_payload_is_noted_where_no_column_is_json() {
 }
 
 #[test]
-fn without_a_column_of_a_trace_its_headers_are_free() {
+fn trace_header_names_are_not_reserved_without_a_trace_column() {
     let keys = "additional_headers: {traceparent: a}\nidempotency_key: b\nidempotency_header: tracestate";
     assert_eq!(outbox(&loaded(&outbox_with(keys))).additional_headers.len(), 1);
 }
 
 #[test]
-fn the_gravest_word_on_updates_is_the_source_s() {
+fn the_source_uses_the_strictest_on_update_of_all_processors() {
     let two = |first: &str, second: &str| {
         let text = outbox_with(&format!("tables: [a]\n{first}\n<second>"));
         let text = text.replace("    <second>", &format!("  - type: outbox\n    {second}"));
@@ -335,7 +335,7 @@ fn a_key_without_effect_is_refused() {
 }
 
 #[test]
-fn columns_beside_the_event_s_own_are_read() {
+fn timestamp_partition_headers_and_trace_columns_are_read() {
     let columns = |text: &str| {
         let loaded = loaded(&outbox_with(&format!("columns: {text}")));
         outbox(&loaded).columns.clone()

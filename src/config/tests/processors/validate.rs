@@ -243,7 +243,7 @@ fn invalid_validate_settings_are_refused_at_their_key() {
 }
 
 #[test]
-fn each_schema_that_is_wrong_is_a_violation_and_the_folder_is_beside_the_file() {
+fn schemas_load_relative_to_the_pipeline_file_and_each_invalid_schema_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let schemas = folder.path().join("schemas/order.created");
     fs::create_dir_all(&schemas).unwrap();

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn one_text_is_one_gtid() {
+    fn a_gtid_is_parsed_from_text_and_round_trips_through_json() {
         let expected = MariadbGtid {
             domain: u32::MAX,
             server: 0,
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_is_no_gtid() {
+    fn blank_text_parses_to_an_empty_gtid_list() {
         for text in ["", " \n"] {
             assert_eq!(text.parse(), Ok(MariadbGtids::new()), "{text:?}");
         }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_inserted_counts_and_not_the_highest() {
+    fn insert_replaces_a_domain_s_gtid_even_with_a_lower_sequence() {
         let mut gtids: MariadbGtids = "0-1-100,1-1-1".parse().unwrap();
         gtids.insert(gtid("0-2-99"));
         assert_eq!(gtids.get(0), Some(gtid("0-2-99")));

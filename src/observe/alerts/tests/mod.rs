@@ -112,7 +112,7 @@ fn a_limit_is_reached_at_its_value() {
 }
 
 #[test]
-fn a_pipeline_that_ended_is_an_alert_at_once_and_one_that_waits_after_a_while() {
+fn a_failed_pipeline_alerts_at_once_and_a_waiting_pipeline_after_10_minutes() {
     let failed = PipelineReport {
         source: State::Failed {
             reason: "slot lost".to_owned(),
@@ -195,7 +195,7 @@ fn a_limit_that_is_off_raises_no_alert() {
 }
 
 #[test]
-fn the_names_are_those_of_the_json() {
+fn each_alert_kind_serializes_to_its_name() {
     for kind in AlertKind::ALL {
         assert_eq!(serde_json::to_value(kind).unwrap(), kind.name());
     }

@@ -90,7 +90,7 @@ fn each_mask_rule_is_applied_once_wherever_the_event_failed() {
 }
 
 #[test]
-fn an_event_that_a_mask_could_not_reach_into_fails_again() {
+fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
     let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
     let Revived { event, processors } = letter.stored_event().unwrap().revive(&pipeline, None).unwrap();
@@ -120,7 +120,7 @@ fn an_event_that_a_failing_mask_has_damaged_is_not_replayed() {
 }
 
 #[test]
-fn an_old_dead_letter_is_hashed_or_not_only_by_the_operators_word() {
+fn replay_without_context_needs_the_operator_to_state_if_the_event_was_masked() {
     let hash = mask(&[HASH]);
     let mended = [&hash, "{type: outbox, topic: t, raw_payload: true}"];
     let expected = Ok(first_delivery(&mended, message(CONTENT)));
@@ -136,7 +136,7 @@ fn an_old_dead_letter_is_hashed_or_not_only_by_the_operators_word() {
 }
 
 #[test]
-fn an_old_row_gets_its_kinds_from_its_json() {
+fn a_row_stored_without_context_infers_its_column_types_from_json() {
     let event = outbox_row(&[
         ("id", ColumnKind::Binary, Value::Bytes(Bytes::from_static(&[0xab; 16]))),
         ("aggregate_id", ColumnKind::Integer, text("42")),
@@ -176,7 +176,7 @@ fn any_cell() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn every_row_comes_back_cell_for_cell(
+    fn any_row_round_trips_through_its_dead_letter_form(
         cells in prop::collection::vec((0_usize..7, any_cell(), any_cell()), 1..5),
         is_outbox: bool,
     ) {

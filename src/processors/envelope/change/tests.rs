@@ -80,7 +80,7 @@ fn cells_are_typed_and_keep_their_text() {
 }
 
 #[test]
-fn each_operation_has_its_rows() {
+fn each_operation_writes_its_before_and_after_rows() {
     let table = table("orders", &[("id", ColumnKind::Integer), ("note", ColumnKind::Text)]);
     let old = || Some(vec![text("1"), Value::Absent]);
     let new = || Some(vec![text("1"), text("x")]);
@@ -111,7 +111,7 @@ fn each_operation_has_its_rows() {
 }
 
 #[test]
-fn unchanged_cells_come_from_the_old_row_or_are_named() {
+fn unchanged_cells_come_from_the_old_row_or_are_listed_as_unchanged() {
     let columns = [
         ("id", ColumnKind::Integer),
         ("a", ColumnKind::Text),

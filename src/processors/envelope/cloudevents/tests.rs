@@ -129,7 +129,7 @@ fn a_table_s_change_is_a_binary_event() {
 }
 
 #[test]
-fn source_and_type_can_be_the_file_s() {
+fn source_and_type_prefix_are_configurable() {
     let config = pipeline::CloudEvents {
         type_prefix: Some("com.acme".to_owned()),
         source: Some("https://acme.example/shop?a=1".to_owned()),
@@ -166,7 +166,7 @@ fn an_outbox_event_is_a_structured_event_around_its_payload() {
 }
 
 #[test]
-fn an_outbox_event_without_its_fields_is_an_event_still() {
+fn an_outbox_event_with_missing_fields_gets_default_attributes() {
     for content in [
         r#"{"payload":null}"#,
         r#"{"payload":null,"id":"","event_type":"","aggregate_id":""}"#,
@@ -279,14 +279,14 @@ fn a_binary_event_s_value_is_the_payload_untouched() {
 }
 
 #[test]
-fn a_raw_payload_is_no_structured_event() {
+fn a_raw_payload_is_not_wrapped_in_structured_mode() {
     let record = process_by(quiet(true), structured(), message(PLACED));
     assert_eq!(value(&record), r#"{ "n" : 1.10, "n" : 2 }"#);
     assert_eq!(headers(&record), []);
 }
 
 #[test]
-fn an_event_s_own_time_is_its_time() {
+fn the_timestamp_column_sets_ce_time_and_the_record_timestamp() {
     let outbox = pipeline::Outbox {
         columns: pipeline::Columns {
             timestamp: Some(TimestampColumn {
@@ -307,7 +307,7 @@ fn an_event_s_own_time_is_its_time() {
 }
 
 #[test]
-fn headers_of_the_processor_come_first_and_those_of_the_event_do_not_double_ours() {
+fn processor_headers_come_first_and_event_headers_cannot_duplicate_ce_headers() {
     let outbox = pipeline::Outbox {
         additional_headers: vec![("ce_tenant".to_owned(), "tenant".to_owned())],
         columns: pipeline::Columns {
@@ -341,7 +341,7 @@ fn headers_of_the_processor_come_first_and_those_of_the_event_do_not_double_ours
 }
 
 #[test]
-fn names_are_written_so_that_they_are_legal() {
+fn illegal_characters_in_table_names_are_percent_encoded() {
     let table = table("ord ers/é%\u{1}", &[("id", ColumnKind::Integer)]);
     let event = || row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
     let record = process(binary(), event());
@@ -384,7 +384,7 @@ fn an_attribute_that_no_cloudevent_may_have_is_invalid() {
 }
 
 #[test]
-fn tables_and_prefixes_that_alternate_keep_what_is_theirs() {
+fn interleaved_tables_and_prefixes_each_get_their_own_ce_source() {
     let mut chain = chain(vec![quiet(false)], &sink_in(Config::CloudEvents(binary())));
     let other = table("lines", &[("id", ColumnKind::Integer)]);
     for _ in 0..2 {

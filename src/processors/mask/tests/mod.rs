@@ -121,7 +121,7 @@ fn each_action_changes_its_value_and_nothing_else() {
 }
 
 #[test]
-fn a_value_has_one_hash_wherever_it_stands() {
+fn a_value_has_the_same_hash_in_json_and_in_a_column() {
     let by_json = message_after(vec![rule("a", hash())], r#"{"a":"\u0061da@example.com"}"#);
     assert_eq!(by_json, format!(r#"{{"a":"{HASH}"}}"#));
     for (value, kind, expected) in [
@@ -242,7 +242,7 @@ fn json_is_masked_in_a_column_of_any_type() {
 }
 
 #[test]
-fn a_rule_whose_column_a_table_lacks_is_told_of_once() {
+fn an_unknown_mask_column_is_reported_once() {
     let rules = vec![
         rule("email", MaskAction::Remove),
         rule("doc.name", MaskAction::Remove),
@@ -287,7 +287,7 @@ fn a_rule_whose_column_a_table_lacks_is_told_of_once() {
 }
 
 #[test]
-fn tables_say_whose_events_are_masked() {
+fn only_events_that_match_tables_are_masked() {
     let config = pipeline::Mask {
         tables: vec![pattern("outbox"), pattern("public.customers")],
         ..mask(vec![rule("a", MaskAction::Remove)])
@@ -303,7 +303,7 @@ fn tables_say_whose_events_are_masked() {
 }
 
 #[test]
-fn a_change_that_is_no_event_passes() {
+fn outbox_non_inserts_truncates_and_oversized_events_pass_the_mask() {
     let config = mask(vec![rule("payload.a", MaskAction::Remove)]);
     let table = table("orders_outbox", &[("payload", ColumnKind::Text)]);
     let no_json = || Some(vec![text("no json")]);
@@ -489,7 +489,7 @@ fn later_processors_see_only_the_masked_event() {
 }
 
 #[test]
-fn a_rejected_event_has_the_outline_of_its_record() {
+fn a_rejected_event_keeps_its_topic_key_and_headers() {
     let config = mask(vec![rule("payload.total", MaskAction::Round(1))]);
     let text = r#"{"aggregate_id":"5","id":"e1","event_type":"created","payload":{"total":"x"}}"#;
     let error = chain_of(config.clone(), outbox()).process(message(text)).unwrap_err();
@@ -517,14 +517,14 @@ fn events_that_were_changed_are_counted() {
 }
 
 #[test]
-fn a_key_is_in_no_debug() {
+fn debug_output_does_not_show_the_hash_key() {
     let config = mask(vec![rule("a", hash())]);
     let shown = format!("{config:?} {:?}", MaskProcessor::new(&config));
     assert!(!shown.contains("0123456789abcdef"), "{shown}");
 }
 
 #[test]
-fn an_event_without_what_is_masked_keeps_its_memory() {
+fn an_event_with_nothing_to_mask_is_not_copied() {
     let bytes = Bytes::from_static(br#"{"b":1}"#);
     let event = masked(&mask(vec![rule("a", MaskAction::Remove)]), message(bytes.clone()));
     assert_eq!(content(&event).as_ptr(), bytes.as_ptr());

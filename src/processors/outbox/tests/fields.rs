@@ -76,7 +76,7 @@ fn half_a_surrogate_pair_is_invalid_only_where_text_is_needed() {
 }
 
 #[test]
-fn rows_have_their_columns_for_fields() {
+fn outbox_row_columns_supply_the_topic_key_and_headers() {
     let uuid = Value::Bytes(Bytes::from_static(&[0xAB; 16]));
     let cells = [
         ("id", ColumnKind::Uuid, text("11111111-2222-3333-4444-555555555555")),
@@ -147,7 +147,7 @@ fn timestamps_round_down() {
 }
 
 #[test]
-fn each_field_that_the_file_uses_can_be_required() {
+fn on_missing_reject_refuses_an_event_that_lacks_a_configured_field() {
     let time = TimestampColumn {
         name: "at".to_owned(),
         unit: None,

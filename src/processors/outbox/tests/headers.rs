@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn headers_keep_empty_texts_and_leave_out_what_is_no_text() {
+fn headers_keep_empty_strings_and_omit_missing_or_non_scalar_fields() {
     let record = process(outbox(), r#"{"payload":1,"aggregate_type":"","event_type":[]}"#);
     assert_eq!(header(&record, "df-aggregate-type"), Some(""));
     assert_eq!(header(&record, "df-event-type"), None);
@@ -37,7 +37,7 @@ fn own_headers_can_have_other_names_or_none() {
 }
 
 #[test]
-fn additional_headers_can_be_demanded_and_can_be_null() {
+fn additional_headers_follow_on_missing_and_on_null() {
     let config = |on_missing, on_null| Config {
         additional_headers: vec![("x-a".to_owned(), "a".to_owned()), ("x-b".to_owned(), "b".to_owned())],
         on_missing,
@@ -142,7 +142,7 @@ fn headers_can_be_json() {
 }
 
 #[test]
-fn json_can_be_a_header_and_a_member_as_it_is_written() {
+fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
     let config = |json_as, headers_as| Config {
         json_as,
         headers_as,

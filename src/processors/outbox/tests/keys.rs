@@ -83,7 +83,7 @@ fn keys_can_be_json_and_empty() {
 }
 
 #[test]
-fn a_schema_stands_around_the_key() {
+fn key_schema_wraps_the_key_in_a_schema_envelope() {
     let key = |id: &str| {
         let config = Config {
             key_as: KeyAs::Json,

@@ -48,7 +48,7 @@ fn the_value_shares_the_message_s_memory() {
 }
 
 #[test]
-fn a_message_that_is_no_object_is_all_payload() {
+fn a_message_that_is_not_a_json_object_is_used_whole_as_the_payload() {
     let contents: [&[u8]; 11] = [
         b"",
         b" ",
@@ -193,7 +193,7 @@ fn bytes_that_an_envelope_cannot_hold_are_invalid() {
 }
 
 #[test]
-fn members_can_stand_beside_the_payload() {
+fn envelope_fields_are_written_next_to_the_payload() {
     let value = |payload_as, payload: &str| {
         let content = format!(r#"{{"event_type": "a\"b", "n": 1.50, "nothing": null, "payload": {payload}}}"#);
         let value = process(with_members(payload_as), &content).value.unwrap();
@@ -225,7 +225,7 @@ fn members_can_stand_beside_the_payload() {
 }
 
 #[test]
-fn bytes_that_an_object_cannot_hold_are_told_by_their_field() {
+fn a_non_utf8_payload_with_envelope_fields_fails_and_names_the_field() {
     for form in [PayloadAs::Raw, PayloadAs::Compact, PayloadAs::JsonString] {
         let bytes = Value::Bytes(Bytes::from_static(b"\xff"));
         let row = outbox_row(&[("payload", ColumnKind::Binary, bytes)]);

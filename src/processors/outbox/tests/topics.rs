@@ -28,7 +28,7 @@ fn a_field_without_text_fails_the_topic_template() {
 }
 
 #[test]
-fn the_topic_s_steps_come_in_order() {
+fn topic_precedence_is_template_then_column_then_default_then_sink() {
     let full = || Config {
         default_topic: Some("default".to_owned()),
         ..with_topic("${t}")
@@ -171,7 +171,7 @@ fn a_topic_that_kafka_refuses_is_unroutable_and_no_later_step_hides_it() {
 }
 
 #[test]
-fn strict_wants_a_topic_of_the_first_two_steps_and_all_fields() {
+fn strict_requires_all_fields_and_a_topic_from_the_template_or_column() {
     assert_eq!(&*process(strict(Some("${event_type}")), ORDER).topic, "Created");
     let own = ORDER.replace("\"id\"", "\"topic\":\"own\",\"id\"");
     assert_eq!(&*process(strict(Some("${x}")), &own).topic, "own");
@@ -239,7 +239,7 @@ fn a_route_makes_the_topic_of_one_field() {
 }
 
 #[test]
-fn a_route_is_the_first_step_and_takes_empty_text() {
+fn a_route_overrides_the_topic_column_and_accepts_an_empty_field() {
     let topic = |event_type: &str| {
         let content = format!(r#"{{"event_type": {event_type}, "topic": "own", "payload": 1}}"#);
         published(only(with_route("(.*)", "event.${1}")).process(message(content))).topic

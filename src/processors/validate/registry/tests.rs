@@ -80,7 +80,7 @@ fn process(
 }
 
 #[test]
-fn a_version_that_has_a_number_is_asked_for_once() {
+fn a_numbered_schema_version_is_fetched_only_once() {
     let mut validate = validate(None, OnMissingSchema::Reject);
     let first = vec![("paid/2", Known::Nothing, only(2, 7))];
     assert_eq!(process(&mut validate, "2", 7, first), Ok(()));
@@ -93,7 +93,7 @@ fn a_version_that_has_a_number_is_asked_for_once() {
 }
 
 #[test]
-fn the_latest_is_asked_for_again_when_it_is_old_and_before_it_refuses() {
+fn the_latest_schema_is_refetched_when_stale_or_before_refusing_a_payload() {
     let mut validate = validate(None, OnMissingSchema::Reject);
     let first = vec![("paid/latest", Known::Nothing, only(1, 7))];
     assert_eq!(process(&mut validate, "null", 7, first), Ok(()));
@@ -134,7 +134,7 @@ fn a_missing_schema_follows_its_policy_and_can_be_registered_later() {
 }
 
 #[test]
-fn an_impossible_schema_is_not_requested() {
+fn an_invalid_schema_version_is_refused_without_a_registry_request() {
     let mut validate = validate(None, OnMissingSchema::Reject);
     for version in ["\"1.0.0\"", "0", "-1", "\"newest\""] {
         let refused = process(&mut validate, version, 7, Vec::new()).unwrap_err();
@@ -143,7 +143,7 @@ fn an_impossible_schema_is_not_requested() {
 }
 
 #[test]
-fn a_schema_that_is_none_of_json_is_said_with_what_it_is() {
+fn a_non_json_schema_is_refused_and_the_error_names_its_type() {
     let mut validate = validate(None, OnMissingSchema::Allow);
     let avro = vec![(
         "paid/1",

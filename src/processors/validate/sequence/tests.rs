@@ -50,7 +50,7 @@ fn counts(validate: &mut ValidateProcessor) -> Vec<(&'static str, u64)> {
 }
 
 #[test]
-fn an_action_says_what_becomes_of_a_fault_and_all_are_counted() {
+fn repeated_skipped_and_backward_numbers_follow_their_policy_and_are_counted() {
     let mut validate = validate([OnFault::DeadLetter, OnFault::Warn, OnFault::Halt], &[]);
     let event = |number: i64| format!(r#"{{"kind": "order", "id": 1, "no": {number}}}"#);
     for number in [3, 4, 6] {
@@ -69,7 +69,7 @@ fn an_action_says_what_becomes_of_a_fault_and_all_are_counted() {
 }
 
 #[test]
-fn an_aggregate_is_named_by_all_fields_and_a_number_may_be_a_text() {
+fn sequences_are_tracked_per_composite_key_and_accept_numeric_strings() {
     let mut validate = validate([OnFault::Halt; 3], &[]);
     for event in [
         r#"{"kind": "order", "id": "1", "no": 1}"#,
@@ -95,7 +95,7 @@ fn an_aggregate_is_named_by_all_fields_and_a_number_may_be_a_text() {
 }
 
 #[test]
-fn a_long_name_of_an_aggregate_is_still_its_own() {
+fn long_aggregate_ids_with_a_common_prefix_are_tracked_separately() {
     let mut validate = validate([OnFault::Halt; 3], &[]);
     let event = |last: char, number: i64| {
         let name = "n".repeat(500);

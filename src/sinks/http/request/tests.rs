@@ -50,7 +50,7 @@ fn body(requests: &RequestMaker, values: &[&'static [u8]]) -> Result<String, Not
 }
 
 #[test]
-fn one_event_is_its_value_as_it_is() {
+fn the_body_of_a_single_event_is_its_unchanged_value() {
     let requests = requests(Body::Payload, None);
     assert_eq!(
         requests.body(&[item(Some(b"\xff{ "), &[])]).unwrap(),
@@ -78,7 +78,7 @@ fn a_batch_is_an_array_or_lines() {
 }
 
 #[test]
-fn an_events_headers_are_the_requests_as_far_as_http_has_them() {
+fn event_headers_become_request_headers_where_http_allows() {
     let requests = RequestMaker {
         headers: HeaderMap::from_iter([(HeaderName::from_static("x-fixed"), HeaderValue::from_static("file"))]),
         ..requests(Body::Payload, None)

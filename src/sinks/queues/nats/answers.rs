@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_the_table_lacks_is_waited_for() {
+    fn an_unknown_error_code_is_retried_as_busy() {
         for code in [10002, 10109, 19999] {
             let answer = format!(r#"{{"error":{{"code":400,"err_code":{code},"description":"own words"}}}}"#);
             let StreamAnswer::Clear(AnswerVerdict::Later { how, why, .. }) = read("NATS", "a", answer.as_bytes())

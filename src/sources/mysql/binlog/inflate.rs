@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn compression_that_is_not_as_it_says_is_an_error() {
+    fn compressed_rows_with_a_wrong_length_header_or_zlib_stream_are_errors() {
         let inside = vec![7; 200_000];
         let stream = zlib(&inside);
         let len = inside.len();

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_say_what_follows() {
+    fn gtid_flags_identify_standalone_prepared_xa_and_completed_xa_transactions() {
         let said = |flags| {
             let flags = MariadbGtidFlags(flags);
             [flags.is_standalone(), flags.is_prepared_xa(), flags.is_completed_xa()]
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_as_many_as_it_says() {
+    fn a_gtid_list_decodes_only_if_its_length_matches_its_count() {
         let list = |count: u32, behind: &[u8]| {
             let data = [count.to_le_bytes().as_slice(), behind].concat();
             decode(&mut mariadb(), EventKind::MARIADB_GTID_LIST, data)

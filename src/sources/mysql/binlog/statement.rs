@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_are_read_from_each_of_their_kinds() {
+    fn plain_load_and_compressed_query_events_decode_to_the_same_query() {
         let text = b"load data ...";
         let expected = Query {
             thread_id: 7,

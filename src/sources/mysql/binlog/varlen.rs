@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_the_readme() {
+    fn the_readme_examples_decode_to_their_documented_values() {
         assert_eq!(read(&[0b1111_1011, 0xFF, 0b0000_0111], unsigned), Some(65_535));
         assert_eq!(read(&[0b1111_0011, 0xFF, 0b0000_1111], signed), Some(65_535));
         assert_eq!(read(&[0b1110_1011, 0xFF, 0b0000_1111], signed), Some(-65_535));
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_each_length() {
+    fn boundary_values_of_each_encoded_length_round_trip() {
         for bits in 0..64 {
             for value in [1_u64 << bits, (1 << bits) - 1, u64::MAX >> bits] {
                 let bytes = write(value);

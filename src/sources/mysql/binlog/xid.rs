@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepare_event_and_the_statements_name_the_same() {
+    fn a_prepare_event_and_its_sql_text_give_the_same_xid() {
         let event = XaPrepareEvent::parse(BODY).unwrap();
         assert!(!event.one_phase);
         assert_eq!(event.xid.to_string(), "X'7831',X'',1");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn all_forms_of_a_name_are_read() {
+    fn hex_and_quoted_xids_are_parsed_with_or_without_optional_parts() {
         for (text, expected, behind) in [
             (
                 "X'00fF',X'01',4294967295 ONE PHASE",
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_end_at_64_bytes() {
+    fn a_gtrid_or_bqual_over_64_bytes_is_an_error() {
         let (longest, longer) = ([b'a'; 64], [b'a'; 65]);
         assert!(XaPrepareEvent::parse(&body(0, 1, &longest, &longest)).is_ok());
         let too_long = |part| Err(XidError::TooLong { part, length: 65 });
@@ -297,7 +297,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_and_bytes_and_value_agree(
+        fn any_xid_round_trips_through_sql_text_and_a_prepare_event(
             one_phase: bool,
             format: u32,
             gtrid in prop::collection::vec(any::<u8>(), 0..=64),
@@ -311,7 +311,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_name_or_an_error(bytes: Vec<u8>, text in "[xX'\", 0-9a\\\\]*") {
+        fn parsing_arbitrary_bytes_as_an_xid_never_panics(bytes: Vec<u8>, text in "[xX'\", 0-9a\\\\]*") {
             let _ = XaPrepareEvent::parse(&bytes);
             let _ = Xid::parse_prefix(&bytes);
             let _ = Xid::parse_prefix(text.as_bytes());

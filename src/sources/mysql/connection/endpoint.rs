@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_asked_again_while_one_of_them_may_come() {
+    fn connecting_is_retried_unless_every_server_fails_permanently() {
         let all = |tried: Vec<TriedServer>| MysqlError::NoServer { tried }.recovery();
         assert_eq!(
             all(vec![tried("db1", refused()), tried("db2", wrong_password())]),

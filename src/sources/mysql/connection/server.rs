@@ -408,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_of_both_servers() {
+    fn the_version_gives_the_flavor_and_unsupported_versions_are_refused() {
         for (version, expected) in [
             ("8.0.36", Flavor::Mysql),
             ("9.7.4-2", Flavor::Mysql),
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_hold_whatever_the_text() {
+    fn quote_doubles_apostrophes_and_hex_encodes_text_with_a_backslash() {
         assert_eq!(quote("it's"), "'it''s'");
         assert_eq!(quote("a\\'"), "CONVERT(X'615C27' USING utf8mb4)");
     }

@@ -141,7 +141,7 @@ fn a_position_keeps_a_bounded_number_of_tables_and_the_outbox_among_them() {
 
 proptest! {
     #[test]
-    fn a_name_that_is_traced_back_is_never_a_wrong_one(
+    fn undoing_alter_table_gives_the_original_column_name_or_a_placeholder(
         statements in prop::collection::vec(prop::collection::vec(
             "(DROP [abnxy]|RENAME COLUMN [abn] TO [abxy]|(ADD [axy]|MODIFY [abnx]|CHANGE [abn] [abxy]) (INT|DATE)( FIRST| AFTER [abn])?)",
             1..4,

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lock_is_in_doubt_when_it_was_not_looked_at_for_as_long_as_the_server_waits() {
+    async fn a_lock_is_in_doubt_when_its_last_check_is_too_old() {
         let (sender, watched) = seen_now();
         let lock = watched.lock();
         assert!(lock.is_sure().unwrap());
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_that_waited_for_room_stays_while_the_lock_is_in_doubt() {
+    async fn a_batch_blocked_by_a_full_channel_is_not_sent_while_the_lock_is_in_doubt() {
         let (sender, watched) = seen_now();
         let lock = watched.lock();
         let (out, mut relay) = mpsc::channel(1);
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_look_that_began_after_the_question_answers_it() {
+    async fn recheck_lock_ignores_a_check_that_started_before_the_call() {
         let (sender, mut watched) = seen_now();
         let early = SeenAt::now();
         advance(Duration::from_secs(30)).await;

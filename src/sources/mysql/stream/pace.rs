@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pace_is_high_by_one_large_read_or_by_many_small_ones_in_a_row() {
+    fn one_large_read_or_many_rapid_small_reads_mark_the_stream_as_busy() {
         let begun = Instant::now();
         let after = |micros| begun + Duration::from_micros(micros);
         let mut pace = Pace::new(begun);

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_grows_while_nothing_comes_is_a_stall() {
+    fn a_growing_binlog_without_received_events_is_a_stall() {
         // The second check first sees the log's end, and the third check sees that it has moved.
         assert_eq!(Watch::new().stalls(|_| 100, |second| 100 + second), Some(12));
         // The log does not have to keep growing.
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_at_rest_is_no_stall_wherever_it_ends() {
+    fn an_idle_binlog_is_not_a_stall_whatever_its_end_position() {
         assert_eq!(Watch::new().stalls(|_| 100, |_| 100), None);
         assert_eq!(Watch::new().stalls(|_| 100, |_| 150), None);
     }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_to_go_on_once_something_came_or_nothing_is_left() {
+    fn progress_is_made_once_the_position_advances_or_reaches_the_binlog_end() {
         let made = |read: fn(u64) -> u64| {
             let mut watch = Watch::new();
             watch.stalls(read, |_| 300);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_that_was_told_before_the_last_event_came_is_no_sign() {
+    fn a_binlog_end_observed_before_the_last_event_is_ignored() {
         let mut watch = Watch::new();
         let old = end_at(50, watch.now());
         watch.seconds += 1;
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_of_ours_and_a_stop_of_the_process_are_no_stall() {
+    fn backpressure_and_a_suspended_process_do_not_count_as_a_stall() {
         let mut watch = Watch::new();
         assert_eq!(watch.stalls(|_| 100, |second| 100 + second.min(3)), Some(12));
         watch.progress.excuse(watch.now());

@@ -306,7 +306,7 @@ proptest! {
 
     /// The base never moves back, and every id is unique.
     #[test]
-    fn bases_grow_and_ids_are_distinct(units in logs()) {
+    fn the_base_lsn_never_decreases_and_event_ids_are_unique(units in logs()) {
         let mut all = Vec::new();
         let mut assembler = PgoutputAssembler::new("d", selector(), start());
         let mut base = Lsn::ZERO;
@@ -340,7 +340,7 @@ fn a_keep_alive_inside_a_transaction_is_no_boundary() {
 }
 
 #[test]
-fn a_changed_selection_does_not_shift_the_count() {
+fn resuming_with_fewer_selected_tables_neither_skips_nor_repeats_rows() {
     let units = [Unit::Transaction {
         commit: Lsn(50),
         end: Lsn(58),
@@ -403,7 +403,7 @@ fn unselected_changes_are_counted_by_reason() {
 }
 
 #[test]
-fn an_update_of_an_outbox_can_be_told_of_without_its_rows() {
+fn an_outbox_update_is_emitted_without_row_data() {
     let units = [Unit::Transaction {
         commit: Lsn(50),
         end: Lsn(58),
@@ -425,7 +425,7 @@ fn an_update_of_an_outbox_can_be_told_of_without_its_rows() {
 }
 
 #[test]
-fn a_few_events_do_not_pin_what_was_read_with_them() {
+fn a_small_event_among_skipped_data_is_copied_out_of_the_read_buffer() {
     let mut assembler = PgoutputAssembler::new("d", selector(), start());
     let large = payload(|out| {
         out.put_slice(b"M\0");
@@ -468,7 +468,7 @@ fn begin() -> Bytes {
 
 /// The events before the bad change are handed over, with the position at which the next session begins.
 #[test]
-fn a_change_that_cannot_be_read_is_not_passed_by() {
+fn the_position_does_not_advance_past_an_undecodable_change() {
     let row_of = |relation: u32, cells: u16| {
         payload(|out| {
             out.put_u8(b'I');
@@ -519,7 +519,7 @@ fn a_change_that_cannot_be_read_is_not_passed_by() {
 }
 
 #[test]
-fn how_old_a_transaction_is_shows_by_the_server_s_own_clock() {
+fn lag_is_the_server_send_time_minus_the_commit_time_and_never_negative() {
     let committed_us = crate::sources::postgres::pgoutput::wire::unix_us(5);
     for (sent_us, lag) in [
         (committed_us + 80_000, Duration::from_millis(80)),

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn each_character_is_asked_for_once_and_a_cell_without_equivalent_keeps_its_bytes() {
+    fn characters_are_looked_up_once_and_an_unconvertible_cell_keeps_its_bytes() {
         let mut transcoder = Transcoder::new(Encoding::SingleByte).unwrap();
         assert_eq!(
             transcoder.message(&insert(b't', b"\xF6\x81\xF6")),
@@ -293,7 +293,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_need_one_question_at_most(
+        fn any_message_is_transcoded_after_at_most_one_character_lookup(
             tag in prop::sample::select(&b"MOYRIUDB"[..]),
             body in prop::collection::vec(prop::sample::select(&b"\0\0\0\0\x01\x02t\"\x8E\x8F\xA1\xF6"[..]), 0..40),
             encoding in prop::sample::select(&[Encoding::SingleByte, Encoding::Euc, Encoding::EucTaiwan][..]),

@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_without_a_meaning_are_errors() {
+    fn unknown_flags_invalid_strings_and_trailing_bytes_are_errors() {
         let cases: [(&[u8], &str); 9] = [
             (
                 b"T\0\0\0\0\0!",
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn truncate_tells_its_options() {
+    fn truncate_decodes_its_cascade_and_restart_identity_options() {
         for (options, cascade, restart_identity) in
             [(0, false, false), (1, true, false), (2, false, true), (3, true, true)]
         {
@@ -452,7 +452,7 @@ mod tests {
         }
 
         #[test]
-        fn no_more_is_collected_than_the_payload_holds(tag in prop::sample::select(b"RT".to_vec()), body: Vec<u8>) {
+        fn decoding_never_allocates_more_entries_than_the_payload_has_bytes(tag in prop::sample::select(b"RT".to_vec()), body: Vec<u8>) {
             let payload = Bytes::from([&[tag], body.as_slice()].concat());
             match decode(&payload) {
                 Ok(LogicalMessage::Truncate { relations, .. }) => prop_assert!(relations.capacity() <= payload.len()),

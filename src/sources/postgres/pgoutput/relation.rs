@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn same_description_keeps_the_pointer_and_another_replaces_it() {
+    fn a_cached_table_is_replaced_only_when_its_relation_message_changes() {
         let mut relations = relations();
         let message = described(ReplicaIdentity::Default, &[("id", 20, true)]);
         let first = relations.describe(&message).clone();
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn table_with_whole_old_rows_is_given_its_key() {
+    fn identify_sets_the_key_columns_of_a_table_with_replica_identity_full() {
         let message = described(ReplicaIdentity::Full, &[("a", 23, false), ("b", 25, false)]);
         let mut relations = relations();
         assert!(!relations.describe(&message).keyed);
@@ -336,7 +336,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_description_gives_its_columns(
+        fn any_relation_message_gives_a_table_with_the_same_column_count(
             ids in prop::collection::vec(0_u32..4000, 0..9),
             flags: u16,
             identity in prop::sample::select(b"dnfi".to_vec()),

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_at_the_end_of_time_stay_there() {
+    fn epoch_conversion_saturates_instead_of_overflowing() {
         assert_eq!((unix_us(0), postgres_us(0)), (EPOCH_US, -EPOCH_US));
         assert_eq!((unix_us(i64::MAX), postgres_us(i64::MIN)), (i64::MAX, i64::MIN));
     }
@@ -260,7 +260,7 @@ mod tests {
         }
 
         #[test]
-        fn status_update_holds_what_was_put_in(lsns: [u64; 3], clock: i64, reply_requested: bool, before: Vec<u8>) {
+        fn a_standby_status_update_encodes_all_its_fields(lsns: [u64; 3], clock: i64, reply_requested: bool, before: Vec<u8>) {
             let [written, flushed, applied] = lsns.map(Lsn);
             let clock_us = unix_us(clock);
             let status = StandbyStatus { written, flushed, applied, clock_us, reply_requested };

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_with_the_same_place_and_xid_but_another_time_is_another_one() {
+    fn a_transaction_with_the_same_lsn_and_xid_but_another_time_is_not_recognised() {
         assert!(recognises(transaction(20, 5), 30, 10, &[transaction(20, 5)]));
         assert!(!recognises(transaction(20, 5), 30, 10, &[transaction(20, 6)]));
     }

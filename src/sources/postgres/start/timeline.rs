@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_before_the_switch_point_goes_on_where_it_is() {
+    fn a_position_up_to_the_switch_point_keeps_its_lsn_on_the_new_timeline() {
         for (timeline, base) in [(1, 0xFF), (1, 0x100), (2, 0x200), (3, 0x900)] {
             let carried = carry_over(&saved(timeline, base, base), &server(3)).unwrap();
             assert_eq!(carried, saved(3, base, base));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn events_past_the_switch_point_halt_with_the_facts() {
+    fn events_past_the_switch_point_halt_naming_the_lsns_and_timelines() {
         let error = carry_over(&saved(1, 0x180, 0x101), &server(3)).expect_err("events were relayed");
         let text = error.to_string();
         for fact in ["0/101", "timeline 1", "timeline 3", "0/100", "--accept-gap"] {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_timeline_is_that_of_a_primary_that_was_replaced() {
+    fn a_server_on_an_older_timeline_than_the_checkpoint_is_refused() {
         let error = carry_over(&saved(3, 0x10, 0), &server(2)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
     }
@@ -264,7 +264,7 @@ mod tests {
 
         /// Every position that is carried over lies in the log that both timelines share.
         #[test]
-        fn nothing_is_carried_over_a_switch_point(base in 0_u64..0x200, events in 0_u64..0x200, commit in prop::option::of(0_u64..0x200)) {
+        fn a_position_moved_to_a_new_timeline_never_exceeds_the_switch_point(base in 0_u64..0x200, events in 0_u64..0x200, commit in prop::option::of(0_u64..0x200)) {
             let mut position = saved(1, base, events);
             if let Some(commit) = commit {
                 position = inside(position, commit);

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_log_that_moves_while_nothing_comes_is_a_stall() {
+    async fn a_growing_wal_without_received_data_is_a_stall() {
         let mut progress = WalProgress::new();
         assert_eq!(a_minute_later(&mut progress, 1_000, 1_000).await, None);
         // The stall counts from the last time that the whole log had been received.
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_log_is_none_though_its_end_lies_behind_a_page_header() {
+    async fn an_idle_wal_is_not_a_stall_even_if_its_end_is_a_page_header_ahead() {
         let mut progress = WalProgress::new();
         for log_end in [900, 1_000, 1_040] {
             assert_eq!(a_minute_later(&mut progress, log_end, 1_000).await, None);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_keep_alive_that_says_the_same_place_is_no_progress() {
+    async fn a_keep_alive_that_repeats_an_lsn_is_not_progress() {
         let mut progress = WalProgress::new();
         progress.observe(Lsn(9_000), Lsn(1_000));
         for _ in 0..3 {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_reads_on_makes_progress_also_where_it_has_been_before() {
+    async fn advancing_keep_alives_are_progress_even_below_the_start_position() {
         let mut progress = WalProgress::new();
         progress.observe(Lsn(9_000), Lsn(1_000));
         progress.keep_alive(Lsn(100), Lsn(1_000));

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_and_our_own_name_match() {
+    fn synchronous_standby_names_matches_a_wildcard_or_our_application_name() {
         for setting in ["*", "ANY 1 (*)", "FIRST 2 (a, \"*\")", "a,TailPost", "1 (\"tailpost\")"] {
             assert!(matches(setting, "tailpost"), "{setting}");
         }
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_stream_is_rarer_the_more_log_it_must_read_again() {
+    fn the_stream_restarts_less_often_the_more_wal_it_must_reread() {
         for (mib, seconds, reread_mib, limit_mib, expected) in [
             (1, 59, 0, None, false),
             (1, 60, 0, None, true),

@@ -170,7 +170,7 @@ impl Peer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_server_hears_from_us_in_the_middle_of_a_large_frame() {
+async fn status_updates_are_sent_while_a_large_frame_is_being_received() {
     let mut peer = start(4).opened().await;
     let whole = message(50, "outbox", &[b'x'; 90_000]);
     let (head, tail) = whole.split_at(40_000);
@@ -187,7 +187,7 @@ async fn the_server_hears_from_us_in_the_middle_of_a_large_frame() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_server_hears_from_us_while_nothing_can_be_handed_over() {
+async fn status_updates_are_sent_while_the_batch_channel_is_full() {
     let mut peer = start(1);
     // The opening batch fills the channel, so that this one must wait.
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();
@@ -199,7 +199,7 @@ async fn the_server_hears_from_us_while_nothing_can_be_handed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stuck_sink_costs_the_connection_after_stall_timeout_and_nothing_else() {
+async fn a_stuck_sink_closes_the_connection_after_stall_timeout_without_losing_events() {
     let mut peer = start(1);
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();
     let mut rest = Vec::new();
@@ -211,7 +211,7 @@ async fn a_stuck_sink_costs_the_connection_after_stall_timeout_and_nothing_else(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_endangered_slot_is_given_up_while_nothing_can_be_handed_over() {
+async fn an_endangered_slot_ends_the_stream_while_the_batch_channel_is_full() {
     let mut peer = start(1);
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();
     for _ in 0..6 {
@@ -230,7 +230,7 @@ async fn an_endangered_slot_is_given_up_while_nothing_can_be_handed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_keep_alive_that_asks_is_answered_and_only_what_was_saved_is_confirmed() {
+async fn a_keep_alive_reply_confirms_only_the_saved_position() {
     let mut peer = start(4).opened().await;
     peer.server.write_all(&keep_alive(90, true)).await.unwrap();
     while status_update(&mut peer.server).await != (90, 0) {}
@@ -266,7 +266,7 @@ async fn nothing_is_confirmed_beyond_what_this_connection_received() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_leaves_when_the_last_position_is_saved_and_confirms_it() {
+async fn a_stop_waits_for_the_last_checkpoint_and_confirms_it_before_closing() {
     let mut peer = start(4).opened().await;
     peer.server.write_all(&keep_alive(90, false)).await.unwrap();
     let end = peer.batches.recv().await.unwrap().end;
@@ -311,7 +311,7 @@ async fn a_message_over_the_limit_is_named_and_not_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claimed_length_is_no_reason_to_allocate_or_to_wait() {
+async fn an_invalid_frame_length_fails_without_waiting_for_the_whole_frame() {
     for (tag, claimed) in [
         (b'E', u32::MAX),
         (b'E', 0x7FFF_FFFF),
@@ -356,7 +356,7 @@ async fn a_protocol_violation_halts_and_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_publication_that_is_too_young_halts_with_the_way_out() {
+async fn a_publication_newer_than_the_position_halts_and_suggests_accept_gap() {
     let missing = b"SERROR\0C42704\0MPublikation p existiert nicht\0Rget_publication_oid\0\0";
     let skipped = b"SWARNING\0C55000\0MPublikation p wurde nicht geladen\0RLoadPublications\0\0";
     for bytes in [frame(b'E', missing), frame(b'N', skipped)] {
@@ -390,7 +390,7 @@ async fn a_silent_server_is_given_up_unless_it_shows_itself_alive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_shuts_down_is_left_though_the_sink_is_stuck() {
+async fn a_server_shutdown_ends_the_stream_even_if_the_sink_is_stuck() {
     let mut peer = start(1);
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();
     status_update(&mut peer.server).await;
@@ -447,7 +447,7 @@ impl Peer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_waits_while_its_log_moves_is_given_up_and_the_pipeline_is_not_ready_until_something_comes() {
+async fn an_idle_walsender_with_growing_wal_causes_a_retry_and_fails_readiness() {
     let peer = start(4).opened().await;
     assert_eq!(peer.ready(), Ok(()));
     let status = std::sync::Arc::clone(&peer.status);
@@ -467,7 +467,7 @@ async fn keep_alives_with_the_same_place_do_not_make_a_stall_go_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_reads_on_or_is_at_work_is_not_given_up() {
+async fn the_stream_stays_open_while_the_walsender_advances_or_is_busy() {
     let mut peer = start(64).opened().await;
     // The server reads older log that has no events for us.
     peer.seconds(300, &Walsender::Waits, |second| Some(keep_alive(second / 10, false)))
@@ -478,7 +478,7 @@ async fn a_server_that_reads_on_or_is_at_work_is_not_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_holds_back_what_it_has_is_kept_and_its_reason_shown_until_that_has_passed() {
+async fn a_held_back_walsender_stays_connected_and_fails_readiness_until_data_arrives() {
     let mut peer = start(4).opened().await;
     let held_back = Walsender::HeldBack("a standby is away".to_owned());
     peer.seconds(300, &held_back, |_| Some(keep_alive(1, false))).await;

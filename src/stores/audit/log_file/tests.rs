@@ -36,7 +36,7 @@ fn verified(path: &Path) -> AuditVerifier<usize> {
 }
 
 #[test]
-fn the_chain_goes_over_files_and_processes() {
+fn the_hash_chain_continues_across_rotations_and_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), 1000, None);
     for _ in 0..3 {
@@ -61,7 +61,7 @@ fn the_chain_goes_over_files_and_processes() {
 }
 
 #[test]
-fn only_so_many_full_files_are_kept() {
+fn only_the_configured_number_of_rotated_files_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), 500, Some(2));
     append(&mut AuditLog::new(settings.clone()), 20);
@@ -106,7 +106,7 @@ fn a_crash_between_two_files_breaks_no_chain() {
 }
 
 #[test]
-fn one_that_was_changed_at_its_end_is_not_gone_on_with() {
+fn a_log_with_a_modified_last_line_fails_to_open() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), u64::MAX, None);
     append(&mut AuditLog::new(settings.clone()), 2);
@@ -131,7 +131,7 @@ fn only_one_process_can_open_an_audit_log() {
 }
 
 #[test]
-fn a_disk_that_is_full_takes_nothing_until_there_is_room() {
+fn an_append_fails_on_a_full_disk_and_succeeds_once_there_is_space() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), u64::MAX, None);
     fs::create_dir(settings.path.parent().unwrap()).unwrap();

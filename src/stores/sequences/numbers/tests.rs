@@ -42,7 +42,7 @@ fn written(numbers: &mut Numbers, kept: &mut HashMap<String, i64>) {
 }
 
 #[test]
-fn each_number_is_held_against_the_highest() {
+fn each_sequence_number_is_compared_with_the_highest_seen() {
     use crate::model::sequence_fault::SequenceFault::{Backwards, Gap, Repeat};
     assert_eq!(faults(&[7, 8, 9]), [None; 3]);
     assert_eq!(
@@ -54,7 +54,7 @@ fn each_number_is_held_against_the_highest() {
 }
 
 #[test]
-fn an_aggregate_that_was_forgotten_is_taken_at_any_number() {
+fn an_evicted_aggregate_accepts_any_sequence_number() {
     let mut numbers = Numbers::new(2);
     let mut kept = HashMap::new();
     for (aggregate, number) in [("a", 1), ("b", 1), ("a", 2), ("c", 1), ("b", 9)] {
@@ -77,7 +77,7 @@ fn changes_that_could_not_be_written_are_written_later() {
 }
 
 #[test]
-fn events_lost_from_the_log_do_not_silence_the_rule() {
+fn sequence_checks_resume_even_if_the_last_event_was_lost_from_the_log() {
     // The last event was lost with a server. The next number of an aggregate shows that new events have begun.
     let kept = [("a".to_owned(), 3), ("b".to_owned(), 5)];
     let mut numbers = Numbers::of(10, kept, Some("gone".to_owned()), []);
@@ -87,7 +87,7 @@ fn events_lost_from_the_log_do_not_silence_the_rule() {
 }
 
 #[test]
-fn a_halt_is_one_whenever_it_comes_again() {
+fn a_gap_that_halted_the_pipeline_halts_again_after_a_restart() {
     let mut numbers = Numbers::new(10);
     let halts = |numbers: &mut Numbers, number, place| {
         numbers
@@ -107,7 +107,7 @@ proptest! {
     /// For any events, any restarts and any repeated events, each event gets the same verdict as in a run without
     /// restarts.
     #[test]
-    fn a_restart_tells_each_event_what_no_restart_tells_it(
+    fn restarts_do_not_change_the_verdict_on_any_event(
         events in prop::collection::vec((0_u8..4, 0_i64..6), 1..60),
         ends in prop::collection::vec((1_usize..12, 0_usize..12), 0..8),
     ) {

@@ -71,7 +71,7 @@ fn a_gtid_is_read_and_printed() {
 }
 
 #[test]
-fn numbers_end_where_servers_end() {
+fn transaction_numbers_outside_the_server_s_range_are_refused() {
     let source = A.parse().unwrap();
     let last = Gtid::new(source, Tag::NONE, 9_223_372_036_854_775_806).unwrap();
     assert_eq!(gtid(&last.to_string()), last);
@@ -83,7 +83,7 @@ fn numbers_end_where_servers_end() {
 }
 
 #[test]
-fn tags_are_words_of_32_at_most() {
+fn a_tag_is_an_identifier_of_at_most_32_characters() {
     let longest = "a".repeat(32);
     for (text, expected) in [("_", "_"), ("A9_z", "a9_z"), ("", ""), (&longest, &longest)] {
         assert_eq!(text.parse::<Tag>().unwrap().as_str(), expected);
@@ -307,7 +307,7 @@ fn a_removed_transaction_leaves_a_hole() {
 }
 
 #[test]
-fn a_subset_is_covered_at_both_ends() {
+fn is_subset_checks_both_ends_of_each_interval() {
     let executed = set(&format!("{A}:3-6:9:blue:1-5,{B}:1-2"));
     for (text, expected) in [
         (String::new(), true),

@@ -35,7 +35,7 @@ fn kind(plan: Result<Arc<TablePlan>, Missing>) -> ColumnKind {
 }
 
 #[test]
-fn a_type_of_the_same_width_is_told_of_once_where_another_was_known() {
+fn a_column_type_change_of_the_same_width_is_reported_once() {
     let mut tables = tables();
     assert_eq!(kind(answered(&mut tables, 1, column("id", "uuid"))), ColumnKind::Uuid);
     assert_eq!(kind(answered(&mut tables, 2, column("id", "uuid"))), ColumnKind::Uuid);
@@ -58,7 +58,7 @@ fn a_type_of_the_same_width_is_told_of_once_where_another_was_known() {
 }
 
 #[test]
-fn a_table_that_is_gone_is_what_it_was_or_bytes() {
+fn a_dropped_table_uses_its_last_known_column_types_or_falls_back_to_binary() {
     let mut tables = tables();
     let Err(Missing::GuessOfGone(guessed)) = answered(&mut tables, 1, TableAnswer::Gone) else {
         panic!()
@@ -71,7 +71,7 @@ fn a_table_that_is_gone_is_what_it_was_or_bytes() {
 }
 
 #[test]
-fn a_column_that_is_gone_or_hidden_is_a_guess() {
+fn column_types_are_guessed_for_a_hidden_table_or_a_renamed_or_retyped_column() {
     for answer in [
         TableAnswer::Hidden,
         column("ident", "uuid"),

@@ -142,7 +142,7 @@ fn readable(items: &[Item], held: usize) -> Vec<Item> {
 
 proptest! {
     #[test]
-    fn cut_anywhere_each_committed_row_comes_exactly_once(
+    fn each_committed_row_is_emitted_exactly_once_across_restarts_at_any_point(
         items in prop::collection::vec(item(), 1..10),
         cuts in prop::collection::vec((1..25_usize, 1..6_usize), 1..8),
     ) {
@@ -163,7 +163,7 @@ proptest! {
     }
 
     #[test]
-    fn the_position_behind_any_event_goes_on_with_the_next(
+    fn resuming_after_any_event_gives_exactly_the_remaining_events(
         items in prop::collection::vec(item(), 1..8),
         batch in 1..30_usize,
         cut in 0..40_usize,
@@ -259,7 +259,7 @@ fn a_gtid_counts_only_when_its_transaction_has_ended() {
 }
 
 #[test]
-fn a_place_in_a_file_moves_on_with_what_is_not_ours_and_with_heartbeats() {
+fn the_file_position_advances_past_unlisted_tables_rotations_and_ddl() {
     let items = [
         one_transaction(vec![inserts(LogTable::Other, 3)]),
         Item::Rotate,
@@ -280,7 +280,7 @@ fn a_place_in_a_file_moves_on_with_what_is_not_ours_and_with_heartbeats() {
 }
 
 #[test]
-fn another_choice_of_tables_does_not_shift_what_is_done() {
+fn resuming_with_fewer_selected_tables_neither_skips_nor_repeats_rows() {
     let items = [one_transaction(vec![
         inserts(LogTable::Orders, 2),
         inserts(LogTable::Outbox, 2),
@@ -305,7 +305,7 @@ fn another_choice_of_tables_does_not_shift_what_is_done() {
 }
 
 #[test]
-fn updates_of_an_outbox_are_told_of_without_their_rows_wherever_reading_begins() {
+fn outbox_updates_are_emitted_without_row_data_from_any_start_position() {
     let updates = LogRows {
         kind: EventKind::UPDATE_ROWS,
         ..inserts(LogTable::Outbox, 3)
@@ -410,7 +410,7 @@ fn an_insert_as_a_statement_halts_unless_it_was_accepted() {
 }
 
 #[test]
-fn a_transaction_that_a_crash_cut_short_is_as_if_it_had_never_been() {
+fn buffered_rows_of_a_transaction_cut_short_by_a_server_crash_are_dropped() {
     // A transaction lacks its XID. The next file has another transaction with the same GTID and offset.
     let torn = Log::new(Naming::Mariadb, &[one_transaction(vec![inserts(LogTable::Outbox, 2)])]);
     let from = torn.beginning();
@@ -461,7 +461,7 @@ fn in_file(event: &Bytes) -> Bytes {
 }
 
 #[test]
-fn rows_that_a_transaction_took_back_are_counted_and_not_published() {
+fn rolled_back_rows_are_skipped_and_counted_or_halt_if_already_published() {
     let items = [Item::Undone {
         undone: vec![inserts(LogTable::Outbox, 3)],
         rows: vec![inserts(LogTable::Outbox, 2)],
@@ -492,7 +492,7 @@ fn rows_that_a_transaction_took_back_are_counted_and_not_published() {
 }
 
 #[test]
-fn a_whole_transaction_that_was_taken_back_is_not_published() {
+fn a_rolled_back_transaction_is_not_published() {
     for naming in NAMINGS {
         let log = Log::new(naming, &[one_transaction(vec![inserts(LogTable::Outbox, 2)])]);
         let from = log.beginning();
@@ -512,7 +512,7 @@ fn a_whole_transaction_that_was_taken_back_is_not_published() {
 }
 
 #[test]
-fn a_base_that_the_log_does_not_lead_to_halts() {
+fn a_reread_halts_if_the_binlog_lacks_the_saved_gtid() {
     let log = Log::new(Naming::Mariadb, &[one_transaction(vec![inserts(LogTable::Outbox, 1)])]);
     let mut from = log.beginning();
     from.base = MysqlBase::Mariadb("0-9-4".parse().unwrap());
@@ -530,7 +530,7 @@ fn a_base_that_the_log_does_not_lead_to_halts() {
 }
 
 #[test]
-fn more_tables_than_are_kept_do_not_part_a_statement_from_its_tables() {
+fn table_maps_of_the_current_statement_survive_a_table_cache_overflow() {
     let log = Log::new(Naming::Gtids, &[one_transaction(vec![inserts(LogTable::Outbox, 1)])]);
     let from = log.beginning();
     let mut assembler = assembler(&from, options(ALL));
@@ -567,7 +567,7 @@ fn names_in_statements_are_folded_where_the_server_folds_them() {
 }
 
 #[test]
-fn small_events_are_judged_row_by_row_whatever_the_limit() {
+fn the_size_limit_applies_to_each_row_of_a_small_rows_event() {
     let log = Log::new(Naming::Gtids, &[one_transaction(vec![inserts(LogTable::Outbox, 60)])]);
     let from = log.beginning();
     let options = AssemblerOptions {
@@ -608,7 +608,7 @@ fn truncates_of_ordinary_tables_are_events_and_of_outboxes_are_counted() {
 }
 
 #[test]
-fn positions_beyond_4_gib_are_told_by_their_low_bits() {
+fn positions_beyond_4_gib_are_rebuilt_from_their_low_32_bits() {
     assert_eq!(whole_position(100, 200), 200);
     assert_eq!(whole_position(0xFFFF_FF00, 0x10), 0x1_0000_0010);
     assert_eq!(whole_position(0x1_FFFF_FF00, 0x10), 0x2_0000_0010);
@@ -664,7 +664,7 @@ fn an_xa_transaction_that_is_too_large_halts_and_is_skipped_as_a_whole_when_that
 }
 
 #[test]
-fn a_fragment_of_rows_halts_by_name_until_the_operator_accepts_the_gap() {
+fn a_partial_row_data_event_halts_until_the_gap_is_accepted() {
     let fragment = LogRows {
         kind: EventKind::PARTIAL_ROW_DATA,
         ..inserts(LogTable::Outbox, 1)

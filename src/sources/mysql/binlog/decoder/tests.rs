@@ -96,7 +96,7 @@ fn a_damaged_event_says_where_it_is() {
 }
 
 #[test]
-fn events_that_are_cut_or_go_on_are_errors() {
+fn truncated_events_and_trailing_bytes_are_errors() {
     for captured in &*CAPTURED {
         let event = &captured.event;
         for len in 0..event.len() {
@@ -123,7 +123,7 @@ fn data_that_is_cut_is_an_error_or_shorter_but_never_a_panic() {
 }
 
 #[test]
-fn made_up_events_are_read_with_a_checksum_and_without() {
+fn artificial_rotate_and_heartbeat_events_decode_with_or_without_a_checksum() {
     let rotate = Sample::made_up(
         EventKind::ROTATE,
         [&4_u64.to_le_bytes(), b"binlog.000007".as_slice()].concat(),
@@ -145,7 +145,7 @@ fn made_up_events_are_read_with_a_checksum_and_without() {
 }
 
 #[test]
-fn a_list_that_mariadb_makes_up_is_read_with_a_checksum_and_without() {
+fn an_artificial_mariadb_gtid_list_decodes_with_or_without_a_checksum() {
     let data = [&1_u32.to_le_bytes(), [1; 16].as_slice()].concat();
     let list = Sample::made_up(EventKind::MARIADB_GTID_LIST, data);
     for event in [list.with_checksum(), list.without_checksum()] {
@@ -207,7 +207,7 @@ fn a_format_that_cannot_be_read_is_an_error() {
 }
 
 #[test]
-fn without_checksums_a_format_s_own_may_be_stale() {
+fn a_stale_format_description_checksum_is_ignored_when_checksums_are_off() {
     let data = format_data("8.4.0", &post_header_lens(), 0);
     let mut event = Sample::new(EventKind::FORMAT_DESCRIPTION, data)
         .with_checksum()
@@ -218,7 +218,7 @@ fn without_checksums_a_format_s_own_may_be_stale() {
 }
 
 #[test]
-fn a_format_that_lost_its_algorithm_is_damaged() {
+fn a_format_description_with_a_zeroed_algorithm_byte_is_a_checksum_error() {
     let data = format_data("8.4.0", &post_header_lens(), 1);
     let algorithm_at = EventHeader::LEN + data.len() - 1;
     let mut event = Sample::new(EventKind::FORMAT_DESCRIPTION, data)
@@ -230,7 +230,7 @@ fn a_format_that_lost_its_algorithm_is_damaged() {
 }
 
 #[test]
-fn mariadb_is_known_by_its_version_or_its_kinds() {
+fn mariadb_is_detected_by_its_version_or_its_number_of_event_types() {
     let lens = [post_header_lens(), vec![0; 129]].concat();
     for (version, lens, mariadb) in [
         ("8.4.0", post_header_lens(), false),
@@ -243,7 +243,7 @@ fn mariadb_is_known_by_its_version_or_its_kinds() {
 }
 
 #[test]
-fn an_unknown_kind_is_said_to_be_ignorable_or_not() {
+fn an_unknown_event_type_is_ignorable_only_if_its_flag_is_set() {
     for (flags, ignorable) in [(0, false), (0x80, true)] {
         let event = Sample {
             flags,
@@ -269,7 +269,7 @@ fn an_incident_is_never_taken_for_another_event() {
 }
 
 #[test]
-fn events_that_end_a_transaction_hold_nothing_else() {
+fn xid_and_xa_prepare_events_decode_only_with_their_exact_length() {
     let event = decode(&mut mysql(), EventKind::XID, 77_u64.to_le_bytes()).unwrap();
     assert_eq!(event, BinlogEvent::Xid(77));
     decode(&mut mysql(), EventKind::XID, [0; 9]).unwrap_err();
@@ -289,7 +289,7 @@ fn events_that_end_a_transaction_hold_nothing_else() {
 }
 
 #[test]
-fn kinds_of_the_stream_may_not_stand_in_a_transaction() {
+fn stream_control_events_inside_a_transaction_payload_are_errors() {
     let decoder = mysql();
     for kind in [
         EventKind::TRANSACTION_PAYLOAD,

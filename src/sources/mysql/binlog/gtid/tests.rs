@@ -85,7 +85,7 @@ fn a_replica_s_log_has_both_commit_times() {
 }
 
 #[test]
-fn numbers_that_no_transaction_has_are_errors() {
+fn a_gtid_with_an_out_of_range_transaction_number_is_an_error() {
     for number in [0, i64::MAX.unsigned_abs(), u64::MAX] {
         let error = gtid(EventKind::GTID, untagged(0, number, &[])).unwrap_err();
         assert!(matches!(error, BinlogError::Gtid { .. }), "{error}");
@@ -101,7 +101,7 @@ fn numbers_that_no_transaction_has_are_errors() {
 }
 
 #[test]
-fn every_field_of_a_tagged_one_is_read() {
+fn a_tagged_gtid_event_with_every_field_is_decoded() {
     let fields = [
         (0, int(1)),
         source(),
@@ -140,7 +140,7 @@ fn a_field_of_a_newer_server_is_ignored_unless_it_must_be_known() {
 }
 
 #[test]
-fn a_tagged_one_that_is_not_as_it_says_is_an_error() {
+fn a_malformed_tagged_gtid_event_is_an_error() {
     let good = [source(), number(7), tag("blue")];
     assert!(gtid(EventKind::GTID_TAGGED, tagged(0, &good)).is_ok());
     for fields in [

@@ -159,7 +159,7 @@ fn a_window_beyond_any_server_s_is_refused() {
 }
 
 #[test]
-fn an_end_is_only_reported_of_a_whole_payload() {
+fn a_truncated_payload_a_wrong_size_or_trailing_bytes_are_errors() {
     let bytes = [query(40), query(70), query(10)].concat();
     let size = bytes.len() as u64;
     let packed = compress(&bytes);
@@ -191,7 +191,7 @@ fn an_end_is_only_reported_of_a_whole_payload() {
 }
 
 #[test]
-fn after_an_error_there_is_no_end() {
+fn the_reader_keeps_failing_after_its_first_error() {
     let packed = compress(&[query(40), query(70)].concat());
     let cut = payload(Compression::Zstd, None, packed.slice(..packed.len() - 1));
     let mut reader = PayloadReader::new(cut, MAX_EVENT_BYTES).unwrap();
@@ -203,7 +203,7 @@ fn after_an_error_there_is_no_end() {
 }
 
 #[test]
-fn an_event_that_is_too_long_is_skipped_and_shown() {
+fn an_oversized_event_is_reported_with_its_head_and_reading_continues() {
     let [before, long, behind] = [query(10), query(CHUNK_LEN + 5_000), query(20)];
     let bytes = [before.clone(), long.clone(), behind.clone()].concat();
     let header = EventHeader::parse(&long).unwrap();
@@ -227,7 +227,7 @@ fn an_event_that_is_too_long_is_skipped_and_shown() {
 }
 
 #[test]
-fn an_event_that_only_says_it_is_long_is_an_error() {
+fn an_event_with_a_wrong_declared_length_is_an_error() {
     for len in [18, 100, 1 << 20, u32::MAX] {
         let mut event = query(40).to_vec();
         event[9..13].copy_from_slice(&len.to_le_bytes());

@@ -18,7 +18,7 @@ fn at(next_position: u32, data: &[u8]) -> Sample {
 }
 
 #[test]
-fn only_mariadb_says_positions_beyond_4_gib() {
+fn a_v1_heartbeat_position_is_exact_on_mariadb_and_32_bits_on_mysql() {
     let file = b"binlog.000007";
     let plain = at(943, file);
     assert_eq!(
@@ -69,7 +69,7 @@ fn the_newer_heartbeat_has_fields_in_any_order() {
 }
 
 #[test]
-fn a_name_that_no_file_has_is_an_error() {
+fn a_rotate_event_with_an_invalid_binlog_file_name_is_an_error() {
     let rotate = |name: &[u8]| {
         let data = [&4_u64.to_le_bytes(), name].concat();
         let event = Sample::made_up(EventKind::ROTATE, data).without_checksum();

@@ -64,7 +64,7 @@ fn old_table_ids_have_four_bytes() {
 }
 
 #[test]
-fn the_end_of_a_statement_without_rows_is_of_no_table() {
+fn a_rows_event_with_the_reserved_table_id_is_a_dummy_event() {
     let data = [b"\xFF\xFF\xFF\x00\x00\x00".as_slice(), FLAGS, b"\x02\x00"].concat();
     assert!(
         rows(decode(&mut mysql(), EventKind::WRITE_ROWS, data).unwrap())
@@ -108,7 +108,7 @@ fn a_post_header_of_another_length_is_an_error() {
 }
 
 #[test]
-fn compressed_rows_look_like_others() {
+fn compressed_rows_events_decode_to_the_uncompressed_kind_and_body() {
     let inside = [7; 300];
     for (kind, expected, columns) in [
         (
@@ -146,7 +146,7 @@ fn write_compressed(columns: &[u8], part: &[u8]) -> Result<BinlogEvent, BinlogEr
 }
 
 #[test]
-fn rows_that_expand_beyond_the_limit_say_what_they_are_of() {
+fn rows_that_inflate_beyond_the_limit_fail_with_their_table_id_and_size() {
     let error = write_compressed(b"\x01\x01", &compressed(MAX_EVENT_BYTES - 1, &zlib(b"few"))).unwrap_err();
     let BinlogError::Expands { size, limit, rows, .. } = error else {
         panic!("{error}")

@@ -152,7 +152,7 @@ fn every_event_decodes_as_its_kind() {
 }
 
 #[test]
-fn events_say_what_mysqlbinlog_says() {
+fn decoded_events_match_the_output_of_mysqlbinlog() {
     let mut compared = BTreeMap::<_, usize>::new();
     for stream in &*STREAMS {
         // If a replica does not support GTIDs, MariaDB sends it events that differ from those in the file.
@@ -303,7 +303,7 @@ fn compare(decoded: &Decoded, told: &Told, file: &str) {
 }
 
 #[test]
-fn bodies_begin_alike_whatever_the_version_and_compression() {
+fn every_rows_event_body_starts_with_the_column_count_and_bitmaps() {
     let mut rows_events = 0;
     for stream in &*STREAMS {
         let mut column_counts = BTreeMap::new();

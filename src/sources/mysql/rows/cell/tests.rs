@@ -45,7 +45,7 @@ fn integers_have_their_sign() {
 }
 
 #[test]
-fn choices_are_the_strings_they_number() {
+fn enum_indexes_and_set_bits_decode_to_their_member_strings() {
     let column = |kind, bytes| SampleColumn::new(254, &[kind, bytes]).of_strings(&["a", "é", "c"]);
     let found = texts(column(247, 1), &[b"\0", b"\x01", b"\x02", b"\x03", b"\x04"]);
     let invalid = Err("an ENUM value has the index 4, expected at most 3".to_owned());
@@ -69,7 +69,7 @@ fn choices_are_the_strings_they_number() {
 }
 
 #[test]
-fn fixed_bytes_have_their_zeros_again() {
+fn binary_values_are_zero_padded_to_the_column_length() {
     let column = || SampleColumn::new(254, &[254, 4]).in_collation(63);
     let bytes = |bytes: &[u8]| Ok(Value::Bytes(Bytes::copy_from_slice(bytes)));
     let found = texts(column(), &[b"\0", b"\x01a", b"\x04abcd", b"\x05abcde"]);
@@ -99,7 +99,7 @@ fn text_that_is_not_in_its_charset_is_an_error() {
 }
 
 #[test]
-fn other_damage_names_its_kind() {
+fn errors_for_damaged_cells_name_the_column_type() {
     let cases: [(SampleColumn, &[u8], &str); 4] = [
         (
             SampleColumn::new(246, &[2, 0]),
@@ -128,7 +128,7 @@ fn other_damage_names_its_kind() {
 }
 
 #[test]
-fn text_and_bytes_stay_in_the_event() {
+fn text_and_binary_values_share_the_event_buffer_without_a_copy() {
     let columns = [
         SampleColumn::new(15, &[40, 0]),
         SampleColumn::new(252, &[1]).in_collation(63),
@@ -153,7 +153,7 @@ fn text_and_bytes_stay_in_the_event() {
 }
 
 #[test]
-fn printed_cells_share_memory_and_stay_what_they_are() {
+fn formatted_numbers_share_a_buffer_without_overwriting_each_other() {
     let numbers: Vec<_> = (0..5_000_i32).map(i32::to_le_bytes).collect();
     let cells: Vec<_> = numbers.iter().map(<[u8; 4]>::as_slice).collect();
     let found = texts(SampleColumn::new(3, b""), &cells);

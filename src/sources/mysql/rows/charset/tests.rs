@@ -58,7 +58,7 @@ fn no_collation_has_two_character_sets() {
 }
 
 #[test]
-fn names_are_those_of_either_server() {
+fn charsets_are_found_by_name_in_any_case_and_utf8_means_utf8mb3() {
     for known in &KNOWN {
         assert_eq!(named(known.name).name(), known.name);
         assert_eq!(named(&known.name.to_uppercase()).name(), known.name);
@@ -82,7 +82,7 @@ fn text_and_bytes_are_told_apart() {
 }
 
 #[test]
-fn single_bytes_are_the_servers_characters() {
+fn single_byte_charsets_decode_as_on_the_server() {
     for line in golden("single-byte.txt").lines() {
         let (name, code_points) = line.split_once('\t').unwrap();
         assert_eq!(code_points.split(' ').count(), 256);
@@ -95,7 +95,7 @@ fn single_bytes_are_the_servers_characters() {
 }
 
 #[test]
-fn characters_of_many_bytes_are_the_servers() {
+fn multi_byte_charsets_decode_as_on_the_server() {
     for line in golden("multi-byte.txt").lines() {
         let [name, row, cells] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();
         for cell in cells.split(' ') {
@@ -108,7 +108,7 @@ fn characters_of_many_bytes_are_the_servers() {
 }
 
 #[test]
-fn the_servers_own_characters_stand_among_those_of_the_standard() {
+fn text_that_mixes_server_specific_and_standard_characters_is_decoded() {
     let cases = [
         (
             "sjis",
@@ -178,7 +178,7 @@ fn any_text() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_text_or_an_error_behind_a_text(encoded in any_text(), index in 0..KNOWN.len()) {
+    fn any_bytes_decode_or_fail_at_an_offset_after_a_valid_prefix(encoded in any_text(), index in 0..KNOWN.len()) {
         let charset = Charset(&KNOWN[index]);
         match charset.decode(&encoded) {
             Ok(text) => prop_assert!(text.len() <= 4 * encoded.len()),
@@ -191,7 +191,7 @@ proptest! {
     }
 
     #[test]
-    fn ascii_is_itself_but_in_swe7_and_wide_sets(text in "[ -~]{0,20}", index in 0..KNOWN.len()) {
+    fn ascii_decodes_unchanged_except_in_swe7_binary_and_wide_charsets(text in "[ -~]{0,20}", index in 0..KNOWN.len()) {
         let charset = Charset(&KNOWN[index]);
         if !["swe7", "binary", "ucs2", "utf16", "utf16le", "utf32"].contains(&charset.name()) {
             prop_assert_eq!(charset.decode(text.as_bytes()).unwrap(), text.as_str());

@@ -69,7 +69,7 @@ fn damaged_values_say_what_is_wrong() {
 
 proptest! {
     #[test]
-    fn values_come_back(values in prop::collection::vec((prop::collection::vec(0_u8..4, 0..1000), any::<bool>()), 1..3)) {
+    fn compressed_values_inflate_to_the_original_bytes(values in prop::collection::vec((prop::collection::vec(0_u8..4, 0..1000), any::<bool>()), 1..3)) {
         let mut inflater = Inflater::new();
         for (value, with_header) in values {
             let (raw, mut out) = (compress(&value, with_header), Vec::new());

@@ -45,7 +45,7 @@ fn strings_are_unquoted() {
 }
 
 #[test]
-fn text_that_no_server_prints_has_no_strings() {
+fn a_malformed_enum_definition_gives_no_members() {
     for column_type in [
         "enum",
         "enum()",
@@ -61,7 +61,7 @@ fn text_that_no_server_prints_has_no_strings() {
 }
 
 #[test]
-fn columns_fit_types_of_their_layout_alone() {
+fn a_binlog_column_type_matches_only_sql_types_with_the_same_storage_format() {
     use crate::sources::mysql::rows::column_type::ColumnType::{
         Bit, Blob, Char, CompressedBlob, CompressedVarChar, Decimal, Enum, Geometry, Integer, Json, OldTime, Set, Time,
         VarChar, Vector, Year,

@@ -34,7 +34,7 @@ fn numbers_are_printed_as_the_server_prints_them() {
 }
 
 #[test]
-fn the_form_changes_where_the_servers_change_it() {
+fn scientific_notation_starts_at_the_same_thresholds_as_on_the_server() {
     let cases = [
         (999_999_999_999_999.0, "999999999999999"),
         (1e14, "100000000000000"),

@@ -165,7 +165,7 @@ fn doubles_can_be_told_from_integers() {
 }
 
 #[test]
-fn a_hundred_levels_are_the_most() {
+fn nesting_deeper_than_100_levels_is_an_error() {
     assert_eq!(
         rendered(&nested_arrays(100)).unwrap(),
         "[".repeat(100) + &"]".repeat(100)
@@ -264,7 +264,7 @@ fn damaged_documents_name_the_place() {
 }
 
 #[test]
-fn damaged_values_of_other_types_name_the_fault() {
+fn damaged_date_time_and_decimal_values_give_specific_errors() {
     let packed = |value: i64| value.to_le_bytes().to_vec();
     let cases = [
         (
@@ -379,7 +379,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_documents_are_bounded(
+    fn a_corrupted_document_renders_to_at_most_six_times_its_size(
         index: prop::sample::Index,
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {

@@ -11,7 +11,7 @@ fn text(write: impl FnOnce(&mut Vec<u8>) -> Result<(), TemporalError>) -> Result
 }
 
 #[test]
-fn digits_of_the_text_are_the_number() {
+fn values_without_fractional_seconds_are_decoded_and_range_checked() {
     let time = |number: i32| text(|out| write_time(&number.to_le_bytes()[..3], 0, out));
     assert_eq!(time(0).as_deref(), Ok("00:00:00"));
     assert_eq!(time(-30_405).as_deref(), Ok("-03:04:05"));
@@ -37,7 +37,7 @@ fn digits_of_the_text_are_the_number() {
 }
 
 #[test]
-fn fractions_count_in_their_own_units() {
+fn fractional_seconds_are_scaled_by_the_column_precision() {
     let zero: u64 = 839 * 3_600 * 10;
     let time = |number: u64| text(|out| write_time(&number.to_be_bytes()[4..], 1, out));
     assert_eq!(time(zero).as_deref(), Ok("00:00:00.0"));
@@ -53,7 +53,7 @@ fn fractions_count_in_their_own_units() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_moment_or_an_error(bytes: [u8; 8], digits in 0_u8..=6) {
+    fn decoding_arbitrary_bytes_as_a_temporal_value_never_panics(bytes: [u8; 8], digits in 0_u8..=6) {
         let of = |length: u8| &bytes[..usize::from(length)];
         let _ = text(|out| write_time(of(time_bytes(digits)), digits, out));
         let _ = text(|out| write_datetime(of(datetime_bytes(digits)), digits, out));

@@ -32,7 +32,7 @@ fn error(map: &TableMap, described: Option<&DescribedTable>) -> String {
 }
 
 #[test]
-fn columns_without_names_need_the_database() {
+fn a_table_map_without_column_names_needs_a_description_from_the_database() {
     let map = map(bare_map(&[bytes16(), varchar()]), MapFlavor::MySql);
     assert_eq!(
         error(&map, None),
@@ -202,7 +202,7 @@ fn unknown_charsets_are_named() {
 }
 
 #[test]
-fn strings_must_be_in_their_charset() {
+fn enum_members_that_are_invalid_in_the_column_charset_are_an_error() {
     let mut column = SampleColumn::new(254, &[247, 1]);
     column.strings = vec![b"ok".to_vec(), b"\xFF".to_vec()];
     assert_eq!(

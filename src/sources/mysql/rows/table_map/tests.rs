@@ -40,7 +40,7 @@ fn golden_maps() -> impl Iterator<Item = (&'static Bytes, MapFlavor)> {
 }
 
 #[test]
-fn metadata_goes_to_the_columns_that_it_counts() {
+fn optional_metadata_is_assigned_only_to_columns_of_the_matching_types() {
     let columns = [
         varchar().in_collation(8),
         int().unsigned(true),
@@ -102,7 +102,7 @@ fn fields_of_later_servers_are_skipped() {
 }
 
 #[test]
-fn description_is_needed_for_what_the_log_leaves_out() {
+fn a_table_map_with_missing_or_ambiguous_metadata_needs_a_description() {
     let needs = |columns: &[SampleColumn], flavor, full| {
         let body = if full { full_map(columns) } else { bare_map(columns) };
         let map = TableMap::parse(&body.into(), flavor).unwrap();
@@ -125,7 +125,7 @@ fn description_is_needed_for_what_the_log_leaves_out() {
 }
 
 #[test]
-fn map_that_no_server_writes_says_what_is_wrong() {
+fn a_malformed_table_map_gives_an_error_that_names_the_fault() {
     let columns = [int(), varchar(), SampleColumn::new(254, &[247, 1])];
     let with = |code, value: &[u8]| [bare_map(&columns), field(code, value)].concat();
     let many = [b"\x01s\0\x01t\0\xFC\x01\x10".as_slice(), &[3; 5000]].concat();
@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_maps_are_maps_or_errors(choice: prop::sample::Index, changes: Vec<(prop::sample::Index, u8)>) {
+    fn parsing_a_corrupted_table_map_never_panics(choice: prop::sample::Index, changes: Vec<(prop::sample::Index, u8)>) {
         let maps: Vec<_> = golden_maps().collect();
         let (body, flavor) = maps[choice.index(maps.len())];
         let mut changed = body.to_vec();

@@ -41,7 +41,7 @@ fn dates_are_printed_as_stored() {
 
 /// The bytes are as the servers store them. Zero is the middle of the range, and negative times lie just below it.
 #[test]
-fn times_count_from_the_middle() {
+fn positive_and_negative_times_are_decoded_from_offset_binary() {
     let cases: [(&[u8], u8, &str); 9] = [
         (b"\x80\0\0", 0, "00:00:00"),
         (b"\x7F\xFF\xFF", 0, "-00:00:01"),
@@ -63,7 +63,7 @@ fn times_count_from_the_middle() {
 }
 
 #[test]
-fn zero_timestamp_is_no_moment() {
+fn only_an_all_zero_timestamp_is_printed_as_the_zero_date() {
     let cases: [(&[u8], u8, &str); 5] = [
         (b"\0\0\0\0", 0, "0000-00-00 00:00:00"),
         (b"\0\0\0\0\0\0\0", 6, "0000-00-00 00:00:00.000000"),
@@ -111,7 +111,7 @@ fn parts_that_no_server_stores_are_errors() {
 
 proptest! {
     #[test]
-    fn timestamps_are_on_the_calendar(seconds in 1..=u32::MAX) {
+    fn any_nonzero_timestamp_is_printed_as_its_utc_date_and_time(seconds in 1..=u32::MAX) {
         let found = text(|out| write_timestamp(&seconds.to_be_bytes(), 0, out)).unwrap();
         let (days, second) = (u64::from(seconds) / 86_400, seconds % 86_400);
         let (year, month, day) = calendar(days);
@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_moment_or_an_error(bytes: [u8; 8], digits in 0_u8..=6) {
+    fn decoding_arbitrary_bytes_as_a_temporal_value_never_panics(bytes: [u8; 8], digits in 0_u8..=6) {
         let of = |whole: usize| &bytes[..whole + usize::from(fraction_bytes(digits))];
         let _ = text(|out| write_date(&bytes[..3], out));
         let _ = text(|out| write_time(of(3), digits, out));

@@ -371,7 +371,7 @@ fn rows_are_what_the_server_prints() {
 /// The native envelope must be valid JSON, so a numeric column must contain a number. The exceptions are YEAR 0 and
 /// fallback values.
 #[test]
-fn kinds_are_what_the_texts_are() {
+fn every_decoded_value_is_valid_for_its_column_kind() {
     for golden in GOLDEN.iter() {
         for ReadRow { plan, pair, .. } in golden.rows() {
             let rows = pair.before.iter().chain(&pair.after);
@@ -529,7 +529,7 @@ fn the_other_rows_of_an_event_with_json_diffs_are_read() {
 
 /// As with `binlog_row_image=NOBLOB`.
 #[test]
-fn a_document_that_did_not_change_and_that_no_row_has_is_unchanged() {
+fn an_empty_json_diff_without_the_old_document_decodes_as_unchanged() {
     let updates = golden("partial-json.mysql").planned();
     let (_, plan, kind, _) = &updates[0];
     let body = b"\x02\x01\x03\0\x01\0\0\0\x01\x01\0\x01\0\0\0\0\0\0\0".as_slice();

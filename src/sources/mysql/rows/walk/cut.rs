@@ -169,7 +169,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_are_the_same_wherever_the_pieces_end(
+        fn rows_are_split_correctly_for_any_input_chunk_size(
             lengths in prop::collection::vec([prop::option::of(0..60_u8), prop::option::of(0..9_u8)], 1..8),
             piece_len in 1..50_usize,
         ) {

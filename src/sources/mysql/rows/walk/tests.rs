@@ -27,7 +27,7 @@ fn read(plan: &TablePlan, kind: RowsKind, body: &[u8]) -> Vec<Result<RowPair, Ro
 }
 
 #[test]
-fn nulls_are_counted_among_the_columns_that_are_there() {
+fn the_null_bitmap_covers_only_the_columns_present_in_the_row_image() {
     let plan = table();
     // Only the second and third columns are present, and the second is NULL.
     let found = read(&plan, RowsKind::Write, b"\x03\x06\x01\x07");
@@ -55,7 +55,7 @@ fn rows_of_another_table_are_refused() {
 }
 
 #[test]
-fn rows_without_columns_have_no_bytes() {
+fn an_event_without_columns_gives_one_empty_row_and_refuses_row_data() {
     let plan = table();
     let nothing = Some(row(&[Value::Absent, Value::Absent, Value::Absent]));
     for (kind, body, before, after) in [
@@ -87,7 +87,7 @@ fn event_without_rows_has_none() {
 }
 
 #[test]
-fn rows_behind_a_cell_that_is_no_value_can_be_read() {
+fn rows_after_an_undecodable_cell_are_still_read() {
     let plan = table();
     let body = rows(3, &[b"\0\x05\0\0\0\x02a\xFF\x01", b"\0\x06\0\0\0\x01b\x02"]);
     let found = read(&plan, RowsKind::Write, &body);
@@ -108,7 +108,7 @@ fn rows_behind_a_cell_that_is_no_value_can_be_read() {
 }
 
 #[test]
-fn cut_row_ends_its_event() {
+fn a_truncated_row_is_an_error_and_ends_the_iteration() {
     let plan = table();
     let body = rows(3, &[b"\0\x05\0\0\0\x01a\x01", b"\0\x06\0\0\0\x09b"]);
     let found = read(&plan, RowsKind::Write, &body);

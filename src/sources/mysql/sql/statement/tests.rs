@@ -25,7 +25,7 @@ fn assert_all(texts: &[&str], expected: &Statement) {
 }
 
 #[test]
-fn texts_that_servers_write_are_told_apart() {
+fn server_generated_statements_are_classified() {
     // MySQL 9.7 and MariaDB 10.11.
     assert_all(&["BEGIN"], &Statement::Begin);
     assert_all(&["COMMIT"], &Statement::Commit);
@@ -50,7 +50,7 @@ fn texts_that_servers_write_are_told_apart() {
 }
 
 #[test]
-fn texts_that_clients_write_for_transactions_are_told_apart() {
+fn transaction_statements_in_client_syntax_are_classified() {
     assert_all(
         &[
             "begin work",
@@ -177,7 +177,7 @@ fn changes_of_several_tables_name_none() {
 }
 
 #[test]
-fn changes_that_hide_their_table_name_none() {
+fn indirect_or_malformed_writes_have_no_target_table() {
     assert_all(
         &[
             "WITH c AS (SELECT 1) UPDATE outbox SET a=1",
@@ -223,7 +223,7 @@ fn changes_that_hide_their_table_name_none() {
 }
 
 #[test]
-fn a_literal_that_ends_in_either_of_two_places_hides_the_table() {
+fn a_statement_with_an_ambiguous_backslash_escape_has_no_target_table() {
     // The quote after the backslash ends the file name only with NO_BACKSLASH_ESCAPES.
     assert_all(
         &["LOAD DATA INFILE 'c:\\' INTO TABLE outbox FIELDS TERMINATED BY ' INTO TABLE other '"],
@@ -254,7 +254,7 @@ fn names_are_read_in_every_form() {
 }
 
 #[test]
-fn a_name_that_cannot_be_told_is_none() {
+fn a_table_name_without_a_schema_or_in_invalid_utf8_gives_no_target_table() {
     let latin1 = Statement::parse(b"insert into gr\xF6\xDFe values (1)", "golden").unwrap();
     assert_eq!(latin1, change(Verb::Insert, None));
     let without_schema = Statement::parse(b"insert into outbox values (1)", "").unwrap();
@@ -264,7 +264,7 @@ fn a_name_that_cannot_be_told_is_none() {
 }
 
 #[test]
-fn comments_hide_nothing() {
+fn plain_comments_are_skipped_and_executable_comments_are_parsed() {
     let outbox = Some(("golden", "outbox"));
     assert_all(
         &[

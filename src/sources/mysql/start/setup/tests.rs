@@ -100,7 +100,7 @@ fn a_first_start_counts_what_was_purged_as_done() {
 }
 
 #[test]
-fn a_given_set_must_hold_what_was_purged_and_only_what_there_is() {
+fn a_start_gtid_set_must_include_all_purged_and_no_unknown_transactions() {
     let server = with_gtids("A:1-9", "A:1-3");
     let start = |text| MysqlStart::Gtid(GtidStart::Mysql(set(text)));
     assert_eq!(
@@ -127,7 +127,7 @@ fn a_given_set_must_hold_what_was_purged_and_only_what_there_is() {
 }
 
 #[test]
-fn given_gtids_of_mariadb_must_be_what_the_binlog_has_had_and_still_follows() {
+fn a_mariadb_start_gtid_is_refused_if_unknown_or_followed_by_purged_transactions() {
     let server = mariadb("0-1-3,2-1-5", "0-1-9,2-1-7,4-1-1");
     let start = |text: &str| MysqlStart::Gtid(GtidStart::Mariadb(text.parse().unwrap()));
     for good in ["0-1-3,2-1-5", "0-1-9,2-1-7,4-1-1"] {
@@ -150,7 +150,7 @@ fn given_gtids_of_mariadb_must_be_what_the_binlog_has_had_and_still_follows() {
 }
 
 #[test]
-fn a_given_place_must_be_one_of_the_binlog() {
+fn a_start_file_and_offset_outside_the_binlog_are_refused() {
     let start = |file: &str, position| MysqlStart::File {
         file: file.to_owned(),
         position,
@@ -171,7 +171,7 @@ fn a_given_place_must_be_one_of_the_binlog() {
 }
 
 #[test]
-fn a_saved_set_goes_on_where_the_server_has_all_of_it_and_all_that_follows() {
+fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions() {
     let server = with_gtids("A:1-9:blue:1-2,B:1-5", "A:1-3,B:1-4");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5:blue:1,B:1-4")), server.end());
     let plan = go(Some(&position), &server, OperatorWord::Nothing).unwrap();
@@ -250,7 +250,7 @@ fn own_writes_of_a_promoted_mariadb_replica_are_not_in_the_gap() {
 }
 
 #[test]
-fn a_replica_of_mariadb_may_lack_in_its_log_what_it_began_with() {
+fn a_promoted_mariadb_replica_resumes_from_replicated_gtids_not_in_its_binlog() {
     // The server was promoted and has written 0-2-6. Its log has nothing older.
     let mut server = mariadb("", "0-2-6");
     if let LogGtids::Mariadb { replicated, .. } = &mut server.gtids {
@@ -383,7 +383,7 @@ fn a_checkpoint_of_another_kind_of_log_halts() {
 }
 
 #[test]
-fn a_checkpoint_can_be_set_aside() {
+fn from_slot_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
     let server = with_gtids("A:1-9", "A:1-7");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.end());
     let plan = go(Some(&position), &server, OperatorWord::FromSlot).unwrap();

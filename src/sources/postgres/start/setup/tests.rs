@@ -83,7 +83,7 @@ fn the_checkpoint_wins_over_a_slot_that_is_behind_it() {
 }
 
 #[test]
-fn without_a_checkpoint_the_slot_says_where_to_go_on() {
+fn without_a_checkpoint_reading_starts_at_the_slot_position() {
     assert_eq!(
         base_of(plan(None, &server(), Some(&slot()), wanted(OperatorWord::Nothing))),
         (100, false)
@@ -198,7 +198,7 @@ fn a_position_beyond_the_log_halts() {
 }
 
 #[test]
-fn a_start_is_heeded_only_without_a_checkpoint() {
+fn the_start_setting_applies_only_without_a_checkpoint() {
     let at = |start| StartSettings {
         start,
         ..wanted(OperatorWord::Nothing)
@@ -254,7 +254,7 @@ fn a_promotion_with_a_synchronised_slot_goes_on_on_the_new_timeline() {
 }
 
 #[test]
-fn a_slot_that_did_not_come_through_a_promotion_halts_with_how_to_keep_it_the_next_time() {
+fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
     let missing = None;
     let temporary = Some(synced(|slot| slot.temporary = true));
     let invalid = Some(synced(|slot| {
