@@ -88,7 +88,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
 }
 
 /// Reads the checkpoint, or else the marks of earlier runs. Returns no beginning if the checkpoint cannot be read.
-async fn beginning(
+async fn read_beginning(
     pipeline: &config::Pipeline,
     identity: &PipelineIdentity,
     state_dir: &Path,
@@ -113,7 +113,7 @@ async fn beginning(
 }
 
 async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, state_dir: &Path) -> Vec<Finding> {
-    let (beginning, of_checkpoint) = Box::pin(beginning(pipeline, identity, state_dir)).await;
+    let (beginning, of_checkpoint) = Box::pin(read_beginning(pipeline, identity, state_dir)).await;
     let beginning = beginning.as_ref();
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());

@@ -111,7 +111,7 @@ fn convert(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
         worker: worker.as_deref(),
     };
     let conversion = debezium::convert(connector).map_err(|error| CommandError::Convert {
-        file: shown(&arguments.file),
+        file: path_text(&arguments.file),
         error,
     })?;
     output::tell(format_args!("{}", conversion.report));
@@ -129,7 +129,7 @@ fn convert(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
 }
 
 fn check(conversion: &Conversion, path: &Path) -> Result<bool, CommandError> {
-    let file = shown(path);
+    let file = path_text(path);
     let differences =
         convert::differences(&conversion.pipeline, &read(path)?).map_err(|error| CommandError::Compare {
             file: file.clone(),
@@ -146,7 +146,7 @@ fn check(conversion: &Conversion, path: &Path) -> Result<bool, CommandError> {
 
 fn read(path: &Path) -> Result<String, CommandError> {
     let of_path = |error| CommandError::Read {
-        file: shown(path),
+        file: path_text(path),
         error,
     };
     let reader: Box<dyn Read> = match path == Path::new("-") {
@@ -156,7 +156,7 @@ fn read(path: &Path) -> Result<String, CommandError> {
     let mut text = String::new();
     reader.take(MAX_BYTES + 1).read_to_string(&mut text).map_err(of_path)?;
     match text.len() as u64 > MAX_BYTES {
-        true => Err(CommandError::TooLarge { file: shown(path) }),
+        true => Err(CommandError::TooLarge { file: path_text(path) }),
         false => Ok(text),
     }
 }
@@ -166,14 +166,14 @@ fn write(path: &Path, text: &str) -> Result<(), CommandError> {
     let file = OpenOptions::new().write(true).create_new(true).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => CommandError::Occupied { file: shown(path) },
+            io::ErrorKind::AlreadyExists => CommandError::Occupied { file: path_text(path) },
             _ => CommandError::Write {
-                file: shown(path),
+                file: path_text(path),
                 error,
             },
         })
 }
 
-fn shown(path: &Path) -> String {
+fn path_text(path: &Path) -> String {
     path.display().to_string()
 }

@@ -16,7 +16,7 @@ pub(crate) struct CertificateFiles(Vec<(PathBuf, FileVersion)>);
 
 impl CertificateFiles {
     pub(crate) fn of(ssl: &Ssl) -> Self {
-        Self::now(
+        Self::read_versions(
             [&ssl.root_cert, &ssl.client_cert, &ssl.client_key]
                 .into_iter()
                 .flatten()
@@ -26,10 +26,10 @@ impl CertificateFiles {
 
     pub(crate) fn of_kafka(kafka: &config::Kafka) -> Self {
         let files = kafka.client_conf.iter().filter(|(name, _)| name.ends_with(".location"));
-        Self::now(files.map(|(_, path)| Path::new(path.expose_secret())))
+        Self::read_versions(files.map(|(_, path)| Path::new(path.expose_secret())))
     }
 
-    fn now<'a>(paths: impl Iterator<Item = &'a Path>) -> Self {
+    fn read_versions<'a>(paths: impl Iterator<Item = &'a Path>) -> Self {
         Self(paths.map(|path| (path.to_owned(), version(path))).collect())
     }
 

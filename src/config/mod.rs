@@ -345,7 +345,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
         Ok(pipeline) if violations.is_empty() => {
             let name_number = facts.name_number;
             let numbers = [name_number].into_iter().chain(notes.iter().map(|note| note.number));
-            let places = document::locate(text, &numbers.take(most_places(text)).collect());
+            let places = document::locate(text, &numbers.take(max_located_violations(text)).collect());
             let mut notes: Vec<Note> = notes
                 .into_iter()
                 .map(
@@ -380,7 +380,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
     }
 }
 
-fn most_places(text: &str) -> usize {
+fn max_located_violations(text: &str) -> usize {
     MAX_VIOLATIONS.min(MAX_PLACING_BYTES / text.len().max(1))
 }
 
@@ -388,7 +388,7 @@ fn most_places(text: &str) -> usize {
 fn place_all(file: &Path, text: &str, mut findings: Vec<UnplacedFinding<FileProblem>>) -> Vec<Violation> {
     // Node numbers follow the order of the text, except for nodes reached through a YAML alias.
     findings.sort_by_key(|finding| finding.number);
-    let shown = most_places(text);
+    let shown = max_located_violations(text);
     let count = findings.len().saturating_sub(shown);
     findings.truncate(shown);
     let numbers: BTreeSet<usize> = findings.iter().map(|finding| finding.number).collect();

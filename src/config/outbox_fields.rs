@@ -91,7 +91,7 @@ impl OutboxFields {
         let outboxes = processors.iter().filter_map(Processor::outbox);
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
-            fields: wanted_by(outbox, needs_key, needs_payload),
+            fields: wanted_fields(outbox, needs_key, needs_payload),
             layout: outbox.layout,
             layout_options: LayoutOptions {
                 keep_envelope: outbox.keep_envelope,
@@ -247,7 +247,7 @@ fn missing_for(layout: TableLayout, table: OutboxTable<'_>) -> Vec<MissingColumn
     missing.collect()
 }
 
-fn wanted_by(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<WantedField> {
+fn wanted_fields(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<WantedField> {
     let (columns, defaults) = (&outbox.columns, Columns::default());
     let named = |setting: String, name: &String| WantedField {
         name: name.clone(),

@@ -42,7 +42,7 @@ fn compare(lines: &mut Vec<String>, path: &mut Vec<String>, expected: Option<&Va
         (Some(Value::Mapping(expected)), Some(Value::Mapping(found))) => {
             let new = found.keys().filter(|key| !expected.contains_key(*key));
             for key in expected.keys().chain(new) {
-                path.push(key.as_str().map_or_else(|| shown(key), str::to_owned));
+                path.push(key.as_str().map_or_else(|| one_line_text(key), str::to_owned));
                 compare(lines, path, expected.get(key), found.get(key));
                 path.pop();
             }
@@ -66,7 +66,7 @@ fn compare(lines: &mut Vec<String>, path: &mut Vec<String>, expected: Option<&Va
             let side = |value: Option<&Value>| match value {
                 None => "nothing".to_owned(),
                 Some(_) if hides => "another value".to_owned(),
-                Some(value) => shown(value),
+                Some(value) => one_line_text(value),
             };
             lines.push(format!(
                 "{}: {}, expected {}",
@@ -86,7 +86,7 @@ fn is_same(path: &[String], expected: &Value, found: &Value) -> bool {
             let is_within = |some: &[Value], all: &[Value]| some.iter().all(|item| all.contains(item));
             is_within(expected, found) && is_within(found, expected)
         }
-        (expected, found) => plain(expected) == plain(found),
+        (expected, found) => scalar_as_string(expected) == scalar_as_string(found),
     }
 }
 
@@ -128,7 +128,7 @@ fn dsn_settings(dsn: &str) -> Option<BTreeMap<String, String>> {
 }
 
 /// Converts numbers and booleans to strings, so that `5432` and `'5432'` compare as equal.
-fn plain(value: &Value) -> Value {
+fn scalar_as_string(value: &Value) -> Value {
     match value {
         Value::Number(number) => Value::String(number.to_string()),
         Value::Bool(flag) => Value::String(flag.to_string()),
@@ -137,7 +137,7 @@ fn plain(value: &Value) -> Value {
 }
 
 /// Formats a YAML value on one line.
-fn shown(value: &Value) -> String {
+fn one_line_text(value: &Value) -> String {
     serde_json::to_string(value).unwrap_or_else(|_| "a value".to_owned())
 }
 

@@ -49,10 +49,10 @@ impl Scope {
 
     /// Whether both scopes can select the same message or table. Case is ignored, because some servers ignore it.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let shares_prefix = |own: &String| other.prefixes.iter().any(|prefix| meet(own, prefix));
+        let shares_prefix = |own: &String| other.prefixes.iter().any(|prefix| patterns_overlap(own, prefix));
         let shares_table = |own: (&str, &str)| {
             let mut patterns = other.table_patterns();
-            patterns.any(|(schema, table)| meet(own.0, schema) && meet(own.1, table))
+            patterns.any(|(schema, table)| patterns_overlap(own.0, schema) && patterns_overlap(own.1, table))
         };
         self.prefixes.iter().any(shares_prefix) || self.table_patterns().any(shares_table)
     }
@@ -121,7 +121,7 @@ pub(crate) fn includes(wide: &str, narrow: &str) -> bool {
 }
 
 /// Whether some text matches both patterns.
-fn meet(one: &str, other: &str) -> bool {
+fn patterns_overlap(one: &str, other: &str) -> bool {
     walk(&one.to_lowercase(), &other.to_lowercase(), |one, other| {
         match (one, other) {
             _ if one.is_some_and(is_run) || other.is_some_and(is_run) => &[(1, 0), (0, 1)],
@@ -207,7 +207,7 @@ mod tests {
         #[test]
         fn the_comparisons_agree_with_the_texts_that_the_patterns_match(one in "[ab*%?]{1,3}", other in "[ab*%?]{1,3}") {
             let of_other: Vec<String> = texts().filter(|text| matches(&other, text)).collect();
-            prop_assert_eq!(meet(&one, &other), of_other.iter().any(|text| matches(&one, text)));
+            prop_assert_eq!(patterns_overlap(&one, &other), of_other.iter().any(|text| matches(&one, text)));
             prop_assert!(!includes(&one, &other) || of_other.iter().all(|text| matches(&one, text)));
             prop_assert!(includes(&one, &one));
         }

@@ -140,7 +140,7 @@ fn sink(sink: &SinkReport) -> String {
         add(format!("; {trouble}"));
     }
     if let Some(retry) = &sink.retry {
-        add(format!("; {}", tried(retry)));
+        add(format!("; {}", describe_retries(retry)));
     }
     text
 }
@@ -161,11 +161,11 @@ fn next_retry(p: &PipelineReport) -> Option<String> {
         ));
     };
     let sink = p.sinks.iter().find(|sink| sink.id == *id)?;
-    Some(format!("sink {id}: {}", tried(sink.retry.as_ref()?)))
+    Some(format!("sink {id}: {}", describe_retries(sink.retry.as_ref()?)))
 }
 
 /// Describes the deliveries that a sink is retrying.
-fn tried(retry: &SinkRetryReport) -> String {
+fn describe_retries(retry: &SinkRetryReport) -> String {
     let times = match retry.attempt {
         1 => "once".to_owned(),
         attempts => format!("{attempts} times"),

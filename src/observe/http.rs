@@ -157,7 +157,7 @@ async fn pause_all(
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
-    hold(&endpoints, peer, &headers, None, true)
+    pause_or_resume(&endpoints, peer, &headers, None, true)
 }
 
 async fn resume_all(
@@ -165,7 +165,7 @@ async fn resume_all(
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
-    hold(&endpoints, peer, &headers, None, false)
+    pause_or_resume(&endpoints, peer, &headers, None, false)
 }
 
 async fn pause(
@@ -174,7 +174,7 @@ async fn pause(
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Response {
-    hold(&endpoints, peer, &headers, Some(&name), true)
+    pause_or_resume(&endpoints, peer, &headers, Some(&name), true)
 }
 
 async fn resume(
@@ -183,7 +183,7 @@ async fn resume(
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Response {
-    hold(&endpoints, peer, &headers, Some(&name), false)
+    pause_or_resume(&endpoints, peer, &headers, Some(&name), false)
 }
 
 async fn give_up_event(
@@ -217,7 +217,13 @@ fn no_such_pipeline(roster: &Roster, name: &str) -> Response {
 }
 
 /// Pauses or resumes the named pipeline or, without a name, every pipeline that has not ended.
-fn hold(endpoints: &Endpoints, peer: SocketAddr, headers: &HeaderMap, name: Option<&str>, paused: bool) -> Response {
+fn pause_or_resume(
+    endpoints: &Endpoints,
+    peer: SocketAddr,
+    headers: &HeaderMap,
+    name: Option<&str>,
+    paused: bool,
+) -> Response {
     if let Err(denied) = endpoints.access.admit(peer, headers) {
         return (denied.code, denied.text).into_response();
     }

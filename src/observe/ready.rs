@@ -22,7 +22,10 @@ impl ReadyBounds {
     /// Returns a reason for each limit that the pipeline has exceeded.
     pub(super) fn exceeded_by(&self, snapshot: &Snapshot) -> Vec<NotReady> {
         let of_pipeline = |reason| NotReady::new(PipelinePart::Pipeline, reason);
-        let of_sinks = self.max_attempts.into_iter().flat_map(|max| too_often(max, snapshot));
+        let of_sinks = self
+            .max_attempts
+            .into_iter()
+            .flat_map(|max| attempt_limit_messages(max, snapshot));
         let of_sinks = of_sinks.map(|reason| NotReady::new(PipelinePart::Sink, reason));
         let lag = self.max_lag.and_then(|max| max.exceeded_by(snapshot));
         let letters = self.max_dead_letters.and_then(|max| max.exceeded_by(snapshot));
@@ -34,7 +37,7 @@ impl ReadyBounds {
 }
 
 /// Returns a message for each sink that has tried a delivery more than `max` times.
-fn too_often(max: u32, snapshot: &Snapshot) -> impl Iterator<Item = String> {
+fn attempt_limit_messages(max: u32, snapshot: &Snapshot) -> impl Iterator<Item = String> {
     snapshot.sinks.iter().filter_map(move |sink| {
         let attempts = sink.retry?.attempts;
         let is_over = attempts > max;

@@ -265,7 +265,7 @@ pub enum Problem {
     #[error(
         "the sequence number `{field}` is {number}, {}: expected {}, the next number for this aggregate \
          (`sequence.{}`)",
-        in_words(*fault), next(*highest), sequence_key(*fault)
+        describe_fault(*fault), next(*highest), sequence_key(*fault)
     )]
     OutOfSequence {
         field: String,
@@ -473,7 +473,7 @@ pub enum Remedy {
     Text,
 }
 
-fn in_words(fault: SequenceFault) -> &'static str {
+fn describe_fault(fault: SequenceFault) -> &'static str {
     match fault {
         SequenceFault::Repeat => "which is a repeat",
         SequenceFault::Gap => "which leaves a gap",

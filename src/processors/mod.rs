@@ -454,22 +454,22 @@ impl Chain {
                 Ok(Step::Done(outcome)) => return Ok(outcome),
                 Ok(Step::Pass(passed)) => {
                     event = passed;
-                    self.show_sieve(&event);
+                    self.pass_to_sieve(&event);
                 }
                 Ok(Step::Wait(event)) => {
                     self.waiting = Some((index, event));
                     return Ok(Outcome::Wait);
                 }
-                Err(error) => return Err(self.outlined(error, index)),
+                Err(error) => return Err(self.add_outline(error, index)),
             }
         }
         // No processor takes an unreadable change.
         if let Change::Unreadable(unreadable) = event.change {
             event.change = unreadable.change;
-            self.show_sieve(&event);
+            self.pass_to_sieve(&event);
             return self.process_unreadable(event, &unreadable.flaws);
         }
-        self.untaken(&event).map_err(|problem| {
+        self.default_outcome(&event).map_err(|problem| {
             let outline = self.untaken_outline(&event);
             ProcessError::new(event, problem, outline)
         })
@@ -483,7 +483,7 @@ impl Chain {
         })
     }
 
-    fn show_sieve(&mut self, event: &ChangeEvent) {
+    fn pass_to_sieve(&mut self, event: &ChangeEvent) {
         if let Some(sieve) = &mut self.sieve {
             sieve.look_at(event);
         }
@@ -492,7 +492,7 @@ impl Chain {
     /// Adds the known parts of the record to the error of a mask or validate processor. These processors reject an
     /// event before its record is built.
     #[cold]
-    fn outlined(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
+    fn add_outline(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
         error.progress.processor = Some(index);
         if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.links.get(index) {
             let event = &error.change;
@@ -510,7 +510,7 @@ impl Chain {
         }
     }
 
-    fn untaken(&mut self, event: &ChangeEvent) -> Result<Outcome, Problem> {
+    fn default_outcome(&mut self, event: &ChangeEvent) -> Result<Outcome, Problem> {
         match (&event.change, event.selection) {
             (Change::Oversized(oversized), _) => Err(Problem::Oversized {
                 name: oversized.origin.name().to_owned(),

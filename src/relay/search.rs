@@ -55,7 +55,7 @@ impl SearchState {
             let after = self.after.as_ref().map(tracing::field::display);
             tracing::info!(
                 among = self.suspects,
-                at_once = group(self.suspects),
+                at_once = group_size_for(self.suspects),
                 behind = after,
                 "searching for the record that the sink refuses"
             );
@@ -141,7 +141,7 @@ impl Search {
         Self {
             suspects,
             after: after.map(|at| (at.to_string(), at)),
-            group: group(suspects),
+            group: group_size_for(suspects),
             at_begin: false,
             at_end: false,
             alone: None,
@@ -361,7 +361,7 @@ impl<S: Sink> Relay<S> {
 
 /// The group size for a search among `suspects` suspect events. The square root keeps both the number of groups and the
 /// number of events in the failing group small.
-fn group(suspects: u64) -> u64 {
+fn group_size_for(suspects: u64) -> u64 {
     match suspects {
         0..=FEW => 1,
         _ => suspects.isqrt(),

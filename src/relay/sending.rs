@@ -103,7 +103,7 @@ impl<S: Sink> Relay<S> {
             return false;
         }
         let seq = self.window.next_seq();
-        self.announce(&unsent);
+        self.announce_next_record(&unsent);
         let UnsentRecord {
             outgoing,
             commit_time_us,
@@ -133,7 +133,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Announces the next record. This comes before the sending, because the sink keeps a record that it takes.
-    fn announce(&mut self, unsent: &UnsentRecord) {
+    fn announce_next_record(&mut self, unsent: &UnsentRecord) {
         let (seq, record, at) = (self.window.next_seq(), unsent.outgoing.record(), self.intake.at());
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
         if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {

@@ -131,7 +131,7 @@ impl Medium for FileLines {
             text: format!("cannot write to `{}`: {error}; {}", self.path.display(), remedy(error)),
         };
         // If the file was moved away, for example by log rotation, open a new file at the path.
-        if !is_at(&self.file, &self.path) {
+        if !is_same_file(&self.file, &self.path) {
             match Self::open(&self.path) {
                 Ok(fresh) => self.file = fresh.file,
                 Err(error) => return Err(unavailable(&error.source)),
@@ -158,7 +158,7 @@ fn remedy(error: &io::Error) -> &'static str {
 }
 
 /// Whether `path` still refers to the open file.
-fn is_at(file: &File, path: &Path) -> bool {
+fn is_same_file(file: &File, path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let same = |one: io::Result<Metadata>, other: io::Result<Metadata>| {
         let (one, other) = (one.ok()?, other.ok()?);

@@ -118,7 +118,7 @@ impl WorkerThread {
         }
     }
 
-    fn waits_for(&self, error: &DeliveryError) -> bool {
+    fn should_retry(&self, error: &DeliveryError) -> bool {
         match error.kind {
             // Files and stdout have no login, so a refusal comes from the shared store for dead letters.
             DeliveryErrorKind::Refused => self.status.access_denied(Access::DeadLetters, &error.text),
@@ -139,7 +139,7 @@ impl WorkerThread {
                     }
                     return true;
                 }
-                Err(error) if self.waits_for(&error) => {
+                Err(error) if self.should_retry(&error) => {
                     failed = true;
                     if self.status.sink_trouble(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");

@@ -46,7 +46,7 @@ fn outbox_row(event: &ChangeEvent) -> Option<(&Arc<Table>, &Row)> {
     event.change.inserted().filter(|_| event.selection == Selection::Outbox)
 }
 
-fn lower(known: &mut Option<i64>, seen: Option<i64>) {
+fn keep_minimum(known: &mut Option<i64>, seen: Option<i64>) {
     *known = seen.into_iter().chain(*known).min();
 }
 
@@ -84,19 +84,19 @@ impl Chronicle {
     /// The events belong to one table. Returns `None` if that table has no history.
     fn watch_rows(&mut self, events: &[ChangeEvent], first_run: &mut FirstRun) -> Option<()> {
         let (first, last) = events.first().zip(events.last())?;
-        let watched = self.watched(outbox_row(first)?.0);
+        let watched = self.watched_table(outbox_row(first)?.0);
         let cells = |at: Option<usize>| {
             events
                 .iter()
                 .filter_map(move |event| outbox_row(event)?.1.values.get(at?)?.bytes())
         };
         cells(watched.time_column).for_each(|text| watched.earliest.see(text));
-        lower(&mut first_run.oldest_row_us, watched.earliest.micros());
+        keep_minimum(&mut first_run.oldest_row_us, watched.earliest.micros());
 
         let history = first_run.outbox_mut(&watched.name, last.commit_time_us)?;
-        lower(&mut history.oldest_row_us, watched.earliest.micros());
+        keep_minimum(&mut history.oldest_row_us, watched.earliest.micros());
         let keys = cells(watched.integer_key).filter_map(|text| str::from_utf8(text).ok()?.parse().ok());
-        lower(&mut history.lowest_key, keys.min());
+        keep_minimum(&mut history.lowest_key, keys.min());
         if history.until_us <= last.commit_time_us {
             history.until_us = (last.commit_time_us / STEP_US * STEP_US).saturating_add(STEP_US);
         }
@@ -108,12 +108,12 @@ impl Chronicle {
                     .filter(|(from, to)| (*from..=to + 1).contains(&first.number));
                 history.backfilled = Some((continued.map_or(first.number, |(from, _)| from), last.number));
             }
-            _ => lower(&mut history.first_us, Some(first.commit_time_us)),
+            _ => keep_minimum(&mut history.first_us, Some(first.commit_time_us)),
         }
         Some(())
     }
 
-    fn watched(&mut self, table: &Arc<Table>) -> &mut WatchedTable {
+    fn watched_table(&mut self, table: &Arc<Table>) -> &mut WatchedTable {
         if self.tables.len() > MOST_TABLES {
             self.tables.clear();
         }

@@ -35,7 +35,7 @@ impl Rate {
     }
 
     pub(crate) fn add(&mut self, now: Instant, count: u64) {
-        self.turn(now);
+        self.advance_slots(now);
         if let Some(slot) = self.slot(self.current) {
             *slot += count;
         }
@@ -51,15 +51,18 @@ impl Rate {
 
     /// The total count in the window, including the slot that is being filled.
     pub(crate) fn of_late(&self, now: Instant) -> u64 {
-        let first = self.number(now).max(self.current).saturating_sub(u64::from(SLOTS));
+        let first = self
+            .slot_number_at(now)
+            .max(self.current)
+            .saturating_sub(u64::from(SLOTS));
         (first..=self.current)
             .filter_map(|number| self.slots.get(index(number)))
             .sum()
     }
 
     /// Resets the slots that have begun since the last update.
-    fn turn(&mut self, now: Instant) {
-        let now = self.number(now);
+    fn advance_slots(&mut self, now: Instant) {
+        let now = self.slot_number_at(now);
         let begun = now.saturating_sub(self.current).min(self.slots.len() as u64);
         for number in 0..begun {
             if let Some(slot) = self.slot(now - number) {
@@ -70,7 +73,7 @@ impl Rate {
     }
 
     /// The number of the slot that contains the time `now`.
-    fn number(&self, now: Instant) -> u64 {
+    fn slot_number_at(&self, now: Instant) -> u64 {
         let age = now.saturating_duration_since(self.begun);
         u64::try_from(age.as_nanos() / self.slot.as_nanos()).unwrap_or(u64::MAX)
     }

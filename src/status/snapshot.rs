@@ -161,7 +161,7 @@ impl PipelineStatus {
 
     /// Collects a value from each sink that counts for the pipeline: all required sinks or, with a quorum of n, the n
     /// sinks with the smallest values.
-    fn counting<T: Ord>(&self, value: impl Fn(&Self) -> T) -> Vec<T> {
+    fn values_of_deciding_sinks<T: Ord>(&self, value: impl Fn(&Self) -> T) -> Vec<T> {
         match self.quorum {
             None => self.all().filter(|status| status.required).map(value).collect(),
             Some(size) => {
@@ -205,11 +205,12 @@ impl PipelineStatus {
         // pause.
         let rests = self.all().all(|status| status.rests.load(Ordering::Acquire));
         // Sort the youngest first, so that a quorum is judged by its fastest sinks.
-        let oldest = self.counting(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
+        let oldest = self.values_of_deciding_sinks(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
         let in_flight_us = oldest.into_iter().max().map_or(i64::MAX, |Reverse(oldest)| oldest);
-        let in_flight_bytes = self.counting(|status| status.in_flight_bytes.load(Ordering::Relaxed));
+        let in_flight_bytes = self.values_of_deciding_sinks(|status| status.in_flight_bytes.load(Ordering::Relaxed));
         let in_flight_bytes = in_flight_bytes.into_iter().sum();
-        let in_flight_records = self.counting(|status| status.in_flight_records.load(Ordering::Relaxed));
+        let in_flight_records =
+            self.values_of_deciding_sinks(|status| status.in_flight_records.load(Ordering::Relaxed));
         let in_flight_records = in_flight_records.into_iter().sum();
         let log = self.log();
         let pending_us = log.oldest_pending_us().unwrap_or(i64::MAX);

@@ -40,13 +40,13 @@ pub(crate) enum Needs {
 impl WrittenPath {
     pub(crate) fn look(&self) -> Finding {
         let subject = format!("{} {}", self.what, self.path.display());
-        match self.found() {
-            Ok(found) => room(subject, found, nearest(&self.path)),
+        match self.check_access() {
+            Ok(found) => check_free_space(subject, found, nearest_existing(&self.path)),
             Err(fault) => Finding::bad(subject, fault),
         }
     }
 
-    fn found(&self) -> Result<&'static str, String> {
+    fn check_access(&self) -> Result<&'static str, String> {
         let key = self.key;
         if !self.path.exists() {
             self.can_make_in(self.folder())?;
@@ -89,7 +89,7 @@ impl WrittenPath {
     pub(crate) fn of_sqlite(what: &'static str, path: PathBuf, key: &'static str) -> Self {
         Self {
             what,
-            opened_with: ["-wal", "-shm"].map(|end| beside(&path, end)).into(),
+            opened_with: ["-wal", "-shm"].map(|end| with_suffix(&path, end)).into(),
             path,
             key,
             needs: Needs::FilesBeside,
@@ -103,7 +103,7 @@ impl WrittenPath {
     /// Checks that files can be created in this folder or, if it is missing, that the folder can be created.
     fn can_make_in(&self, folder: &Path) -> Result<(), String> {
         let key = self.key;
-        let there = nearest(folder);
+        let there = nearest_existing(folder);
         let shown = there.display();
         if !there.is_dir() {
             return Err(format!(
@@ -128,14 +128,14 @@ impl WrittenPath {
 }
 
 /// Appends `end` to the path's file name.
-fn beside(path: &Path, end: &str) -> PathBuf {
+fn with_suffix(path: &Path, end: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(end);
     name.into()
 }
 
 /// The path itself if it exists, or else its nearest existing ancestor.
-fn nearest(path: &Path) -> &Path {
+fn nearest_existing(path: &Path) -> &Path {
     let found = path.ancestors().map(or_here).find(|path| path.exists());
     found.unwrap_or(Path::new("."))
 }
@@ -149,15 +149,15 @@ fn or_here(path: &Path) -> &Path {
 }
 
 /// Reports the result `found` for a file or folder, together with the free space on its disk.
-fn room(subject: String, found: &str, at: &Path) -> Finding {
+fn check_free_space(subject: String, found: &str, at: &Path) -> Finding {
     // Count only the blocks that this process may use: part of a disk can be reserved for root.
     match statvfs(at).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
         Err(_) => Finding::good(subject, found),
-        Ok(free) => of_room(subject, found, free),
+        Ok(free) => free_space_finding(subject, found, free),
     }
 }
 
-fn of_room(subject: String, found: &str, free: u64) -> Finding {
+fn free_space_finding(subject: String, found: &str, free: u64) -> Finding {
     let left = format!("{found}; free on its disk: {} MiB", free >> 20);
     match free < LITTLE_ROOM {
         true => Finding::warning(
@@ -313,14 +313,14 @@ mod tests {
 
     #[test]
     fn a_relative_path_is_resolved_from_the_working_directory() {
-        assert_eq!(nearest(Path::new("no-such-folder/x")), Path::new("."));
+        assert_eq!(nearest_existing(Path::new("no-such-folder/x")), Path::new("."));
         let line = told(Path::new("no-such-file"), Needs::File);
         assert!(line.contains("it is created at the start"), "{line}");
     }
 
     #[test]
     fn a_nearly_full_disk_gives_a_warning() {
-        let told = |free| of_room("file f".to_owned(), "can be written", free).to_string();
+        let told = |free| free_space_finding("file f".to_owned(), "can be written", free).to_string();
         assert_eq!(
             told(5 << 30),
             "ok    file f: can be written; free on its disk: 5120 MiB"

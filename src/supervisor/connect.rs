@@ -33,7 +33,7 @@ pub(super) struct SourceConnector<P> {
 
 impl<P: Parts> SourceConnector<P> {
     /// Whether the source connects again after this error.
-    fn may_pass(&self, error: &SourceError) -> bool {
+    fn should_reconnect(&self, error: &SourceError) -> bool {
         if matches!(error.recovery(), Recovery::StandBy | Recovery::WaitForReader) {
             self.status.access_works(Access::Source);
         }
@@ -66,7 +66,7 @@ impl<P: Parts> SourceConnector<P> {
                 again = true;
             }
             let ending = log.stop.is_cancelled() || log.batches.is_closed();
-            let may_pass = result.as_ref().is_err_and(|error| self.may_pass(error));
+            let may_pass = result.as_ref().is_err_and(|error| self.should_reconnect(error));
             let error = match result {
                 // End the session: another instance may be sending the events in flight, and this session's position is
                 // outdated.

@@ -118,7 +118,7 @@ impl FanOut {
                 OPTIONAL_CHANNEL
             });
             let (acked, positions) = watch::channel(None);
-            following.spawn(follow(sink_index, positions, Arc::clone(&junction)));
+            following.spawn(forward_positions(sink_index, positions, Arc::clone(&junction)));
             let inlet = Inlet {
                 is_waited_for: configured.is_waited_for,
                 sender,
@@ -203,7 +203,11 @@ impl FanOut {
 }
 
 /// Forwards one sink's acknowledged positions to the junction, until the sink ends.
-async fn follow(sink_index: SinkIndex, mut positions: watch::Receiver<Option<Position>>, junction: Arc<Junction>) {
+async fn forward_positions(
+    sink_index: SinkIndex,
+    mut positions: watch::Receiver<Option<Position>>,
+    junction: Arc<Junction>,
+) {
     while positions.changed().await.is_ok() {
         let position = positions.borrow_and_update().clone();
         if let Some(position) = position {

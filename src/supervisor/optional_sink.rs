@@ -66,7 +66,7 @@ impl<P: Parts> OptionalSink<P> {
             }
             // Count the events in flight as lost. They may have arrived, but there is no way to find out.
             let lost = status.lose_in_flight();
-            self.lose_all_but(batches.len(), &acked);
+            self.mark_batches_lost(batches.len(), &acked);
             if stop.is_cancelled() || abandon.is_cancelled() {
                 break None;
             }
@@ -88,7 +88,7 @@ impl<P: Parts> OptionalSink<P> {
             status.lose(batch.events.len() as u64);
         }
         let lost = status.lose_in_flight();
-        self.lose_all_but(0, &acked);
+        self.mark_batches_lost(0, &acked);
         match &error {
             Some(error) => {
                 let reason = error.to_string();
@@ -121,7 +121,7 @@ impl<P: Parts> OptionalSink<P> {
     }
 
     /// Marks this sink's unacknowledged batches as lost, except for the last `waiting` batches, which are still queued.
-    fn lose_all_but(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
+    fn mark_batches_lost(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
         let last = acked.borrow().clone();
         self.junction.change(|progress| {
             if let Some(last) = last {

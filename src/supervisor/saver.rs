@@ -43,7 +43,7 @@ pub(super) async fn run<S: CheckpointStore>(
         if !ending {
             tokio::select! {
                 biased; // the end does not wait for the interval
-                () = ended(&mut acked) => ending = true,
+                () = wait_until_closed(&mut acked) => ending = true,
                 () = sleep_until(next_save) => {}
             }
         }
@@ -84,7 +84,7 @@ pub(super) async fn run<S: CheckpointStore>(
                     status.checkpoint_trouble(Some(text));
                     sleep(RETRY).await;
                     if is_denied {
-                        let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), ended(&mut acked)).await;
+                        let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), wait_until_closed(&mut acked)).await;
                     }
                     ending |= acked.has_changed().is_err();
                 }
@@ -104,7 +104,7 @@ async fn save(store: &mut impl CheckpointStore, journal: &Journal, position: &Po
 }
 
 /// Waits until the sender of acknowledged positions is dropped. Cancel safe.
-async fn ended(acked: &mut watch::Receiver<Option<Position>>) {
+async fn wait_until_closed(acked: &mut watch::Receiver<Option<Position>>) {
     while acked.changed().await.is_ok() {}
 }
 

@@ -94,7 +94,7 @@ impl<P: Parts> Supervisor<P> {
                     let (ended, word) = source.task.await?;
                     close(required).await;
                     (carry_over.from, carry_over.word) = (None, word);
-                    return Ok((carry_over, failed.or(taken_over(ended)?)));
+                    return Ok((carry_over, failed.or(classify_source_end(ended)?)));
                 }
             }
         }
@@ -251,14 +251,14 @@ impl<P: Parts> Supervisor<P> {
                 RelayEnd::Halted(halt) => return Err(self.named_halt(sink_index, halt).into()),
                 RelayEnd::SinkFailed(error) => {
                     let error = self.sinks[sink_index].judge_failure(error);
-                    failed.push(SessionError::from(self.named(sink_index, error)));
+                    failed.push(SessionError::from(self.error_with_sink_name(sink_index, error)));
                 }
                 RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
                 RelayEnd::Drained | RelayEnd::Abandoned => {}
             }
         }
         // An error of the source takes priority over an error of a sink, which can be recreated.
-        if let Some(error) = taken_over(source_ended)? {
+        if let Some(error) = classify_source_end(source_ended)? {
             return Ok(Some(error));
         }
         // Prefer an error that a restart cannot fix.
@@ -279,7 +279,7 @@ impl<P: Parts> Supervisor<P> {
                     return Err(self.named_halt(sink_index, halt).into());
                 }
                 Some(OptionalSinkError::Sink(error)) if given_up > spare => {
-                    return Err(self.named(sink_index, error).into());
+                    return Err(self.error_with_sink_name(sink_index, error).into());
                 }
                 Some(OptionalSinkError::Halted(_) | OptionalSinkError::Sink(_)) | None => {}
             }
@@ -307,7 +307,7 @@ impl<P: Parts> Supervisor<P> {
         }
     }
 
-    fn named(&self, sink_index: SinkIndex, error: SinkError) -> SinkError {
+    fn error_with_sink_name(&self, sink_index: SinkIndex, error: SinkError) -> SinkError {
         match self.name_of(sink_index) {
             None => error,
             Some(id) => SinkError::Of {
@@ -339,7 +339,7 @@ impl<P: Parts> Supervisor<P> {
                 }),
                 Err(error) => {
                     close(made).await;
-                    return Err(self.named(sink_index, configured.judge(error, Access::SinkLogin)));
+                    return Err(self.error_with_sink_name(sink_index, configured.judge(error, Access::SinkLogin)));
                 }
             }
         }
@@ -350,7 +350,7 @@ impl<P: Parts> Supervisor<P> {
 /// Sorts the end of a source. After a take-over the next session tries to get the source's lock back. Any other error
 /// ends the pipeline.
 #[expect(clippy::result_large_err, reason = "called once per session")]
-fn taken_over(ended: Result<(), SourceError>) -> Result<Option<SessionError>, PipelineError> {
+fn classify_source_end(ended: Result<(), SourceError>) -> Result<Option<SessionError>, PipelineError> {
     match ended {
         Ok(()) => Ok(None),
         Err(error @ SourceError::TakenOver(_)) => Ok(Some(error.into())),

@@ -92,7 +92,11 @@ impl SinkProgress {
     /// Removes the oldest batches that satisfy the commit policy, and returns the end position of the last one removed.
     pub(super) fn advance(&mut self) -> Option<Position> {
         let mut reached = None;
-        while self.batches.front().is_some_and(|batch| self.is_met(batch.had)) {
+        while self
+            .batches
+            .front()
+            .is_some_and(|batch| self.meets_commit_policy(batch.had))
+        {
             self.first += 1;
             reached = self.batches.pop_front().map(|batch| batch.end);
         }
@@ -106,10 +110,12 @@ impl SinkProgress {
 
     /// Whether so many sinks have lost the same batch that the commit policy can no longer be satisfied.
     pub(super) fn is_quorum_lost(&self) -> bool {
-        self.batches.iter().any(|batch| !self.is_met(self.all & !batch.lost))
+        self.batches
+            .iter()
+            .any(|batch| !self.meets_commit_policy(self.all & !batch.lost))
     }
 
-    fn is_met(&self, sink_bits: u64) -> bool {
+    fn meets_commit_policy(&self, sink_bits: u64) -> bool {
         match self.policy {
             CommitPolicy::Required => sink_bits & self.required == self.required,
             CommitPolicy::Quorum(size) => sink_bits.count_ones() as usize >= size,

@@ -139,7 +139,7 @@ impl Broker {
     /// stopped.
     pub(super) async fn is_drained(&self) -> Result<bool, DemoError> {
         let (consumer, topics) = (Arc::clone(&self.consumer), self.topics);
-        let ends = tokio::task::spawn_blocking(move || ends(&consumer, topics)).await;
+        let ends = tokio::task::spawn_blocking(move || fetch_end_offsets(&consumer, topics)).await;
         let ends = ends.map_err(|error| DemoError::Consumer {
             reason: error.to_string(),
         })?;
@@ -192,7 +192,7 @@ fn arrival(message: &impl Message) -> Arrival {
     }
 }
 
-fn ends(consumer: &BaseConsumer, topics: &[&str]) -> Result<Offsets, KafkaError> {
+fn fetch_end_offsets(consumer: &BaseConsumer, topics: &[&str]) -> Result<Offsets, KafkaError> {
     let mut ends = Offsets::new();
     for topic in topics {
         for partition in 0..PARTITIONS {

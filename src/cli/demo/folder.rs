@@ -32,7 +32,7 @@ impl Folder {
     pub(super) fn new() -> Result<Self, DemoError> {
         let mut refused = None;
         for parent in [env::temp_dir(), PathBuf::from("/tmp"), PathBuf::from("/var/tmp")] {
-            match Self::inside(&parent) {
+            match Self::create_in(&parent) {
                 Ok(Some(folder)) => return Ok(folder),
                 Ok(None) => {}
                 Err(error @ DemoError::NoServerUser) => return Err(error),
@@ -44,7 +44,7 @@ impl Folder {
 
     /// Creates the demo's folder in `parent`. Returns `None` if the path is too long for a socket, or the server's user
     /// cannot reach it.
-    fn inside(parent: &Path) -> Result<Option<Self>, DemoError> {
+    fn create_in(parent: &Path) -> Result<Option<Self>, DemoError> {
         let failed = |source| DemoError::Folder {
             parent: parent.to_owned(),
             source,
@@ -97,8 +97,8 @@ impl Drop for Folder {
 fn server_user() -> Result<OtherUser, DemoError> {
     let known = |name| {
         Some(OtherUser {
-            uid: id("-u", name)?,
-            gid: id("-g", name)?,
+            uid: look_up_id("-u", name)?,
+            gid: look_up_id("-g", name)?,
         })
     };
     let mut users = ["postgres", "mysql", "nobody"].into_iter();
@@ -106,7 +106,7 @@ fn server_user() -> Result<OtherUser, DemoError> {
 }
 
 /// Looks up a user id or group id with the `id` program, because not all users are listed in /etc/passwd.
-fn id(which: &str, name: &str) -> Option<u32> {
+fn look_up_id(which: &str, name: &str) -> Option<u32> {
     let output = Command::new("id")
         .args([which, name])
         .stderr(Stdio::null())

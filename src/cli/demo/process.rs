@@ -69,7 +69,7 @@ impl Process {
     pub(super) fn expect_alive(&mut self) -> Result<(), DemoError> {
         match self.exited()? {
             None => Ok(()),
-            Some(status) => Err(self.ended(status)),
+            Some(status) => Err(self.exit_error(status)),
         }
     }
 
@@ -78,7 +78,7 @@ impl Process {
         let status = wait::until(what, limit, async || self.exited()).await;
         match status {
             Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(self.ended(status)),
+            Ok(status) => Err(self.exit_error(status)),
             Err(error) => Err(self.explained(error)),
         }
     }
@@ -126,7 +126,7 @@ impl Process {
         })
     }
 
-    fn ended(&self, status: ExitStatus) -> DemoError {
+    fn exit_error(&self, status: ExitStatus) -> DemoError {
         DemoError::Ended {
             what: self.what,
             status: status.to_string(),

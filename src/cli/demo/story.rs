@@ -89,7 +89,7 @@ impl DemoStage {
     pub(super) async fn play(&mut self, page: &Page) -> Result<(), DemoError> {
         let mut application = self.server.application().await?;
         self.prepare(page, &mut application).await?;
-        self.orders(page, &mut application).await?;
+        self.commit_and_roll_back_orders(page, &mut application).await?;
         self.crash(page, &mut application).await
     }
 
@@ -132,11 +132,15 @@ impl DemoStage {
         Ok(())
     }
 
-    async fn orders(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
+    async fn commit_and_roll_back_orders(
+        &mut self,
+        page: &Page,
+        application: &mut DemoConnection,
+    ) -> Result<(), DemoError> {
         page.heading("2. Commit one order, roll back another")?;
         page.code(self.script.committed)?;
         application.execute("commit an order", self.script.committed).await?;
-        show(page, &self.arrival(PLACED).await?)?;
+        show(page, &self.expect_arrival(PLACED).await?)?;
         page.code(self.script.rolled_back)?;
         application
             .execute("roll back an order", self.script.rolled_back)
@@ -145,7 +149,7 @@ impl DemoStage {
         page.blank()?;
         page.code(self.script.payment)?;
         application.execute("commit a payment", self.script.payment).await?;
-        show(page, &self.arrival(PAID).await?)?;
+        show(page, &self.expect_arrival(PAID).await?)?;
         page.say("The payload has exactly the bytes that the application wrote.")?;
         let confirmed = self.confirmed(application).await?;
         page.say("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
@@ -178,12 +182,12 @@ impl DemoStage {
         }
     }
 
-    async fn arrival(&mut self, topic: &str) -> Result<Arrival, DemoError> {
+    async fn expect_arrival(&mut self, topic: &str) -> Result<Arrival, DemoError> {
         let arrival = self.next("a record to arrive in Kafka").await?;
         if arrival.topic == topic {
             Ok(arrival)
         } else {
-            Err(stranger(&arrival))
+            Err(unexpected_record_error(&arrival))
         }
     }
 
@@ -219,7 +223,7 @@ impl DemoStage {
         let kill = async {
             while count.distinct() < KILLED_AT {
                 let arrival = self.next("the first of the 20,000 messages to arrive").await?;
-                take(&mut count, &arrival)?;
+                count_arrival(&mut count, &arrival)?;
             }
             let running = self.running.take();
             let pid = running.as_ref().map(Running::pid).unwrap_or_default();
@@ -248,7 +252,7 @@ impl DemoStage {
         self.running = Some(running);
         while !count.is_complete() {
             let arrival = self.next("the rest of the 20,000 messages to arrive").await?;
-            take(&mut count, &arrival)?;
+            count_arrival(&mut count, &arrival)?;
         }
         // Stop the relay first, so that no more records can arrive during the final count.
         if let Some(running) = self.running.take() {
@@ -256,13 +260,13 @@ impl DemoStage {
         }
         while !self.broker.is_drained().await? {
             let arrival = self.next("the last records to be read from Kafka").await?;
-            take(&mut count, &arrival)?;
+            count_arrival(&mut count, &arrival)?;
         }
-        tell(page, &count)
+        print_counts(page, &count)
     }
 }
 
-fn tell(page: &Page, count: &Count) -> Result<(), DemoError> {
+fn print_counts(page: &Page, count: &Count) -> Result<(), DemoError> {
     let verdict = count.verdict();
     page.heading("Message counts")?;
     page.number("committed", MESSAGES, None, "")?;
@@ -302,7 +306,7 @@ async fn commit(application: &mut DemoConnection, script: &Script, committed: &C
 }
 
 /// Adds a received record to the count, and fails if it is not one of the demo's numbered messages.
-fn take(count: &mut Count, arrival: &Arrival) -> Result<(), DemoError> {
+fn count_arrival(count: &mut Count, arrival: &Arrival) -> Result<(), DemoError> {
     #[derive(serde::Deserialize)]
     struct DemoPayload {
         n: u64,
@@ -310,12 +314,14 @@ fn take(count: &mut Count, arrival: &Arrival) -> Result<(), DemoError> {
     let payload: Result<DemoPayload, _> = serde_json::from_str(&arrival.payload);
     let id = arrival.header("df-event-id");
     let (Ok(DemoPayload { n }), Some(id), MOVED) = (payload, id, arrival.topic.as_str()) else {
-        return Err(stranger(arrival));
+        return Err(unexpected_record_error(arrival));
     };
-    count.arrived(&arrival.key, n, id).map_err(|_| stranger(arrival))
+    count
+        .arrived(&arrival.key, n, id)
+        .map_err(|_| unexpected_record_error(arrival))
 }
 
-fn stranger(arrival: &Arrival) -> DemoError {
+fn unexpected_record_error(arrival: &Arrival) -> DemoError {
     DemoError::Stranger {
         topic: arrival.topic.clone(),
         what: format!("key `{}`, payload `{}`", arrival.key, arrival.payload),

@@ -40,13 +40,13 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
         return Err(DlqError::NothingChosen);
     }
     if let OpenedStore::Topic { cluster, name, .. } = stored.store {
-        return of_topic(stored, cluster, name, arguments).await;
+        return purge_topic(stored, cluster, name, arguments).await;
     }
     if arguments.all_pipelines {
         return Err(DlqError::NoTopic);
     }
     let letters = stored.matching(&arguments.filter).await?;
-    if !confirmed(letters.len(), &stored.store.place(), arguments)? {
+    if !confirm_purge(letters.len(), &stored.store.place(), arguments)? {
         return Ok(());
     }
     stored.store.remove(&letters).await?;
@@ -54,7 +54,7 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
 }
 
 /// Purges a dead-letter topic. Kafka can only delete everything before an offset.
-async fn of_topic(
+async fn purge_topic(
     stored: &mut OpenedDeadLetters<'_>,
     cluster: &Kafka,
     topic: &str,
@@ -71,10 +71,10 @@ async fn of_topic(
         let letters = held.letters.iter().filter(|listed| is_own(&listed.letter));
         letters.filter(|listed| is_before(listed.id, cuts)).count()
     };
-    let old = cuts(&held.letters, held.ends.clone(), is_old);
-    let old_and_own = cuts(&held.letters, old.clone(), is_own);
+    let old = limit_cuts(&held.letters, held.ends.clone(), is_old);
+    let old_and_own = limit_cuts(&held.letters, old.clone(), is_own);
     let count = count_before(&old_and_own);
-    if confirmed(count, &stored.store.place(), arguments)? {
+    if confirm_purge(count, &stored.store.place(), arguments)? {
         let failed = |source| DlqError::Delete {
             topic: topic.to_owned(),
             source,
@@ -96,7 +96,7 @@ async fn of_topic(
 type Cuts = BTreeMap<i32, i64>;
 
 /// Moves each cut back to the first dead letter of its partition that must stay.
-fn cuts(letters: &[ListedDeadLetter], mut cuts: Cuts, may_go: impl Fn(&StoredDeadLetter) -> bool) -> Cuts {
+fn limit_cuts(letters: &[ListedDeadLetter], mut cuts: Cuts, may_go: impl Fn(&StoredDeadLetter) -> bool) -> Cuts {
     for listed in letters.iter().filter(|listed| !may_go(&listed.letter)) {
         if let DeadLetterId::Record { partition, offset } = listed.id {
             cuts.entry(partition).and_modify(|cut| *cut = offset.min(*cut));
@@ -111,7 +111,7 @@ fn is_before(id: DeadLetterId, cuts: &Cuts) -> bool {
 
 /// Whether to go ahead with the purge; asks the user unless `--yes` is given. For a dry run or a count of 0, only
 /// prints the count.
-fn confirmed(count: usize, place: &str, arguments: &PurgeArguments) -> Result<bool, DlqError> {
+fn confirm_purge(count: usize, place: &str, arguments: &PurgeArguments) -> Result<bool, DlqError> {
     if arguments.dry_run || count == 0 {
         let would = if arguments.dry_run { "would be " } else { "" };
         print(format!("{count} {would}purged\n").as_bytes())?;

@@ -92,7 +92,9 @@ pub(super) async fn remake(
                     error.dead_letter_reason().label()
                 )));
             }
-            Ok(Outcome::Wait) => outcome = with_schema(&mut chain, &mut lookups, &status, options.patience).await?,
+            Ok(Outcome::Wait) => {
+                outcome = fetch_schema_and_resume(&mut chain, &mut lookups, &status, options.patience).await?
+            }
         }
     }
 }
@@ -110,7 +112,7 @@ fn stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
 }
 
 /// Fetches the schema that the chain's event waits for, and goes on with the event.
-async fn with_schema(
+async fn fetch_schema_and_resume(
     chain: &mut Chain,
     lookups: &mut SchemaLookups,
     status: &PipelineStatus,

@@ -115,7 +115,7 @@ pub(super) async fn run(
     {
         return Err(DlqError::NoUrl { to: to.clone() });
     }
-    let letters = chosen(stored, arguments).await?;
+    let letters = select_dead_letters(stored, arguments).await?;
     let mut replayer = Replayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
     for ListedDeadLetter { id, letter, .. } in &letters {
@@ -212,7 +212,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
                 self.say(format!("{id}\twould fail: {why}\n"))
             }
             Remade::Invalid(why) => {
-                mark(self.stored, &mut self.sinks[sink].1, id, SystemTime::now(), Some(&why)).await?;
+                store_replay_outcome(self.stored, &mut self.sinks[sink].1, id, SystemTime::now(), Some(&why)).await?;
                 self.fail(id, &why)
             }
             Remade::Record(record) if arguments.dry_run => {
@@ -255,7 +255,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
             ReplayDelivery::Refused(error) => Some(error.text),
             ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, patience }),
         };
-        mark(self.stored, sender, id, now, why.as_deref()).await?;
+        store_replay_outcome(self.stored, sender, id, now, why.as_deref()).await?;
         if let Some(dispatches) = &mut self.dispatches
             && let Err(error) = dispatches.write(&letter.sink, entry(letter, &record, why.clone()))
         {
@@ -301,7 +301,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
 }
 
 /// The dead letters that the arguments select, in the order in which they were stored.
-async fn chosen(
+async fn select_dead_letters(
     stored: &mut OpenedDeadLetters<'_>,
     arguments: &ReplayArguments,
 ) -> Result<Vec<ListedDeadLetter>, DlqError> {
@@ -364,7 +364,7 @@ fn entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> Aud
 }
 
 /// Notes in the store how a replay ended. `why` is `None` if the target has the record.
-async fn mark(
+async fn store_replay_outcome(
     stored: &mut OpenedDeadLetters<'_>,
     sender: &mut Sender,
     id: DeadLetterId,

@@ -195,12 +195,12 @@ pub(super) fn list_json(letters: &[ListedDeadLetter]) -> Result<Vec<u8>, DlqErro
 
 /// Formats a whole dead letter as one line of JSON.
 pub(super) fn json_line(listed: &ListedDeadLetter) -> Result<Vec<u8>, DlqError> {
-    serde_json::to_vec(&everything(listed)).map_err(DlqError::Json)
+    serde_json::to_vec(&all_fields(listed)).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as indented JSON.
 pub(super) fn json_pretty(listed: &ListedDeadLetter) -> Result<Vec<u8>, DlqError> {
-    serde_json::to_vec_pretty(&everything(listed)).map_err(DlqError::Json)
+    serde_json::to_vec_pretty(&all_fields(listed)).map_err(DlqError::Json)
 }
 
 /// The metadata of a dead letter as JSON fields, without its key, headers and value.
@@ -256,7 +256,7 @@ fn fields(listed: &ListedDeadLetter) -> Map<String, Value> {
 
 /// A whole dead letter as JSON fields, including key, headers and value. Bytes that are not UTF-8 are encoded as
 /// base64.
-fn everything(listed: &ListedDeadLetter) -> Map<String, Value> {
+fn all_fields(listed: &ListedDeadLetter) -> Map<String, Value> {
     let letter = &listed.letter;
     let mut all = fields(listed);
     let notes: Map<String, Value> = letter

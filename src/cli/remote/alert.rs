@@ -144,10 +144,10 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
         }
     };
     let checked = client::block_on(async {
-        let alerts = find(&client, &thresholds).await;
+        let alerts = fetch_alerts(&client, &thresholds).await;
         alerts.iter().for_each(|alert| output::say(alert.line() + "\n"));
         let told = match webhook {
-            Some(url) if !alerts.is_empty() => tell(url, &alerts).await,
+            Some(url) if !alerts.is_empty() => post_alerts(url, &alerts).await,
             _ => Ok(()),
         };
         (alerts, told)
@@ -166,7 +166,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     }
 }
 
-async fn find(client: &ProcessClient, thresholds: &Thresholds) -> Vec<Alert> {
+async fn fetch_alerts(client: &ProcessClient, thresholds: &Thresholds) -> Vec<Alert> {
     match client.status().await {
         Ok((_, report)) => alerts::check(&report, thresholds),
         Err(error) => vec![Alert {
@@ -192,7 +192,7 @@ fn webhook_url(text: &SecretString) -> Result<Url, &'static str> {
     parse_url(text.expose_secret()).ok_or("expected an http:// or https:// URL")
 }
 
-async fn tell(url: Url, alerts: &[Alert]) -> Result<(), AlertWebhookError> {
+async fn post_alerts(url: Url, alerts: &[Alert]) -> Result<(), AlertWebhookError> {
     let http = client::builder().build().map_err(ClientError::SetUp)?;
     let body = json!({
         "version": env!("CARGO_PKG_VERSION"),

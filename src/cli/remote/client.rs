@@ -123,7 +123,9 @@ impl ProcessClient {
     /// Asks `/healthz` whether the process is alive.
     pub(crate) async fn health(&self) -> Result<(), ClientError> {
         let url = self.server.endpoint(&["healthz"]);
-        accepted(url.clone(), self.http.get(url).send().await).await.map(drop)
+        require_success(url.clone(), self.http.get(url).send().await)
+            .await
+            .map(drop)
     }
 
     /// Pauses or resumes one pipeline, or all pipelines if `pipeline` is `None`.
@@ -170,14 +172,14 @@ pub(crate) fn builder() -> reqwest::ClientBuilder {
 }
 
 async fn read<T: DeserializeOwned>(url: Url, answer: Result<Response, reqwest::Error>) -> Result<T, ClientError> {
-    let read = accepted(url.clone(), answer).await?.json().await;
+    let read = require_success(url.clone(), answer).await?.json().await;
     read.map_err(|source| ClientError::Answer {
         url,
         source: source.without_url(),
     })
 }
 
-async fn accepted(url: Url, answer: Result<Response, reqwest::Error>) -> Result<Response, ClientError> {
+async fn require_success(url: Url, answer: Result<Response, reqwest::Error>) -> Result<Response, ClientError> {
     let response = match answer {
         Ok(response) => response,
         Err(error) => {

@@ -28,7 +28,7 @@ pub(crate) enum PauseAction {
 pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
     let client = match ProcessClient::new(arguments.server.http.clone()) {
         Ok(client) => client,
-        Err(error) => return failed(&error),
+        Err(error) => return report_failure(&error),
     };
     let names: Vec<Option<&str>> = match arguments.pipelines.as_slice() {
         [] => vec![None],
@@ -44,14 +44,14 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
                 done.pipelines.iter().for_each(say);
             }
             // Report the error, and continue with the remaining pipelines.
-            Ok(Err(error)) => code = failed(&error),
+            Ok(Err(error)) => code = report_failure(&error),
             Err(code) => return code,
         }
     }
     code
 }
 
-fn failed(error: &ClientError) -> ExitCode {
+fn report_failure(error: &ClientError) -> ExitCode {
     complain!("error: {}", error_chain(error));
     ExitCode::from(crate::cli::FAILURE)
 }

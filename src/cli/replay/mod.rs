@@ -152,12 +152,12 @@ impl ReplayArguments {
             )));
         }
         let times = self.times().map_err(ReplayError::Usage)?;
-        let place = self.place(&pipeline).map_err(ReplayError::Usage)?;
+        let place = self.choose_origin(&pipeline).map_err(ReplayError::Usage)?;
         if self.until.is_none() {
             let rest = SystemTime::from(times.until).duration_since(SystemTime::now());
             sleep(rest.unwrap_or_default()).await;
         }
-        let published = self.published(&whole).await?;
+        let published = self.wait_for_checkpoint(&whole).await?;
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => RefusedEvents::default(),
@@ -169,8 +169,8 @@ impl ReplayArguments {
         let past = PipelinePast::of(&published, self.before_start || self.kept);
         let request = ReplayRequest {
             origin: match place {
-                ReplayFrom::Rows => self.in_rows(&whole, &published, &past, &mut verdict).await?,
-                ReplayFrom::Log => self.in_log(&whole, &published, &past, &mut verdict).await?,
+                ReplayFrom::Rows => self.prepare_row_replay(&whole, &published, &past, &mut verdict).await?,
+                ReplayFrom::Log => self.prepare_log_replay(&whole, &published, &past, &mut verdict).await?,
             },
             past,
             refused: Arc::clone(&verdict.refused),
@@ -192,7 +192,7 @@ impl ReplayArguments {
     }
 
     /// Reports the patterns that the pipeline had within the range, and that the file lacks.
-    fn tell_dropped(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
+    fn report_dropped_patterns(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
         let text = format!(
             "the pipeline has also published {dropped} after --since, and this file does not select those events: replay \
              with a copy of the file that selects them too"
@@ -205,7 +205,7 @@ impl ReplayArguments {
     }
 
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
-    async fn published(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
+    async fn wait_for_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
         let (end, deadline) = (
             LogEnd::now(&pipeline.source).await?,
             Instant::now() + CHECKPOINT_PATIENCE,
@@ -239,7 +239,7 @@ impl ReplayArguments {
     }
 
     /// Chooses where to find the events, and refuses options that do not fit the pipeline.
-    fn place(&self, pipeline: &Pipeline) -> Result<ReplayFrom, String> {
+    fn choose_origin(&self, pipeline: &Pipeline) -> Result<ReplayFrom, String> {
         let has_log = database::keeps_log(&pipeline.source);
         let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
         let place = self.from.unwrap_or(if has_log && !self.kept {
@@ -268,7 +268,7 @@ impl ReplayArguments {
     }
 
     /// Prepares a replay from rows, and notes which of the wanted events it cannot reach.
-    async fn in_rows(
+    async fn prepare_row_replay(
         &self,
         pipeline: &Pipeline,
         published: &Position,
@@ -318,7 +318,7 @@ impl ReplayArguments {
     }
 
     /// Finds the start in the log, and notes which of the wanted events lie before it.
-    async fn in_log(
+    async fn prepare_log_replay(
         &self,
         pipeline: &Pipeline,
         published: &Position,
@@ -338,7 +338,7 @@ impl ReplayArguments {
         };
         verdict.reaches_back_to(begins_us, past.limit().map(FirstRun::log_since_us), &(cause + remedy));
         let dropped = past.selections.dropped_after(verdict.since_us());
-        self.tell_dropped(&dropped.beyond(&pipeline.source.scope()), verdict);
+        self.report_dropped_patterns(&dropped.beyond(&pipeline.source.scope()), verdict);
         let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
         let has_backfilled = run.map(|run| verdict.wants(run.rows_since_us(), run.backfilled_us.unwrap_or(0)));
         if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {

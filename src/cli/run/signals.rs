@@ -21,7 +21,7 @@ pub(in crate::cli) fn stop_on_signals(stop: CancellationToken) -> std::io::Resul
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            if repeats(first, Instant::now()) {
+            if is_repeated_signal(first, Instant::now()) {
                 continue;
             }
             first = Some(Instant::now());
@@ -38,7 +38,7 @@ pub(in crate::cli) fn stop_on_signals(stop: CancellationToken) -> std::io::Resul
 }
 
 /// Whether a signal came so soon after the first one that it counts as the same stop request.
-fn repeats(first: Option<Instant>, now: Instant) -> bool {
+fn is_repeated_signal(first: Option<Instant>, now: Instant) -> bool {
     first.is_some_and(|first| now - first < SAME_SIGNAL)
 }
 
@@ -49,8 +49,8 @@ mod tests {
     #[test]
     fn two_signals_within_a_second_are_one() {
         let first = Instant::now();
-        assert!(!repeats(None, first));
-        assert!(repeats(Some(first), first + Duration::from_millis(900)));
-        assert!(!repeats(Some(first), first + Duration::from_millis(1100)));
+        assert!(!is_repeated_signal(None, first));
+        assert!(is_repeated_signal(Some(first), first + Duration::from_millis(900)));
+        assert!(!is_repeated_signal(Some(first), first + Duration::from_millis(1100)));
     }
 }

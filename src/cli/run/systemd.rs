@@ -7,21 +7,21 @@ use tokio_util::sync::CancellationToken;
 /// Never ends while there is a watchdog. "Ready" does not wait for the pipelines, because a database that is away must
 /// not make the unit's start fail.
 pub(super) async fn report(stop: CancellationToken) {
-    tell(NotifyState::Ready);
+    notify_systemd(NotifyState::Ready);
     let stopping = async {
         stop.cancelled().await;
-        tell(NotifyState::Stopping);
+        notify_systemd(NotifyState::Stopping);
     };
     let alive = async {
         while let Some(limit) = watchdog_enabled() {
-            tell(NotifyState::Watchdog);
+            notify_systemd(NotifyState::Watchdog);
             sleep(limit / 3).await;
         }
     };
     tokio::join!(stopping, alive);
 }
 
-fn tell(state: NotifyState<'_>) {
+fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = notify(&[state]) {
         tracing::warn!(%error, "cannot write to systemd's NOTIFY_SOCKET");
     }

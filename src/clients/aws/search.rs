@@ -68,11 +68,11 @@ impl CredentialSearch {
 
     /// Valid credentials. The last ones stay in use while their source fails.
     pub(super) async fn credential(&self) -> Result<Credential, DeliveryError> {
-        if let Some(credential) = kept(&self.identity) {
+        if let Some(credential) = cached_credential(&self.identity) {
             return Ok(credential);
         }
         let _permit = self.renewing.acquire().await;
-        if let Some(credential) = kept(&self.identity) {
+        if let Some(credential) = cached_credential(&self.identity) {
             return Ok(credential);
         }
         let sources = CredentialSources {
@@ -87,7 +87,7 @@ impl CredentialSearch {
             .own(|LastCredentials(last)| last.clone())
             .map(|(credential, _)| credential);
         let fetched = Box::pin(sources.fetch(&profile, self.identity.profile.is_some(), &self.identity.memory)).await;
-        let is_valid = |credential: &Credential| life(credential) != Some(Duration::ZERO);
+        let is_valid = |credential: &Credential| time_until_expiry(credential) != Some(Duration::ZERO);
         let fetched = fetched.and_then(|new| Some(new).filter(is_valid).ok_or_else(|| "they have expired".to_owned()));
         let credential = match (fetched, last.filter(is_valid)) {
             (Ok(new), _) => new,
@@ -103,7 +103,7 @@ impl CredentialSearch {
                 )));
             }
         };
-        let keep = life(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
+        let keep = time_until_expiry(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
         self.identity
             .memory
             .own(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));
@@ -112,7 +112,7 @@ impl CredentialSearch {
 }
 
 /// The last credentials, unless they must be renewed.
-fn kept(identity: &AwsIdentity) -> Option<Credential> {
+fn cached_credential(identity: &AwsIdentity) -> Option<Credential> {
     let (credential, renewal) = identity.memory.own(|LastCredentials(last)| last.clone())?;
     (SystemTime::now() < renewal).then_some(credential)
 }
@@ -127,7 +127,7 @@ pub(crate) fn doubt(identity: &AwsIdentity) {
 }
 
 /// The time until the credentials end; `None` if they have no end.
-fn life(credential: &Credential) -> Option<Duration> {
+fn time_until_expiry(credential: &Credential) -> Option<Duration> {
     let end = Duration::from_secs(credential.expires_in?.as_second().try_into().unwrap_or(0));
     Some(end.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default()))
 }

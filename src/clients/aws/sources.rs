@@ -44,9 +44,11 @@ impl CredentialSources<'_> {
     ) -> Result<Credential, String> {
         let is_set = |name: &str| self.context.env_var(name).is_some_and(|value| !value.is_empty());
         if !is_named && is_set("AWS_ACCESS_KEY_ID") {
-            return self.of("the environment", EnvCredentialProvider::new()).await;
+            return self
+                .fetch_from_provider("the environment", EnvCredentialProvider::new())
+                .await;
         }
-        if let Some(credential) = self.of_profile(profile.clone()).await? {
+        if let Some(credential) = self.fetch_from_profile(profile.clone()).await? {
             memory.own(|ProfileHasWorked(has_worked)| *has_worked = true);
             return Ok(credential);
         }
@@ -64,10 +66,10 @@ impl CredentialSources<'_> {
         } else {
             "Ec2InstanceMetadata"
         };
-        self.of_machine(source).await
+        self.fetch_from_machine(source).await
     }
 
-    async fn of(
+    async fn fetch_from_provider(
         &self,
         source: &str,
         provider: impl ProvideCredential<Credential = Credential>,
@@ -81,12 +83,18 @@ impl CredentialSources<'_> {
     }
 
     /// `source` is a value of a profile's `credential_source`.
-    async fn of_machine(&self, source: &str) -> Result<Credential, String> {
+    async fn fetch_from_machine(&self, source: &str) -> Result<Credential, String> {
         match source {
-            "Environment" => self.of("the environment", EnvCredentialProvider::new()).await,
-            "EcsContainer" => self.of("the container's endpoint", ECSCredentialProvider::new()).await,
+            "Environment" => {
+                self.fetch_from_provider("the environment", EnvCredentialProvider::new())
+                    .await
+            }
+            "EcsContainer" => {
+                self.fetch_from_provider("the container's endpoint", ECSCredentialProvider::new())
+                    .await
+            }
             "Ec2InstanceMetadata" => {
-                self.of("the instance's metadata service", IMDSv2CredentialProvider::new())
+                self.fetch_from_provider("the instance's metadata service", IMDSv2CredentialProvider::new())
                     .await
             }
             _ => Err("`credential_source` is not Environment, EcsContainer or Ec2InstanceMetadata".to_owned()),
@@ -98,7 +106,7 @@ impl CredentialSources<'_> {
         &self,
         provider: AssumeRoleWithWebIdentityCredentialProvider,
     ) -> Result<Credential, String> {
-        self.of(
+        self.fetch_from_provider(
             "the web identity",
             provider
                 .with_region(self.region.to_owned())
@@ -108,7 +116,7 @@ impl CredentialSources<'_> {
     }
 
     /// `None` if the profile names no source of credentials.
-    async fn of_profile(&self, mut profile: Profile) -> Result<Option<Credential>, String> {
+    async fn fetch_from_profile(&self, mut profile: Profile) -> Result<Option<Credential>, String> {
         let mut roles = Vec::new();
         let mut credential = loop {
             let name = profile.name().to_owned();
@@ -129,7 +137,7 @@ impl CredentialSources<'_> {
             }
             roles.push(profile.clone());
             profile = match (profile.get("credential_source"), profile.get("source_profile")) {
-                (Some(source), None) => break self.of_machine(source).await?,
+                (Some(source), None) => break self.fetch_from_machine(source).await?,
                 (None, Some(source)) if roles.len() < MOST_ROLES => SharedConfig::new()
                     .with_profile(source)
                     .load(self.context)
@@ -152,12 +160,13 @@ impl CredentialSources<'_> {
         let (name, source) = (profile.name(), &format!("profile `{}`", profile.name()));
         let has = |key| profile.get(key).is_some();
         Ok(Some(if has("aws_access_key_id") {
-            self.of(source, ProfileCredentialProvider::new().with_profile(name))
+            self.fetch_from_provider(source, ProfileCredentialProvider::new().with_profile(name))
                 .await?
         } else if has("sso_session") || has("sso_start_url") {
-            self.of(source, SSOCredentialProvider::new().with_profile(name)).await?
+            self.fetch_from_provider(source, SSOCredentialProvider::new().with_profile(name))
+                .await?
         } else if let Some(command) = profile.get("credential_process") {
-            self.of(source, ProcessCredentialProvider::new().with_command(command))
+            self.fetch_from_provider(source, ProcessCredentialProvider::new().with_command(command))
                 .await?
         } else if has("login_session") {
             return Err(format!("{source} has `login_session`, which tailpost does not support"));
@@ -187,7 +196,7 @@ impl CredentialSources<'_> {
         if let Some(seconds) = profile.get("duration_seconds") {
             role = role.with_duration_seconds(seconds.parse().map_err(|_| "`duration_seconds` is no number")?);
         }
-        self.of(&format!("the role of profile `{}`", profile.name()), role)
+        self.fetch_from_provider(&format!("the role of profile `{}`", profile.name()), role)
             .await
     }
 }

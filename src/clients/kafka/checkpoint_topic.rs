@@ -43,7 +43,7 @@ pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) ->
                 create(admin, topic, Creation::Real)?;
                 created = true;
             }
-            None => return Err(missing(name).into()),
+            None => return Err(missing_topic_error(name).into()),
         }
     }
     let text = format!(
@@ -58,11 +58,11 @@ pub(crate) fn check(admin: &Admin, topic: &CheckpointTopic) -> Result<(), Delive
     match settings_if_there(admin, &topic.name)? {
         Some(settings) => check_retention(&topic.name, &settings).map_err(refused),
         None if topic.create => create(admin, topic, Creation::Trial),
-        None => Err(missing(&topic.name)),
+        None => Err(missing_topic_error(&topic.name)),
     }
 }
 
-fn missing(name: &str) -> DeliveryError {
+fn missing_topic_error(name: &str) -> DeliveryError {
     unavailable(format!(
         "checkpoint topic `{name}` does not exist. Remedy: create it with cleanup.policy=compact, or let tailpost \
          create it (`create: true` in the checkpoint settings)"

@@ -55,7 +55,7 @@ fn shortage(admin: &Admin, metadata: &Metadata, topic: &MetadataTopic) -> Option
     let broker = metadata.brokers().first()?.id();
     let settings = describe(admin, SettingsOf::Topic(topic.name()), broker).unwrap_or_default();
     let worst = counts(topic).min_by_key(|count| (count.has_leader, count.in_sync, count.partition))?;
-    judge(
+    partition_shortage(
         topic.name(),
         worst,
         settings.number("min.insync.replicas"),
@@ -74,7 +74,12 @@ fn counts(topic: &MetadataTopic) -> impl Iterator<Item = ReplicaCount> {
 
 /// Decides whether a partition has too few in-sync replicas. `required` is the topic's `min.insync.replicas`; `None` if
 /// it cannot be read.
-fn judge(topic: &str, count: ReplicaCount, required: Option<usize>, service: KafkaService) -> Option<Shortage> {
+fn partition_shortage(
+    topic: &str,
+    count: ReplicaCount,
+    required: Option<usize>,
+    service: KafkaService,
+) -> Option<Shortage> {
     let ReplicaCount { in_sync, assigned, .. } = count;
     let (found, remedy) = (
         format!("{in_sync} of {assigned} replicas in sync"),
@@ -137,7 +142,7 @@ mod tests {
             (2, 3, None, None),
             (1, 1, None, None),
         ] {
-            let found = judge("t", count(in_sync, assigned), required, KafkaService::SelfManaged);
+            let found = partition_shortage("t", count(in_sync, assigned), required, KafkaService::SelfManaged);
             assert_eq!(
                 found.map(|found| found.is_certain),
                 expected,
@@ -152,12 +157,14 @@ mod tests {
             has_leader: true,
             ..count(0, 0)
         };
-        assert_eq!(judge("t", count, Some(1), KafkaService::EventHubs), None);
+        assert_eq!(partition_shortage("t", count, Some(1), KafkaService::EventHubs), None);
     }
 
     #[test]
     fn a_shortage_names_the_partition_the_numbers_and_the_remedy_of_the_service() {
-        let text = judge("orders", count(1, 3), Some(2), KafkaService::Msk).unwrap().text;
+        let text = partition_shortage("orders", count(1, 3), Some(2), KafkaService::Msk)
+            .unwrap()
+            .text;
         let cause =
             "partition 4 of topic `orders` has 1 of 3 replicas in sync, expected 2 (min.insync.replicas). Remedy: ";
         assert!(

@@ -87,7 +87,7 @@ impl SpanExportTask {
     }
 
     async fn export(&mut self, spans: &[Span]) {
-        let data = spans.iter().map(|span| data(span, &self.scope)).collect();
+        let data = spans.iter().map(|span| to_span_data(span, &self.scope)).collect();
         match self.exporter.export(data).await {
             Ok(()) => {
                 if std::mem::take(&mut self.in_trouble) {
@@ -110,7 +110,7 @@ impl SpanExportTask {
 
 /// Converts a span, following OpenTelemetry's semantic conventions for messaging. Other attributes start with
 /// `tailpost.`.
-fn data(span: &Span, scope: &InstrumentationScope) -> SpanData {
+fn to_span_data(span: &Span, scope: &InstrumentationScope) -> SpanData {
     let origin = &span.origin;
     let mut attributes = vec![
         KeyValue::new("tailpost.pipeline", origin.pipeline.clone()),

@@ -177,7 +177,7 @@ impl LogExportTask {
         while let Ok(record) = self.records.try_recv() {
             self.batch.push(record);
         }
-        dropped(&self.batch, "the process ended before the export");
+        count_dropped(&self.batch, "the process ended before the export");
     }
 
     async fn export_all(&mut self, stop: &CancellationToken) {
@@ -202,19 +202,19 @@ impl LogExportTask {
                         tracing::info!("dispatch records are exported again");
                     }
                     // The collector does not say which records it rejected, so count the first ones as dropped.
-                    dropped(self.batch.get(..rejected).unwrap_or(&self.batch), &why);
+                    count_dropped(self.batch.get(..rejected).unwrap_or(&self.batch), &why);
                     return;
                 }
                 ExportVerdict::Never { why } => {
-                    dropped(&self.batch, &why);
+                    count_dropped(&self.batch, &why);
                     return;
                 }
                 ExportVerdict::Later { why, after } => {
-                    self.waits(&why);
+                    self.warn_of_export_failure(&why);
                     let asked = after.unwrap_or_default().min(LONGEST_WAIT);
                     let next = Instant::now() + backoff.wait().max(asked);
                     if next > give_up {
-                        dropped(&self.batch, &why);
+                        count_dropped(&self.batch, &why);
                         return;
                     }
                     sleep_until(next).await;
@@ -223,7 +223,7 @@ impl LogExportTask {
         }
     }
 
-    fn waits(&mut self, why: &str) {
+    fn warn_of_export_failure(&mut self, why: &str) {
         if self
             .last_warning
             .is_none_or(|last_warning| last_warning.elapsed() >= WARN_EVERY)
@@ -239,7 +239,7 @@ impl LogExportTask {
 }
 
 /// Counts the records as dropped, each for the pipeline that it came from.
-fn dropped(records: &[Dispatch], why: &str) {
+fn count_dropped(records: &[Dispatch], why: &str) {
     for of_one in records.chunk_by(|one, next| Arc::ptr_eq(&one.origin, &next.origin)) {
         if let Some(first) = of_one.first() {
             first.origin.dropped(of_one.len() as u64, why);

@@ -90,7 +90,7 @@ fn log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
         severity_number: number.into(),
         severity_text: name.to_owned(),
         // Add a short body for log viewers that do not show attributes.
-        body: Some(any(Value::StringValue(format!(
+        body: Some(to_any_value(Value::StringValue(format!(
             "{} {}",
             record.status, record.outbox_id
         )))),
@@ -99,7 +99,7 @@ fn log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
             .filter_map(|(key, value)| {
                 Some(KeyValue {
                     key: key.to_owned(),
-                    value: Some(any(value?)),
+                    value: Some(to_any_value(value?)),
                     ..KeyValue::default()
                 })
             })
@@ -116,7 +116,7 @@ fn text(of: &str) -> Value {
     Value::StringValue(of.to_owned())
 }
 
-fn any(value: Value) -> AnyValue {
+fn to_any_value(value: Value) -> AnyValue {
     AnyValue { value: Some(value) }
 }
 

@@ -141,14 +141,14 @@ impl ScramExchange {
         let transcript = format!("{},{challenge},{without_proof}", self.bare_first_message());
         let salted = salt_password(self.password, salt, iterations, memory).await?;
 
-        let client_key = keyed(&salted, b"Client Key")?.finalize().into_bytes();
-        let signature = keyed(&Sha256::digest(client_key), transcript.as_bytes())?;
+        let client_key = hmac_of(&salted, b"Client Key")?.finalize().into_bytes();
+        let signature = hmac_of(&Sha256::digest(client_key), transcript.as_bytes())?;
         let signature = signature.finalize().into_bytes();
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, byte)| key ^ byte).collect();
-        let server_key = keyed(&salted, b"Server Key")?.finalize().into_bytes();
+        let server_key = hmac_of(&salted, b"Server Key")?.finalize().into_bytes();
         Ok((
             format!("{without_proof},p={}", STANDARD.encode(proof)),
-            ServerProof(keyed(&server_key, transcript.as_bytes())?),
+            ServerProof(hmac_of(&server_key, transcript.as_bytes())?),
         ))
     }
 }
@@ -192,7 +192,7 @@ async fn salt_password(
     iterations: usize,
     memory: &ClientMemory,
 ) -> Result<[u8; 32], ScramError> {
-    let inputs = keyed(&password, &salt)?.chain_update(iterations.to_be_bytes());
+    let inputs = hmac_of(&password, &salt)?.chain_update(iterations.to_be_bytes());
     let kept = memory.shared(|SaltedPasswords(salted)| {
         let inputs = inputs.finalize().into_bytes().into();
         let kept: Arc<SaltedPassword> = salted.get(&inputs).cloned().unwrap_or_default();
@@ -213,7 +213,7 @@ async fn derive(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[
     hashing.await.map_err(derivation)?.map_err(derivation)
 }
 
-fn keyed(key: &[u8], message: &[u8]) -> Result<Hmac<Sha256>, ScramError> {
+fn hmac_of(key: &[u8], message: &[u8]) -> Result<Hmac<Sha256>, ScramError> {
     Ok(Hmac::<Sha256>::new_from_slice(key)
         .map_err(derivation)?
         .chain_update(message))

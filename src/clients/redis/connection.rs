@@ -96,12 +96,12 @@ impl RedisConnection {
             .socket
             .send(&commands.get_packed_pipeline()[..], commands.len())
             .await;
-        sent.map_err(|error| self.broke(error))?;
+        sent.map_err(|error| self.broken_connection_error(error))?;
         let mut answers = Vec::new();
         let received = self.socket.receive(|answer| answers.push(answer.decode())).await;
-        received.map_err(|error| self.broke(error))?;
+        received.map_err(|error| self.broken_connection_error(error))?;
         let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
-        let answers = answers.map_err(|error| self.broke(error))?;
+        let answers = answers.map_err(|error| self.broken_connection_error(error))?;
         match answers.iter().find_map(|answer| self.failure_in(answer)) {
             Some(failure) => Err(failure),
             None => Ok(answers),
@@ -186,18 +186,18 @@ impl RedisConnection {
                 deciding = Some(answer);
             }
         });
-        receiving.await.map_err(|error| self.broke(error))?;
+        receiving.await.map_err(|error| self.broken_connection_error(error))?;
         let Some(answer) = deciding.filter(|answer| answer.has_error || answer.list_len() != Some(commands)) else {
             return Ok(Some(Vec::new()));
         };
-        match answer.decode().map_err(|error| self.broke(error))? {
+        match answer.decode().map_err(|error| self.broken_connection_error(error))? {
             Value::Nil => Ok(None),
             Value::ServerError(error) => Err(RedisFailure::of_server(&self.address, &error)),
             Value::Array(answers) if answers.len() == commands => {
                 let failure = |(index, answer)| Some((index, self.failure_in(answer)?));
                 Ok(Some(answers.iter().enumerate().filter_map(failure).collect()))
             }
-            _ => Err(self.broke("the server does not answer for each command of a transaction")),
+            _ => Err(self.broken_connection_error("the server does not answer for each command of a transaction")),
         }
     }
 
@@ -208,10 +208,13 @@ impl RedisConnection {
             .unwrap_or_default()
             .chain(commands.bytes())
             .chain(end.unwrap_or_default());
-        self.socket.send(bytes, count).await.map_err(|error| self.broke(error))
+        self.socket
+            .send(bytes, count)
+            .await
+            .map_err(|error| self.broken_connection_error(error))
     }
 
-    fn broke(&self, why: impl Display) -> RedisFailure {
+    fn broken_connection_error(&self, why: impl Display) -> RedisFailure {
         let address = &self.address;
         DeliveryError::unavailable(format!(
             "the connection to Redis {address} broke ({why}); tailpost connects again"

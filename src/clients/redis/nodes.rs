@@ -101,7 +101,7 @@ impl RedisNodes {
                 let answer = connection.ask(redis::cmd("CLUSTER").arg("SLOTS")).await?;
                 let ranges = answer.as_sequence().unwrap_or_default().iter();
                 let ranges: Vec<_> = ranges.filter_map(|range| range_in(range, address)).collect();
-                self.learn(ranges.iter().flat_map(|(_, nodes)| nodes));
+                self.remember_nodes(ranges.iter().flat_map(|(_, nodes)| nodes));
                 let slot = slot_of(key);
                 owner_of(slot, &ranges).ok_or_else(|| {
                     let text = format!(
@@ -114,7 +114,7 @@ impl RedisNodes {
         }
     }
 
-    fn learn<'a>(&self, nodes: impl Iterator<Item = &'a HostPort>) {
+    fn remember_nodes<'a>(&self, nodes: impl Iterator<Item = &'a HostPort>) {
         let nodes: std::collections::HashSet<&HostPort> = nodes.collect();
         let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
         nodes.shuffle(&mut rand::rng());

@@ -101,7 +101,7 @@ impl Sentinels {
         self.note_replicas(copies.unwrap_or(0)).await;
         let views = self.newest_views(server, copies).await?;
         if views.iter().all(|view| view.primary != *server) {
-            return Err(replaced(server));
+            return Err(failover_error(server));
         }
         let uncopied = self
             .uncopied
@@ -150,7 +150,7 @@ impl Sentinels {
         let newest = views.iter().map(|view| view.epoch).max();
         views.retain(|view| Some(view.epoch) == newest);
         if views.iter().any(|view| view.is_promoting) {
-            return Err(replaced(server));
+            return Err(failover_error(server));
         }
         Ok(views)
     }
@@ -191,15 +191,18 @@ impl Sentinels {
             None => self.connect(address).await?,
         };
         // In this order, a promotion between the two questions shows in the second answer.
-        let state = connection.ask_if_allowed(&self.question("MASTER")).await.ok()?;
-        let primary = connection.ask(&self.question("GET-MASTER-ADDR-BY-NAME")).await.ok()?;
+        let state = connection.ask_if_allowed(&self.sentinel_command("MASTER")).await.ok()?;
+        let primary = connection
+            .ask(&self.sentinel_command("GET-MASTER-ADDR-BY-NAME"))
+            .await
+            .ok()?;
         let state: Fields = state
             .and_then(|state| redis::from_redis_value(state).ok())
             .unwrap_or_default();
         let mut missed_replicas = None;
         if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < number(&state, "num-slaves")) {
             let replicas = self.list(&mut connection, "REPLICAS").await?;
-            missed_replicas = missed(&replicas, copies);
+            missed_replicas = describe_missing_copies(&replicas, copies);
         }
         self.link(address, |link| link.idle.push(connection));
         Some(SentinelView {
@@ -241,14 +244,14 @@ impl Sentinels {
 
     /// Empty if the user may not ask this.
     async fn list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<Fields>> {
-        let list = connection.ask_if_allowed(&self.question(name)).await.ok()?;
+        let list = connection.ask_if_allowed(&self.sentinel_command(name)).await.ok()?;
         Some(
             list.and_then(|list| redis::from_redis_value(list).ok())
                 .unwrap_or_default(),
         )
     }
 
-    fn question(&self, name: &str) -> redis::Cmd {
+    fn sentinel_command(&self, name: &str) -> redis::Cmd {
         let mut question = redis::cmd("SENTINEL");
         question.arg(name).arg(&self.settings.master);
         question
@@ -256,7 +259,7 @@ impl Sentinels {
 }
 
 /// Describes the replicas that must have a write, if there are more of them than `copies`.
-fn missed(replicas: &[Fields], copies: usize) -> Option<String> {
+fn describe_missing_copies(replicas: &[Fields], copies: usize) -> Option<String> {
     // A linked replica is among the copies, even if it cannot be promoted.
     let is_linked = |replica| text(replica, "flags") == "slave" && text(replica, "master-link-status") == "ok";
     let needed = replicas
@@ -292,7 +295,7 @@ fn may_be_promoted(replica: &Fields) -> bool {
         && number(replica, "master-link-down-time").is_none_or(|down| down <= longest)
 }
 
-fn replaced(server: &HostPort) -> RedisFailure {
+fn failover_error(server: &HostPort) -> RedisFailure {
     let text = format!("the sentinels replace Redis {server} in a fail-over; tailpost writes to the new primary again");
     DeliveryError::unavailable(text).into()
 }

@@ -75,7 +75,7 @@ impl RegistryClient {
                 url: self.config.url.to_string(),
                 types: types.join(", "),
             }),
-            RegistryReply::Missing => Err(self.foreign(StatusCode::NOT_FOUND)),
+            RegistryReply::Missing => Err(self.not_a_registry_error(StatusCode::NOT_FOUND)),
         }
     }
 
@@ -143,7 +143,7 @@ impl RegistryClient {
         match code {
             _ if code.is_success() => serde_json::from_slice(&body)
                 .map(RegistryReply::Found)
-                .map_err(|_| self.foreign(code)),
+                .map_err(|_| self.not_a_registry_error(code)),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
                 Err(RegistryError::Refused {
                     url: self.config.url.to_string(),
@@ -155,18 +155,18 @@ impl RegistryClient {
                 Ok(RegistryFault {
                     error_code: 40401..=40403 | 42202,
                 }) => Ok(RegistryReply::Missing),
-                _ => Err(self.foreign(code)),
+                _ => Err(self.not_a_registry_error(code)),
             },
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Err(self.busy(code)),
             _ if code.is_server_error() => Err(self.busy(code)),
-            _ => Err(self.foreign(code)),
+            _ => Err(self.not_a_registry_error(code)),
         }
     }
 
     /// Reads the body of a response. Fails if the body is larger than `MAX_BYTES`.
     async fn body(&self, mut response: Response) -> Result<Vec<u8>, RegistryError> {
         match read_body(&mut response, MAX_BYTES as usize).await {
-            Ok(body) if body.is_cut => Err(self.foreign(response.status())),
+            Ok(body) if body.is_cut => Err(self.not_a_registry_error(response.status())),
             Ok(body) => Ok(body.bytes),
             Err(error) => Err(self.unreachable(error)),
         }
@@ -195,7 +195,7 @@ impl RegistryClient {
         }
     }
 
-    fn foreign(&self, code: StatusCode) -> RegistryError {
+    fn not_a_registry_error(&self, code: StatusCode) -> RegistryError {
         RegistryError::Foreign {
             url: self.config.url.to_string(),
             code: code.as_u16(),

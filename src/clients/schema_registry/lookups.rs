@@ -130,7 +130,7 @@ impl SchemaLookups {
             let error = match self.ask(index, question).await {
                 Ok(answer) => {
                     self.silent.retain(|silent| !Arc::ptr_eq(silent, &registry));
-                    self.heard(status);
+                    self.clear_failure(status);
                     status.access_works(Access::Registry);
                     if let Some(question) = question {
                         self.remember(index, &question.id);
@@ -195,7 +195,7 @@ impl SchemaLookups {
         ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
-    fn heard(&mut self, status: &PipelineStatus) {
+    fn clear_failure(&mut self, status: &PipelineStatus) {
         self.backoff.reset();
         self.failed_at = None;
         if status.registry_trouble(None) {

@@ -84,7 +84,7 @@ impl Captured {
         ];
         for given in work.settings.take_each(&included) {
             let expressions = names::expressions(&given.value);
-            self.narrow(work, &given, |table| within(table, &expressions));
+            self.narrow(work, &given, |table| restrict_to_schemas(table, &expressions));
             if self.is_every_table {
                 self.is_every_table = false;
                 self.tables_option.clone_from(&given.option);
@@ -100,7 +100,7 @@ impl Captured {
             let expressions = names::expressions(&given.value);
             self.narrow(work, &given, |table| {
                 let (schema, _) = table.split_once('.').ok_or(Unwritable)?;
-                without(table, schema, &expressions, names::prefixes, names::part_intersection)
+                apply_exclude_list(table, schema, &expressions, names::prefixes, names::part_intersection)
             });
         }
     }
@@ -110,7 +110,7 @@ impl Captured {
         for given in work.settings.take_each(&excluded) {
             let expressions = names::expressions(&given.value);
             self.narrow(work, &given, |table| {
-                without(table, table, &expressions, names::tables, names::intersection)
+                apply_exclude_list(table, table, &expressions, names::tables, names::intersection)
             });
         }
     }
@@ -219,7 +219,7 @@ impl Captured {
 }
 
 /// Restricts a table pattern to the schemas that these regular expressions include.
-fn within(table: &str, schemas: &[String]) -> Result<Vec<String>, Unwritable> {
+fn restrict_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, Unwritable> {
     let (schema, name) = table.split_once('.').ok_or(Unwritable)?;
     let mut left = Vec::new();
     for expression in schemas {
@@ -240,7 +240,7 @@ fn within(table: &str, schemas: &[String]) -> Result<Vec<String>, Unwritable> {
 
 /// Applies an exclude list to a table pattern, which is kept or dropped as a whole. `compared` is the part of the
 /// pattern that the list refers to. Fails if the list excludes only some of the pattern's tables.
-fn without(
+fn apply_exclude_list(
     table: &str,
     compared: &str,
     expressions: &[String],
@@ -339,23 +339,30 @@ mod tests {
     fn include_and_exclude_lists_narrow_table_patterns() {
         let list = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>();
         assert_eq!(
-            within("*.outbox", &list(&["shop", "bank"])).unwrap(),
+            restrict_to_schemas("*.outbox", &list(&["shop", "bank"])).unwrap(),
             ["shop.outbox", "bank.outbox"]
         );
-        assert_eq!(within("public.outbox", &list(&["PUBLIC"])).unwrap(), ["public.outbox"]);
-        assert_eq!(within("test.outbox", &list(&["shop"])).unwrap(), Vec::<String>::new());
-        assert_eq!(within("*.*", &list(&["shop_.*"])).unwrap(), ["shop_*.*"]);
-        assert_eq!(within("*_a.*", &list(&["shop_.*"])), Err(Unwritable));
+        assert_eq!(
+            restrict_to_schemas("public.outbox", &list(&["PUBLIC"])).unwrap(),
+            ["public.outbox"]
+        );
+        assert_eq!(
+            restrict_to_schemas("test.outbox", &list(&["shop"])).unwrap(),
+            Vec::<String>::new()
+        );
+        assert_eq!(restrict_to_schemas("*.*", &list(&["shop_.*"])).unwrap(), ["shop_*.*"]);
+        assert_eq!(restrict_to_schemas("*_a.*", &list(&["shop_.*"])), Err(Unwritable));
         let without_schemas = |table: &str, names: &[&str]| {
             let (schema, _) = table.split_once('.').unwrap();
-            without(table, schema, &list(names), names::prefixes, names::part_intersection)
+            apply_exclude_list(table, schema, &list(names), names::prefixes, names::part_intersection)
         };
         assert_eq!(without_schemas("shop.outbox", &["Shop"]).unwrap(), Vec::<String>::new());
         assert_eq!(without_schemas("shop.outbox", &["test"]).unwrap(), ["shop.outbox"]);
         assert_eq!(without_schemas("*.outbox", &["test"]), Err(Unwritable));
         assert_eq!(without_schemas("shop*.outbox", &["test"]).unwrap(), ["shop*.outbox"]);
-        let without_tables =
-            |table: &str, names: &[&str]| without(table, table, &list(names), names::tables, names::intersection);
+        let without_tables = |table: &str, names: &[&str]| {
+            apply_exclude_list(table, table, &list(names), names::tables, names::intersection)
+        };
         assert_eq!(without_tables("public.*", &[r"public\.secret"]), Err(Unwritable));
         assert_eq!(
             without_tables("public.secret", &["public.secret"]).unwrap(),

@@ -32,7 +32,7 @@ pub(super) fn set_dsn(work: &mut ConversionState, config: &mut YamlMapping, data
 }
 
 /// Consumes an option and returns its value for the DSN. Adds the option's name to `options`.
-fn part(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
+fn take_dsn_part(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
     let given = work.take(name)?;
     options.push(given.option.clone());
     Some(work.value(&given))
@@ -45,7 +45,7 @@ fn secret(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> 
 }
 
 fn ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let mode = part(work, name, options)?;
+    let mode = take_dsn_part(work, name, options)?;
     if mode != "allow" {
         return Some(mode);
     }
@@ -57,7 +57,7 @@ fn ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -
 }
 
 fn host(work: &mut ConversionState, options: &mut Vec<String>) -> String {
-    part(work, "database.hostname", options).unwrap_or_else(|| {
+    take_dsn_part(work, "database.hostname", options).unwrap_or_else(|| {
         let what = "the connector's configuration does not name the database host";
         work.ask("database.hostname", "DATABASE_HOSTNAME", what)
     })
@@ -80,7 +80,7 @@ fn postgres(work: &mut ConversionState, options: &mut Vec<String>) -> String {
         let value = match key {
             "password" => secret(work, name, options),
             "sslmode" => ssl_mode(work, name, options),
-            _ => part(work, name, options),
+            _ => take_dsn_part(work, name, options),
         };
         pairs.extend(value.map(|value| (key, value)));
     }
@@ -120,7 +120,7 @@ fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut 
     if host.contains(':') && !host.contains("${") && !host.starts_with('[') {
         host = format!("[{host}]");
     }
-    let port = part(work, "database.port", options);
+    let port = take_dsn_part(work, "database.port", options);
     let user = work.take("database.user").map(|given| {
         options.push(given.option.clone());
         match given.value.contains("${") {
@@ -149,7 +149,7 @@ fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut 
             None => work.not_possible(&given.option, "unknown TLS mode: set `ssl-mode` in the DSN by hand"),
         }
     }
-    stores(work);
+    report_key_stores(work);
     let credentials = match (user, password) {
         (None, _) => String::new(),
         (Some(user), None) => format!("{user}@"),
@@ -168,7 +168,7 @@ fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut 
 }
 
 /// Reports options for Java key stores, which tailpost cannot read.
-fn stores(work: &mut ConversionState) {
+fn report_key_stores(work: &mut ConversionState) {
     let stores = [
         (
             "truststore",

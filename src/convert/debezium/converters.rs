@@ -150,7 +150,7 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
                 "this is a setting of a converter, but the configuration does not name that converter",
             );
         }
-        return cloud.unwrap_or_else(|| assumed(work, of, &name));
+        return cloud.unwrap_or_else(|| assume_text_converter(work, of, &name));
     };
     // A binary converter passes non-binary values to a delegate converter, which has its own settings.
     let is_of_binary = matches!(simple_name(&given), "BinaryDataConverter" | "ByteBufferConverter");
@@ -187,11 +187,11 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
         );
     }
     if converter != Converter::Other {
-        work.taken(&given.option, place(of));
+        work.taken(&given.option, config_key_for(of));
     }
     for (name, given) in &settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
-            (Converter::Json { .. }, "schemas.enable") => work.taken(&given.option, place(of)),
+            (Converter::Json { .. }, "schemas.enable") => work.taken(&given.option, config_key_for(of)),
             (Converter::Other, _) => work.not_possible(
                 &given.option,
                 "this setting belongs to a converter that tailpost does not know: see the entry for that converter",
@@ -227,7 +227,7 @@ fn report_delegate(
                 "tailpost does not know this delegate converter: see the entry for the converter that uses it",
             );
         }
-        (Some(delegate), Converter::Json { .. } | Converter::Text) => work.taken(&delegate.option, place(of)),
+        (Some(delegate), Converter::Json { .. } | Converter::Text) => work.taken(&delegate.option, config_key_for(of)),
         (None, _) => work.different(
             &binary.option,
             "without a delegate, this converter fails on payloads that are not binary; tailpost sends all payloads \
@@ -241,7 +241,7 @@ fn simple_name(given: &GivenOption) -> &str {
     given.value.rsplit('.').next().unwrap_or_default()
 }
 
-fn place(of: &str) -> &'static str {
+fn config_key_for(of: &str) -> &'static str {
     match of {
         "key" => "spec.processors[].key_as",
         "value" => "spec.processors[].payload_as",
@@ -263,13 +263,13 @@ fn cloud_format(work: &mut ConversionState, of: &str) -> Option<(Converter, Stri
         _ => Converter::Other,
     };
     if converter != Converter::Other {
-        work.taken(&option, place(of));
+        work.taken(&option, config_key_for(of));
     }
     Some((converter, option))
 }
 
 /// Assumes a text converter when the connector's file names none and the worker's converter is not known.
-fn assumed(work: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
+fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
     if of != "header" {
         work.different(
             name,
@@ -300,7 +300,7 @@ fn server_format(work: &mut ConversionState, of: &str) -> (Converter, String) {
     };
     let known = given.filter(|_| converter != Converter::Other);
     for given in [known, schemas].into_iter().flatten() {
-        work.taken(&given.option, place(of));
+        work.taken(&given.option, config_key_for(of));
     }
     (converter, option)
 }

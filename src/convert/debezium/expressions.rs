@@ -50,8 +50,8 @@ impl Expansion<'_> {
                 out.push('$');
                 rest = after;
             } else if let Some(inside) = after.strip_prefix('{') {
-                if let Some((expression, after)) = closed(inside) {
-                    out.push_str(&self.filled(expression, depth + 1)?);
+                if let Some((expression, after)) = split_at_closing_brace(inside) {
+                    out.push_str(&self.resolve_expression(expression, depth + 1)?);
                     rest = after;
                 } else {
                     // The search for a closing brace scanned the rest of the text, so count those bytes against the
@@ -69,7 +69,7 @@ impl Expansion<'_> {
         Some(out)
     }
 
-    fn filled(&mut self, expression: &str, depth: usize) -> Option<String> {
+    fn resolve_expression(&mut self, expression: &str, depth: usize) -> Option<String> {
         let (name, default) = match expression.split_once(':') {
             Some((name, default)) => (name, Some(default)),
             None => (expression, None),
@@ -87,7 +87,7 @@ impl Expansion<'_> {
 }
 
 /// Splits a text at the brace that closes the current expression, skipping nested expressions.
-fn closed(text: &str) -> Option<(&str, &str)> {
+fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     let mut depth = 0;
     for (at, character) in text.char_indices() {
         match character {

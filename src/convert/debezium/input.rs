@@ -75,10 +75,10 @@ pub(super) fn read(text: &str) -> Result<ConnectorInput, InputError> {
     let text = text.trim_start_matches('\u{feff}');
     check_beginning(text)?;
     if text.trim_start().starts_with('{') {
-        return of_json(text);
+        return parse_json(text);
     }
     if is_strimzi(text) {
-        return of_strimzi(text);
+        return parse_strimzi(text);
     }
     let properties = properties(text)?;
     let is_server = properties
@@ -155,14 +155,14 @@ fn properties(text: &str) -> Result<Vec<(String, String)>, InputError> {
     Ok(pairs)
 }
 
-fn of_json(text: &str) -> Result<ConnectorInput, InputError> {
+fn parse_json(text: &str) -> Result<ConnectorInput, InputError> {
     match serde_json::from_str(text).map_err(InputError::Json)? {
-        Value::Object(object) => of_object(object),
+        Value::Object(object) => parse_object(object),
         _ => Err(InputError::NoObject),
     }
 }
 
-fn of_object(mut object: Map<String, Value>) -> Result<ConnectorInput, InputError> {
+fn parse_object(mut object: Map<String, Value>) -> Result<ConnectorInput, InputError> {
     let mut settings = ConnectorOptions::default();
     let config = match object.remove("config") {
         Some(Value::Object(config)) => {
@@ -204,7 +204,7 @@ fn insert_all(settings: &mut ConnectorOptions, options: Map<String, Value>) -> R
     Ok(())
 }
 
-fn of_strimzi(text: &str) -> Result<ConnectorInput, InputError> {
+fn parse_strimzi(text: &str) -> Result<ConnectorInput, InputError> {
     let mut connectors = Vec::new();
     for document in serde_yaml::Deserializer::from_str(text) {
         let document = Value::deserialize(document).map_err(InputError::Yaml)?;
@@ -232,7 +232,7 @@ fn of_strimzi(text: &str) -> Result<ConnectorInput, InputError> {
             options.entry(option).or_insert_with(|| value.clone());
         }
     }
-    of_object(options)
+    parse_object(options)
 }
 
 /// Renames `producer.override.*` to `producer.*`, because the connector's option means the same as the worker's.

@@ -276,7 +276,7 @@ pub(super) fn finish(work: &mut ConversionState) {
             Some(beginning) => name.starts_with(beginning),
             None => name == **pattern,
         };
-        if let Some((fate, text)) = by_value(work, &name, &given) {
+        if let Some((fate, text)) = fate_by_value(work, &name, &given) {
             work.report.add(fate, given.option, text);
             continue;
         }
@@ -298,7 +298,7 @@ pub(super) fn finish(work: &mut ConversionState) {
 }
 
 /// Returns the report entry for an option whose outcome depends on its value.
-fn by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Option<(OptionFate, &'static str)> {
+fn fate_by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Option<(OptionFate, &'static str)> {
     let needs_nothing = |why| Some((OptionFate::NotNeeded, why));
     match name {
         "binary.handling.mode" if given.is("bytes") => needs_nothing("tailpost sends a binary payload as raw bytes"),

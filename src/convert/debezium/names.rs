@@ -19,14 +19,14 @@ const RUN: char = '\u{2}';
 
 /// Converts a regular expression into `schema.table` patterns. Returns `None` if no patterns can express it.
 pub(super) fn tables(expression: &str) -> Option<Vec<String>> {
-    let patterns: Option<Vec<_>> = texts(expression)?.iter().map(|text| table(text)).collect();
+    let patterns: Option<Vec<_>> = expand_regex(expression)?.iter().map(|text| table(text)).collect();
     Some(patterns?.concat())
 }
 
 /// Converts a regular expression into patterns for message prefixes.
 pub(super) fn prefixes(expression: &str) -> Option<Vec<String>> {
     let pattern = |text: String| text.replace(ANY, "?").replace(RUN, "*");
-    Some(texts(expression)?.into_iter().map(pattern).collect())
+    Some(expand_regex(expression)?.into_iter().map(pattern).collect())
 }
 
 /// Converts a regular expression for topics of the form `<prefix>.<schema>.<table>` into patterns for their tables.
@@ -43,7 +43,7 @@ pub(super) fn tables_of_topics(expression: &str, prefix: &str) -> Option<Vec<Str
             (false, None) => None,
         }
     };
-    let patterns: Option<Vec<_>> = texts(expression)?.iter().map(table_of).collect();
+    let patterns: Option<Vec<_>> = expand_regex(expression)?.iter().map(table_of).collect();
     Some(patterns?.concat())
 }
 
@@ -144,7 +144,7 @@ pub(super) fn part_intersection(one: &str, other: &str) -> Result<Option<String>
     }
 }
 
-fn texts(expression: &str) -> Option<Vec<String>> {
+fn expand_regex(expression: &str) -> Option<Vec<String>> {
     // Drop a leading `(?i)`, because Debezium ignores case anyway.
     let expression = expression.trim_start_matches("(?i)");
     expand(&regex_syntax::parse(&java::translated(expression)?).ok()?)

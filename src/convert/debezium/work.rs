@@ -81,18 +81,18 @@ impl ConversionState {
     /// Converts an option's value for a pipeline file: rewrites placeholders in tailpost's syntax, and doubles other
     /// dollar signs.
     pub(super) fn value(&mut self, given: &GivenOption) -> String {
-        self.filled(given, "", |_| true, |text| text.replace('$', "$$"))
+        self.rewrite_placeholders(given, "", |_| true, |text| text.replace('$', "$$"))
     }
 
     /// Converts an option's value for use in a template. A placeholder without a config provider stays a template
     /// field.
     pub(super) fn template(&mut self, given: &GivenOption, literal: fn(&str) -> String) -> String {
-        self.filled(given, "env:", |placeholder| placeholder.contains(':'), literal)
+        self.rewrite_placeholders(given, "env:", |placeholder| placeholder.contains(':'), literal)
     }
 
     /// Rewrites the placeholders in an option's value. `is_ours` selects the placeholders that become variables, and
     /// `head` is written before each variable's name. `literal` converts the text around them.
-    fn filled(
+    fn rewrite_placeholders(
         &mut self,
         given: &GivenOption,
         head: &str,

@@ -66,7 +66,7 @@ impl TimeForm {
     }
 
     fn nanos(&self, text: &str) -> Option<i128> {
-        if let Some((whole, billionths)) = count(text) {
+        if let Some((whole, billionths)) = parse_decimal(text) {
             let nanos = self.unit.or_else(|| unit_of(whole))?.nanos();
             return Some(i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000);
         }
@@ -122,7 +122,7 @@ const BILLIONTHS: usize = 9;
 
 /// Parses a decimal number with an optional exponent. Returns its whole part and its fraction in billionths, both with
 /// the number's sign.
-fn count(text: &str) -> Option<(i64, i64)> {
+fn parse_decimal(text: &str) -> Option<(i64, i64)> {
     let (number, exponent) = match text.split_once(['e', 'E']) {
         Some((number, exponent)) => (number, exponent.parse::<isize>().ok()?),
         None => (text, 0),

@@ -22,14 +22,14 @@ pub const METRICS: &[Metric] = &[
         unit: "events",
         labels: &["sink"],
         help: "Events that the sink acknowledged",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.published)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.published)),
     },
     Metric {
         name: "events_dropped_as_repeats",
         unit: "events",
         labels: &["sink"],
         help: "Published events that the target dropped because it had seen their ids. Only JetStream reports them",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.dropped_repeats)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.dropped_repeats)),
     },
     Metric {
         name: "events_skipped",
@@ -47,7 +47,7 @@ pub const METRICS: &[Metric] = &[
         labels: &["sink"],
         help: "Events that could not be delivered to the sink, and whose error policy is `skip`. Use increase() to \
              alert on them",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.skipped_by_policy)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.skipped_by_policy)),
     },
     Metric {
         name: "events_dead_lettered",
@@ -108,21 +108,21 @@ pub const METRICS: &[Metric] = &[
         unit: "deliveries",
         labels: &["sink"],
         help: "Deliveries that the sink reported as failed, counted before any retry or error policy applies",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.failed)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.failed)),
     },
     Metric {
         name: "network_errors",
         unit: "errors",
         labels: &["sink"],
         help: "Connections to the sink's target that could not be opened, or that broke",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.network_errors)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.network_errors)),
     },
     Metric {
         name: "timeouts",
         unit: "errors",
         labels: &["sink"],
         help: "Timeouts while waiting for an answer from the sink's target",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.timeouts)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.timeouts)),
     },
     Metric {
         name: "events_lost",
@@ -130,7 +130,7 @@ pub const METRICS: &[Metric] = &[
         labels: &["sink"],
         help: "Events that were not sent to a sink, or may not have reached it, because the checkpoint does not wait \
              for that sink",
-        reading: MetricReading::Counter(|_, s, add| of_sinks(s, add, |sink| sink.lost)),
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.lost)),
     },
     Metric {
         name: "restarts",
@@ -209,14 +209,14 @@ pub const METRICS: &[Metric] = &[
         unit: "rows",
         labels: &["table"],
         help: "Rows in an outbox table, estimated from the database's statistics. Absent until the statistics are read",
-        reading: MetricReading::Gauges(|s, add| of_tables(s, add, |size| size.rows)),
+        reading: MetricReading::Gauges(|s, add| add_table_gauges(s, add, |size| size.rows)),
     },
     Metric {
         name: "outbox_table_bytes",
         unit: "bytes",
         labels: &["table"],
         help: "Size of an outbox table, including its indexes and partitions. Absent until the size is read",
-        reading: MetricReading::Gauges(|s, add| of_tables(s, add, |size| size.bytes)),
+        reading: MetricReading::Gauges(|s, add| add_table_gauges(s, add, |size| size.bytes)),
     },
     Metric {
         name: "oldest_unpublished_seconds",
@@ -276,7 +276,7 @@ pub const METRICS: &[Metric] = &[
         unit: "0 or 1",
         labels: &[],
         help: "1 while the pipeline is streaming from the database",
-        reading: MetricReading::Gauge(|s| Some(truth(s.state == State::Streaming))),
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.state == State::Streaming))),
     },
     Metric {
         name: "ready",
@@ -284,21 +284,21 @@ pub const METRICS: &[Metric] = &[
         labels: &[],
         help: "1 while the pipeline is streaming and its sink and checkpoint store work. The --ready-max flags do not \
              affect this metric",
-        reading: MetricReading::Gauge(|s| Some(truth(s.ready.is_ok()))),
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.ready.is_ok()))),
     },
     Metric {
         name: "access_denied",
         unit: "0 or 1",
         labels: &[],
         help: "1 while the pipeline waits for a login, a right or a certificate that has worked before",
-        reading: MetricReading::Gauge(|s| Some(truth(!s.denied.is_empty()))),
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.denied.is_empty()))),
     },
     Metric {
         name: "not_captured",
         unit: "0 or 1",
         labels: &[],
         help: "1 while changes of a selected table do not reach tailpost in the way that the pipeline file requires",
-        reading: MetricReading::Gauge(|s| Some(truth(!s.not_captured.is_empty()))),
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.not_captured.is_empty()))),
     },
     Metric {
         name: "left_out_events",
@@ -316,7 +316,7 @@ pub const METRICS: &[Metric] = &[
         unit: "0 or 1",
         labels: &["sink"],
         help: "1 while the sink has no known problem that keeps it from accepting events",
-        reading: MetricReading::Gauges(|s, add| gauges_of_sinks(s, add, |sink| truth(sink.trouble.is_none()))),
+        reading: MetricReading::Gauges(|s, add| gauges_of_sinks(s, add, |sink| bool_as_gauge(sink.trouble.is_none()))),
     },
     Metric {
         name: "sink_oldest_unpublished_seconds",
@@ -331,7 +331,7 @@ pub const METRICS: &[Metric] = &[
         unit: "0 or 1",
         labels: &[],
         help: "1 while the pipeline is paused by an operator",
-        reading: MetricReading::Gauge(|s| Some(truth(s.paused))),
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.paused))),
     },
     Metric {
         name: "state",
@@ -340,7 +340,7 @@ pub const METRICS: &[Metric] = &[
         help: "1 for the current state of the pipeline, 0 for the other states",
         reading: MetricReading::Gauges(|s, add| {
             let mut names = State::NAMES.iter();
-            names.try_for_each(|name| add(&[("state", *name)], truth(*name == s.state.name())))
+            names.try_for_each(|name| add(&[("state", *name)], bool_as_gauge(*name == s.state.name())))
         }),
     },
     Metric {
@@ -449,11 +449,11 @@ pub const METRICS: &[Metric] = &[
     },
 ];
 
-fn truth(holds: bool) -> f64 {
+fn bool_as_gauge(holds: bool) -> f64 {
     f64::from(u8::from(holds))
 }
 
-fn of_sinks(s: &Snapshot, add: &mut CountTo<'_>, count: fn(&SinkSnapshot) -> u64) -> fmt::Result {
+fn add_sink_counters(s: &Snapshot, add: &mut CountTo<'_>, count: fn(&SinkSnapshot) -> u64) -> fmt::Result {
     let mut sinks = s.sinks.iter();
     sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], count(sink)))
 }
@@ -463,7 +463,7 @@ fn gauges_of_sinks(s: &Snapshot, add: &mut Add<'_>, value: fn(&SinkSnapshot) -> 
     sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], value(sink)))
 }
 
-fn of_tables(s: &Snapshot, add: &mut Add<'_>, value: fn(&OutboxSize) -> u64) -> fmt::Result {
+fn add_table_gauges(s: &Snapshot, add: &mut Add<'_>, value: fn(&OutboxSize) -> u64) -> fmt::Result {
     let mut sizes = s.outbox_sizes.iter();
     sizes.try_for_each(|size| add(&[("table", size.table.as_str())], value(size) as f64))
 }

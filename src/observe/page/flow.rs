@@ -57,7 +57,7 @@ pub(super) fn render(view: &PipelineView<'_>) -> String {
     format!(
         "<div class=\"flow\">{}<div class=\"sinks\">{sinks}</div></div>\n{}",
         way.concat(),
-        way_back(pipeline, stores)
+        render_positions(pipeline, stores)
     )
 }
 
@@ -126,7 +126,7 @@ fn sink(sink: &SinkReport) -> FlowBox {
 }
 
 /// Shows the acknowledged, saved and confirmed positions, which flow from the sinks back to the database.
-fn way_back(pipeline: &PipelineReport, fault: Option<&str>) -> String {
+fn render_positions(pipeline: &PipelineReport, fault: Option<&str>) -> String {
     let positions = &pipeline.positions;
     let steps = [
         ("acknowledged", &positions.acked),

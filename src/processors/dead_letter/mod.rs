@@ -159,7 +159,7 @@ impl DeadLetters {
                 && context.as_ref().is_some_and(|context| context.damage.is_none()),
             context: context.map(|context| context.to_json().into()),
             stub,
-            ..self.around(record, why, &error.position, now)
+            ..self.wrap_record(record, why, &error.position, now)
         })
     }
 
@@ -194,7 +194,7 @@ impl DeadLetters {
             partition: None,
             ..record
         };
-        self.around(record, why, at, now)
+        self.wrap_record(record, why, at, now)
     }
 
     /// Replaces a dead letter that is too large for its topic by a stub with the size and hash of its value.
@@ -254,7 +254,7 @@ impl DeadLetters {
     }
 
     /// Builds a dead letter around a record, with the fields that every dead letter has.
-    fn around(&self, record: Record, why: Why, at: &EventPosition, now: SystemTime) -> DeadLetter {
+    fn wrap_record(&self, record: Record, why: Why, at: &EventPosition, now: SystemTime) -> DeadLetter {
         let position = at.to_string();
         let in_header = record.headers.iter().find_map(|header| {
             let (_, form) = self.id_headers.iter().find(|(name, _)| **name == *header.name)?;

@@ -114,7 +114,7 @@ impl FilterProcessor {
         let is_kept = (include.is_empty() || subject.is_of(include)) && !subject.is_of(exclude);
         let operation = subject.operation();
         let is_asked_for = |operations: &Vec<Operation>| operations.contains(&operation);
-        is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets(subject)
+        is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets_conditions(subject)
     }
 
     fn lacks_column(&self, event: &ChangeEvent) -> bool {
@@ -128,7 +128,7 @@ impl FilterProcessor {
                 .any(|slot| self.names.column(slot).is_none())
     }
 
-    fn meets(&mut self, subject: Subject<'_>) -> bool {
+    fn meets_conditions(&mut self, subject: Subject<'_>) -> bool {
         if self.conditions.is_empty() {
             return true;
         }

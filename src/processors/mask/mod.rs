@@ -240,7 +240,7 @@ impl MaskProcessor {
             Change::Message(message) => {
                 let paths: Vec<_> = self.rules.iter().map(|rule| (rule.path.steps(), 0)).collect();
                 let rule = |path: usize| &self.rules[path];
-                if let Some(content) = self.inside(&message.content, &paths, rule, "the message", &mut work) {
+                if let Some(content) = self.mask_inside_json(&message.content, &paths, rule, "the message", &mut work) {
                     message.content = content;
                 }
             }
@@ -257,7 +257,7 @@ impl MaskProcessor {
                             continue;
                         };
                         if let (Some(value), Some(known)) = (image.values.get_mut(at), table.columns.get(at)) {
-                            self.cell(value, known.kind, column, &mut work);
+                            self.mask_cell(value, known.kind, column, &mut work);
                         }
                     }
                 }
@@ -268,7 +268,7 @@ impl MaskProcessor {
     }
 
     /// Masks a row's cell, either as a whole or in the JSON that it contains.
-    fn cell(&self, value: &mut Value, kind: ColumnKind, column: &MaskedColumn, work: &mut MaskWork) {
+    fn mask_cell(&self, value: &mut Value, kind: ColumnKind, column: &MaskedColumn, work: &mut MaskWork) {
         for rule in column.whole.iter().map(|rule| &self.rules[*rule]) {
             let field = Field::of_cell(value, kind);
             match rule.action.masked(field) {
@@ -297,13 +297,13 @@ impl MaskProcessor {
         let paths: Vec<_> = (0..column.inside.len())
             .map(|path| (rule(path).path.steps(), 1))
             .collect();
-        if let Some(masked) = self.inside(bytes, &paths, rule, "the column", work) {
+        if let Some(masked) = self.mask_inside_json(bytes, &paths, rule, "the column", work) {
             *bytes = masked;
         }
     }
 
     /// Masks values inside JSON text. Returns `None` if nothing changed or the text is not JSON.
-    fn inside<'r>(
+    fn mask_inside_json<'r>(
         &'r self,
         bytes: &Bytes,
         paths: &[(&[path::PathStep], usize)],
@@ -317,7 +317,7 @@ impl MaskProcessor {
         }
         let edited = text.map(|text| {
             json::edited(text, paths, |path, place, out| {
-                self.value(rule(path), place, bytes, out, work)
+                self.mask_json_value(rule(path), place, bytes, out, work)
             })
         });
         match edited {
@@ -336,7 +336,7 @@ impl MaskProcessor {
     }
 
     /// Applies a rule to the JSON value that the rule's path leads to.
-    fn value(
+    fn mask_json_value(
         &self,
         rule: &CompiledRule,
         place: JsonLookup<'_>,

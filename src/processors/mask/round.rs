@@ -32,7 +32,7 @@ pub(super) fn rounded(text: &str, digits: u32) -> Option<Rounded> {
     if kept.and_then(|kept| all.get(kept)).is_some_and(|digit| *digit >= b'5') {
         add_one(&mut units);
     }
-    Some(Rounded::Text(written(sign, &units, digits as usize)))
+    Some(Rounded::Text(format_decimal(sign, &units, digits as usize)))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ fn add_one(digits: &mut Vec<u8>) {
 }
 
 /// Formats the integer `units`, divided by 10^digits, with exactly `digits` decimal places.
-fn written(sign: &str, units: &[u8], digits: usize) -> String {
+fn format_decimal(sign: &str, units: &[u8], digits: usize) -> String {
     let significant = units.iter().position(|digit| *digit != b'0').unwrap_or(units.len());
     let units = String::from_utf8_lossy(&units[significant..]);
     let sign = if units.is_empty() { "" } else { sign };

@@ -35,7 +35,7 @@ pub(super) fn header(form: HeadersAs, field: Field<'_>, text: Option<Text<'_>>) 
 /// field's scalar value instead.
 pub(super) fn written_header(form: HeadersAs, json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
     match form {
-        HeadersAs::Text => written(json_as, field),
+        HeadersAs::Text => json_field_text(json_as, field),
         HeadersAs::Json => written_value(json_as, field),
     }
 }
@@ -43,7 +43,7 @@ pub(super) fn written_header(form: HeadersAs, json_as: JsonAs, field: Field<'_>)
 /// Encodes a field's whole JSON text as a JSON value. A JSON column becomes a string, as in a Connect schema, and a
 /// message's member stays JSON. Returns `None` if the caller must use the field's scalar value instead.
 pub(super) fn written_value(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
-    let written = written(json_as, field)?;
+    let written = json_field_text(json_as, field)?;
     match field {
         Field::Cell { .. } => std::str::from_utf8(&written).ok().map(string),
         _ => Some(written),
@@ -52,7 +52,7 @@ pub(super) fn written_value(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> 
 
 /// The JSON text of a JSON column, or of a message's member that is an object or list. `None` for other fields, and for
 /// `JsonAs::Value`.
-fn written(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
+fn json_field_text(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
     let is_whole = match field {
         Field::Json { text, .. } => text.starts_with(['{', '[']),
         Field::Cell { kind, .. } => kind == ColumnKind::Json,

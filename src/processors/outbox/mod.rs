@@ -311,11 +311,11 @@ impl OutboxProcessor {
     }
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
-    fn takes<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
+    fn matching_change<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
         let change = OutboxChange::of(event)?;
         let is_taken = match change {
             OutboxChange::Message(message) => self.matches(|pattern| pattern.matches_prefix(&message.prefix)),
-            OutboxChange::Insert(row) => self.is_for(row),
+            OutboxChange::Insert(row) => self.matches_row_table(row),
         };
         is_taken.then_some(change)
     }
@@ -324,13 +324,13 @@ impl OutboxProcessor {
     fn is_updated(&self, event: &ChangeEvent) -> bool {
         match &event.change {
             Change::Row(row) if event.selection == Selection::Outbox && row.operation == Operation::Update => {
-                self.is_for(row)
+                self.matches_row_table(row)
             }
             _ => false,
         }
     }
 
-    fn is_for(&self, row: &RowChange) -> bool {
+    fn matches_row_table(&self, row: &RowChange) -> bool {
         self.matches(|pattern| pattern.matches_table_in(row.table.name_case, &row.table.schema, &row.table.name))
     }
 
@@ -416,7 +416,7 @@ impl OutboxProcessor {
     /// The known parts of the record for an event that another processor rejected; `None` if this processor would not
     /// take the event.
     pub(super) fn outline_of(&mut self, event: &ChangeEvent) -> Option<Outline> {
-        let change = self.takes(event)?;
+        let change = self.matching_change(event)?;
         if let OutboxChange::Insert(row) = change {
             self.layout.names.look_up(&row.table);
         }
@@ -465,7 +465,7 @@ impl ProcessEvent for OutboxProcessor {
                 }
             };
         }
-        let Some(change) = self.takes(&event) else {
+        let Some(change) = self.matching_change(&event) else {
             return Ok(Step::Pass(event));
         };
         self.taken += 1;
@@ -473,7 +473,7 @@ impl ProcessEvent for OutboxProcessor {
             None => self.record(&event, change),
             Some(library) => wrapper::wrapped(library, &event).and_then(|wrapped| {
                 let event = wrapped.as_ref().unwrap_or(&event);
-                let change = self.takes(event).unwrap_or(change);
+                let change = self.matching_change(event).unwrap_or(change);
                 self.record(event, change)
             }),
         };

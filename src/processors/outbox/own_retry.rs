@@ -36,17 +36,17 @@ impl RecordMapping {
         Ok(OwnRetry {
             max_attempts: read(
                 attempts,
-                &|text| whole(text, &ATTEMPTS),
+                &|text| parse_integer_in(text, &ATTEMPTS),
                 "a whole number from 1 to 1000000",
             )?,
-            base_delay_ms: read(base, &|text| whole(text, &DELAY_MS), DELAY)?,
-            max_delay_ms: read(max, &|text| whole(text, &DELAY_MS), DELAY)?,
+            base_delay_ms: read(base, &|text| parse_integer_in(text, &DELAY_MS), DELAY)?,
+            max_delay_ms: read(max, &|text| parse_integer_in(text, &DELAY_MS), DELAY)?,
             multiplier_thousandths: read(multiplier, &thousandths, "a number from 1 to 100")?,
         })
     }
 }
 
-fn whole(text: &str, bounds: &RangeInclusive<u32>) -> Option<u32> {
+fn parse_integer_in(text: &str, bounds: &RangeInclusive<u32>) -> Option<u32> {
     text.parse().ok().filter(|number| bounds.contains(number))
 }
 
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn retry_settings_accept_only_numbers_within_their_bounds() {
         assert_eq!(
-            ["1", "1000000"].map(|text| whole(text, &ATTEMPTS)),
+            ["1", "1000000"].map(|text| parse_integer_in(text, &ATTEMPTS)),
             [Some(1), Some(1_000_000)]
         );
         assert_eq!(
@@ -71,7 +71,11 @@ mod tests {
             [Some(2000), Some(1500), Some(100_000)]
         );
         for text in ["0", "-1", "", "NaN", "inf", "1000001", "many"] {
-            assert_eq!((whole(text, &ATTEMPTS), thousandths(text)), (None, None), "{text}");
+            assert_eq!(
+                (parse_integer_in(text, &ATTEMPTS), thousandths(text)),
+                (None, None),
+                "{text}"
+            );
         }
     }
 }

@@ -398,7 +398,7 @@ impl RecordMapping {
         let own = match &self.key {
             Some(template) => {
                 let rendering = template.render(&mut key, |place, name| named_text(fields.at(place), name))?;
-                whole(rendering, &mut key)
+                key_if_complete(rendering, &mut key)
             }
             None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),
         };
@@ -406,7 +406,7 @@ impl RecordMapping {
             (None, Some(template)) => {
                 key.clear();
                 let rendering = template.render(&mut key, |place, name| place.text(fields, facts, name))?;
-                Ok(whole(rendering, &mut key))
+                Ok(key_if_complete(rendering, &mut key))
             }
             (own, _) => Ok(own),
         }
@@ -414,6 +414,6 @@ impl RecordMapping {
 }
 
 /// Turns a rendered template into a key; `None` if the text is empty or a field was missing.
-fn whole(rendering: Rendering<'_>, text: &mut String) -> Option<Bytes> {
+fn key_if_complete(rendering: Rendering<'_>, text: &mut String) -> Option<Bytes> {
     (rendering == Rendering::Whole && !text.is_empty()).then(|| Bytes::from(std::mem::take(text)))
 }

@@ -156,7 +156,7 @@ impl TopicCascade {
             let second = self
                 .column
                 .map(|column| format!("the field `{}` holds no topic", columns.name(column)));
-            listed([Some(lack.to_string()), second, last].into_iter().flatten().collect())
+            join_with_and([Some(lack.to_string()), second, last].into_iter().flatten().collect())
         };
         let key = self.sink_key;
         if self.strict {
@@ -227,7 +227,7 @@ impl TopicCascade {
 }
 
 /// Joins the descriptions of the failed attempts into one phrase.
-fn listed(mut tried: Vec<String>) -> String {
+fn join_with_and(mut tried: Vec<String>) -> String {
     let last = tried.pop().unwrap_or_default();
     match tried.as_slice() {
         [] => last,

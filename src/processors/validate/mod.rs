@@ -230,14 +230,14 @@ impl ValidateProcessor {
                 let payload = fields.at(&self.demands.payload);
                 let checked = self.demands.check(&fields, payload);
                 look_at(&mut self.sequence, checked, &fields, event)?;
-                compare(&mut self.unique, &fields, payload, event)
+                check_unique(&mut self.unique, &fields, payload, event)
             }
             Subject::Message(message) => match self.names.of_message(&message.content) {
                 Some(fields) => {
                     let payload = fields.at(&self.demands.payload);
                     let checked = self.demands.check(&fields, payload);
                     look_at(&mut self.sequence, checked, &fields, event)?;
-                    compare(&mut self.unique, &fields, payload, event)
+                    check_unique(&mut self.unique, &fields, payload, event)
                 }
                 // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
                 None => self.demands.check(&Fields::None, Field::Binary(&message.content)),
@@ -265,7 +265,7 @@ fn look_at(
 
 /// Applies the `unique` rule. It runs last, so that an invalid event does not claim its key and a corrected event can
 /// still use it.
-fn compare(
+fn check_unique(
     unique: &mut Option<UniqueRule>,
     fields: &Fields<'_>,
     payload: Field<'_>,

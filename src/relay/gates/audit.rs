@@ -71,8 +71,8 @@ impl AuditGate {
     pub(super) fn hear(&mut self, news: &News<'_>) {
         match news {
             News::Taken(batch) => self.end = Some(batch.end.clone()),
-            News::Sent(sent) => self.sent(sent),
-            News::GivenBack(seq) => self.given_back(*seq),
+            News::Sent(sent) => self.on_sent(sent),
+            News::GivenBack(seq) => self.on_given_back(*seq),
             News::Skipped(skipped) => self.skipped(skipped),
             News::Refused(refused) => self.refused(refused),
             News::Failed(failures) => self.tried(failures.iter().filter_map(only_attempt).collect()),
@@ -80,7 +80,7 @@ impl AuditGate {
         }
     }
 
-    fn sent(&mut self, sent: &SentRecord<'_>) {
+    fn on_sent(&mut self, sent: &SentRecord<'_>) {
         let (Some(outcome), Some(at)) = (outcome(sent.outgoing.fate()), sent.at) else {
             return;
         };
@@ -103,7 +103,7 @@ impl AuditGate {
         });
     }
 
-    fn given_back(&mut self, seq: Seq) {
+    fn on_given_back(&mut self, seq: Seq) {
         if self
             .drafts
             .back()

@@ -34,7 +34,7 @@ impl PendingNotices {
         }
     }
 
-    fn reached(&mut self, progress: &Progress) {
+    fn report_settled(&mut self, progress: &Progress) {
         if progress.settled.dead_lettered.is_empty() {
             return;
         }
@@ -58,7 +58,7 @@ impl Listener for PendingNotices {
                     self.note(refused.seq, dead_letter);
                 }
             }
-            News::Reached(reached) => self.reached(reached.progress),
+            News::Reached(reached) => self.report_settled(reached.progress),
             _ => {}
         }
     }

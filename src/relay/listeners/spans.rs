@@ -47,10 +47,10 @@ struct OpenSend {
 impl Listener for Spans {
     fn hear(&mut self, news: &News<'_>) {
         match news {
-            News::Taken(batch) => self.taken(batch),
+            News::Taken(batch) => self.start_batch_span(batch),
             News::BatchHandled { next } => self.batch_handled(*next),
             News::Sent(sent) => self.sent(sent),
-            News::GivenBack(seq) => self.given_back(*seq),
+            News::GivenBack(seq) => self.drop_send_span(*seq),
             News::Refused(refused) => self.set_fate(refused.seq, refused.fate),
             News::Reached(reached) => self.settle(reached.window),
             News::Ended => self.abandon(),
@@ -71,7 +71,7 @@ impl Spans {
     }
 
     /// Starts the span for a new batch, unless the batch is empty or not sampled.
-    fn taken(&mut self, batch: &LogBatch) {
+    fn start_batch_span(&mut self, batch: &LogBatch) {
         if batch.events.is_empty() {
             return;
         }
@@ -96,7 +96,7 @@ impl Spans {
     }
 
     /// Drops the span of a record that the sink did not take. The next attempt starts a new span.
-    fn given_back(&mut self, seq: Seq) {
+    fn drop_send_span(&mut self, seq: Seq) {
         if self.sends.back().is_some_and(|send| send.seq == seq) {
             self.sends.pop_back();
         }

@@ -34,7 +34,7 @@ impl StatusUpdater {
         self.status.taken(&batch.end);
     }
 
-    fn reached(&self, reached: &ReachedPoint<'_>) {
+    fn report_progress(&self, reached: &ReachedPoint<'_>) {
         let ReachedPoint { progress, window, .. } = reached;
         self.status.settled(progress);
         if let (true, Some(position)) = (self.is_only_sink, &progress.position) {
@@ -55,7 +55,7 @@ impl Listener for StatusUpdater {
                 let deliveries = failures.iter().filter(|failure| failure.seq.is_some()).count();
                 self.status.count(|totals| totals.failed += deliveries as u64);
             }
-            News::Reached(reached) => self.reached(reached),
+            News::Reached(reached) => self.report_progress(reached),
             News::Ended => self.status.rests(true),
             News::BatchHandled { .. } | News::Sent(_) | News::GivenBack(_) | News::Skipped(_) | News::Refused(_) => {}
         }

@@ -112,7 +112,7 @@ impl<C: TargetClient> Dispatcher<C> {
         }
         let held_until = self.hold.end(Instant::now());
         match held_until {
-            None => self.start(),
+            None => self.start_requests(),
             Some(end) => self.give_up_during_pause(end),
         }
         // At the concurrency limit, set no retry timer: a due job must wait for a running request to end.
@@ -175,7 +175,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     /// Starts requests up to the concurrency limit.
-    fn start(&mut self) {
+    fn start_requests(&mut self) {
         while self.under_way.len() < self.concurrency {
             let now = Instant::now();
             // After a pause, send a new job first. Otherwise an event that always gets a 503 could block all other
@@ -240,7 +240,7 @@ impl<C: TargetClient> Dispatcher<C> {
             Some(trouble) => format!("{why}; last error: {}", trouble.why),
             None => why.to_owned(),
         };
-        self.calm_down(&mut job);
+        self.clear_retry_status(&mut job);
         match job.items.len() {
             1 => self.refuse(job, why, String::new(), fault),
             _ => self.queues.split(job),
@@ -271,7 +271,7 @@ impl<C: TargetClient> Dispatcher<C> {
         for (verdict, part) in self.queues.divide(job, verdicts, AnswerVerdict::is_shared) {
             self.settle(part, verdict)?;
         }
-        self.calm_down(&mut whole);
+        self.clear_retry_status(&mut whole);
         Ok(())
     }
 
@@ -294,7 +294,7 @@ impl<C: TargetClient> Dispatcher<C> {
             self.later(job, why, said, after, how);
             return Ok(());
         }
-        self.calm_down(&mut job);
+        self.clear_retry_status(&mut job);
         match verdict {
             AnswerVerdict::Later { .. } => {}
             AnswerVerdict::Accepted | AnswerVerdict::Repeat => {
@@ -325,7 +325,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     /// Removes the job from the retries that the status shows.
-    fn calm_down(&mut self, job: &mut Job) {
+    fn clear_retry_status(&mut self, job: &mut Job) {
         let Some(trouble) = job.trouble.take() else { return };
         self.troubled.remove(&trouble);
         self.status.sink_retried(self.troubled.shown());
@@ -352,7 +352,7 @@ impl<C: TargetClient> Dispatcher<C> {
             .or(is_batch.then_some(BATCH_ATTEMPTS))
             .is_some_and(|most| job.reached >= most);
         if is_enough {
-            self.calm_down(&mut job);
+            self.clear_retry_status(&mut job);
             let why = Diagnosis::of(why).and("; ", format!("it was tried {attempts} times"));
             return match is_batch {
                 true => self.queues.split(job),

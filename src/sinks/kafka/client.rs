@@ -182,11 +182,11 @@ impl SinkContext {
 
     /// Ends the sink, so that a new one reads the cluster's limits and the certificate files again.
     pub(super) fn start_over(&self, reason: String) {
-        self.end(unavailable(reason));
+        self.fail_sink(unavailable(reason));
     }
 
     /// Ends the sink, also while it waits in a transaction call.
-    fn end(&self, error: DeliveryError) {
+    fn fail_sink(&self, error: DeliveryError) {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
         self.acks.broken(error);
     }
@@ -304,7 +304,7 @@ impl ClientContext for SinkContext {
             }
             Some(Trouble::Refused(text)) => {
                 self.status.access_denied(Access::SinkLogin, &text);
-                self.end(DeliveryError::refused(text));
+                self.fail_sink(DeliveryError::refused(text));
             }
             // With TLS 1.3, a refused client certificate looks like a broken connection.
             None if reason.contains("alert")
@@ -323,7 +323,7 @@ impl ClientContext for SinkContext {
                      client_conf names"
                 );
                 self.status.access_denied(Access::SinkLogin, &text);
-                self.end(DeliveryError::refused(text));
+                self.fail_sink(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),
         }
@@ -352,7 +352,7 @@ impl ProducerContext for SinkContext {
                 }
             }
             // The record failed because its transaction failed. The next commit reports the real cause.
-            Err((error, _)) if self.transactional && fell_with_its_transaction(error) => {}
+            Err((error, _)) if self.transactional && is_caused_by_other_failure(error) => {}
             Err((error, message)) if opaque & POSITION != 0 => {
                 self.acks
                     .failed(seq, position_error(error, message.topic(), self.asking.service()));
@@ -386,7 +386,7 @@ fn without_offset(topic: &str) -> DeliveryError {
 }
 
 /// Whether a record was dropped because something else failed.
-fn fell_with_its_transaction(error: &KafkaError) -> bool {
+fn is_caused_by_other_failure(error: &KafkaError) -> bool {
     use RDKafkaErrorCode as Code;
     matches!(
         error.rdkafka_error_code(),

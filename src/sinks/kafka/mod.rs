@@ -184,7 +184,7 @@ impl KafkaSink {
     /// Puts a copy of the record into the producer's queue.
     fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), NotTaken> {
         if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(Transactions::is_full) {
-            return Err(self.later());
+            return Err(self.defer_record());
         }
         if self.queue_full {
             return Err(NotTaken::NoRoom);
@@ -195,7 +195,7 @@ impl KafkaSink {
             if self.preparing.is_none() {
                 self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
             }
-            return Err(self.later());
+            return Err(self.defer_record());
         };
         topic.timestamps.apply(record, now_ms, &self.timestamp_field);
         let topic = *topic;
@@ -204,7 +204,7 @@ impl KafkaSink {
         }
         let size = match self.judge_size(record, topic) {
             SizeVerdict::Fits(size) => size,
-            SizeVerdict::Later => return Err(self.later()),
+            SizeVerdict::Later => return Err(self.defer_record()),
             SizeVerdict::TooLarge(error) => return Err(NotTaken::Rejected(error)),
         };
         if self.first_records.holds_back(record) {
@@ -241,7 +241,7 @@ impl KafkaSink {
                 let name = Arc::clone(&record.topic);
                 self.topics.remove(&name);
                 self.start_preparing(name, Duration::ZERO);
-                Err(self.later())
+                Err(self.defer_record())
             }
             DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => {
                 self.refused = Some(error);
@@ -257,11 +257,11 @@ impl KafkaSink {
             return NotTaken::Rejected(error);
         }
         self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
-        self.later()
+        self.defer_record()
     }
 
     /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.
-    fn later(&self) -> NotTaken {
+    fn defer_record(&self) -> NotTaken {
         match self.transactions.as_ref().is_some_and(Transactions::is_open) {
             true => NotTaken::CommitFirst,
             false => NotTaken::NoRoom,

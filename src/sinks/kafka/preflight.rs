@@ -29,13 +29,13 @@ const MOST_OTHER_TOPICS: usize = 20;
 pub async fn preflight(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Vec<Finding> {
     let subject = format!("Kafka {}", kafka.brokers);
     let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
-    let looked = tokio::task::spawn_blocking(move || look(&kafka, &pipeline, leads)).await;
+    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, leads)).await;
     looked
         .unwrap_or_else(|panic| Err(panic.to_string()))
         .unwrap_or_else(|text| vec![Finding::bad(subject, text)])
 }
 
-fn look(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Result<Vec<Finding>, String> {
+fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Result<Vec<Finding>, String> {
     let unusable = |error| client_error(&error, kafka).to_string();
     let transactional = leads && pipeline.transactional_id().is_some();
     // librdkafka finds conflicts between settings only when it creates a client. So create a client that has no brokers

@@ -84,8 +84,8 @@ pub(super) fn prepare(
     let mut tries = 0;
     loop {
         let missing = match kafka.create_topics.is_some() && !created {
-            true => absence(producer, name)?,
-            false => existence(producer, name)?,
+            true => look_up_without_creating(producer, name)?,
+            false => look_up_or_auto_create(producer, name)?,
         };
         match missing {
             None => break,
@@ -213,7 +213,7 @@ impl Patience {
 
 /// Returns `None` if the topic exists, or else an error code. Fetches all topics: asking for one may make the broker
 /// create it with its own defaults, not with those of the pipeline file.
-fn absence(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, LookupError> {
+fn look_up_without_creating(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, LookupError> {
     let asking = &producer.context().asking;
     let metadata = asking
         .metadata(producer.client(), None, REQUEST)
@@ -223,7 +223,7 @@ fn absence(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, 
 
 /// Returns `None` if the topic exists, or else an error code. The request creates the topic if the broker creates
 /// topics automatically.
-fn existence(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, LookupError> {
+fn look_up_or_auto_create(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, LookupError> {
     let asking = &producer.context().asking;
     let metadata = asking
         .metadata(producer.client(), Some(name), REQUEST)

@@ -42,14 +42,14 @@ pub(crate) async fn findings(pipeline: &Pipeline, checkpoint: Option<&Position>)
                 .await?
                 .map_or(Ok(()), Err)?;
             for planned in plan.tables(&mut connection, tables.clone(), scope, cursor).await? {
-                findings.extend(of_backfill(&plan, &mut connection, &planned).await?);
+                findings.extend(check_backfill(&plan, &mut connection, &planned).await?);
                 others.retain(|table| table.name != planned.table.name);
             }
         }
         let copied = connection.copied_tables().await?;
         for table in others {
             let is_copied = copied.iter().any(|name| **name == *table.name);
-            findings.extend(without_backfill(&mut connection, table, &old_rows, is_copied).await);
+            findings.extend(check_existing_rows(&mut connection, table, &old_rows, is_copied).await);
         }
         connection.close().await;
         Ok::<_, SourceError>(())
@@ -61,7 +61,7 @@ pub(crate) async fn findings(pipeline: &Pipeline, checkpoint: Option<&Position>)
     findings
 }
 
-async fn of_backfill(
+async fn check_backfill(
     plan: &BackfillPlan,
     connection: &mut TableConnection,
     planned: &PlannedTable,
@@ -69,7 +69,7 @@ async fn of_backfill(
     let (table, remaining) = (&planned.table, planned.remaining(&planned.after));
     let select = table.select(&Vec::from_iter(0..table.columns.len()), &[]);
     connection.each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
-    let rows = shown(connection.count_up_to(table, &remaining, MOST_COUNTED).await?);
+    let rows = row_count_text(connection.count_up_to(table, &remaining, MOST_COUNTED).await?);
     let order = format!(
         "`{}` is read in the order of {}",
         table.name,
@@ -96,7 +96,7 @@ async fn of_backfill(
 }
 
 /// `None` if the table is not new, is empty, or cannot be read.
-async fn without_backfill(
+async fn check_existing_rows(
     connection: &mut TableConnection,
     stored: &TableDescription,
     old_rows: &OldRows,
@@ -109,7 +109,7 @@ async fn without_backfill(
         return None;
     }
     let rows = connection.count_up_to(stored, "TRUE", MOST_COUNTED).await.ok();
-    let rows = shown(rows.filter(|rows| *rows > 0)?);
+    let rows = row_count_text(rows.filter(|rows| *rows > 0)?);
     let published = format!("`{name}` has {rows}, which are published when tailpost adds the table to its publication");
     Some(match (is_copied, is_new) {
         (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
@@ -123,6 +123,6 @@ async fn without_backfill(
     })
 }
 
-fn shown(rows: u64) -> String {
+fn row_count_text(rows: u64) -> String {
     format!("{}{rows} rows", if rows == MOST_COUNTED { "at least " } else { "" })
 }

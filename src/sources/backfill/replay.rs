@@ -46,7 +46,7 @@ fn is_behind_commits(history: &OutboxHistory) -> bool {
 }
 
 /// The SQL condition for the rows before this time.
-fn before(table: &TableDescription, time: &TimeColumn, micros: i64) -> String {
+fn before_time_condition(table: &TableDescription, time: &TimeColumn, micros: i64) -> String {
     let until = Timestamp::from_microsecond(micros).unwrap_or_default();
     table.time_condition(time, TimeRange { since: None, until })
 }
@@ -159,7 +159,10 @@ impl RowReplay {
         else {
             return Ok(false);
         };
-        let is_old = format!("({}) IS NOT FALSE", before(table, time, ended_us + 1_000_000));
+        let is_old = format!(
+            "({}) IS NOT FALSE",
+            before_time_condition(table, time, ended_us + 1_000_000)
+        );
         Ok(connection.count(table, &all_of([condition, Some(is_old)])).await? <= last.saturating_sub(first))
     }
 
@@ -221,10 +224,10 @@ impl RowReplay {
             .filter(|_| added_us.is_none() || history.backfilled.is_some());
         let mut signs = Vec::from_iter(
             match table.time_column(fields.time_column, fields.time_form.clone(), "") {
-                Ok(own_time) => Some(before(table, &own_time, or_start(oldest_us))),
+                Ok(own_time) => Some(before_time_condition(table, &own_time, or_start(oldest_us))),
                 Err(_) if backfill.is_some() => None,
                 // A column may have whole seconds.
-                Err(_) => Some(before(table, time, or_start(first_us) - 1_000_000)),
+                Err(_) => Some(before_time_condition(table, time, or_start(first_us) - 1_000_000)),
             },
         );
         if let Some((lowest, at)) = history
@@ -244,9 +247,12 @@ impl RowReplay {
             };
             signs.push(format!(
                 "({}) AND ({wanted}) IS NOT TRUE",
-                before(table, time, whole_second(or_start(first_us)))
+                before_time_condition(table, time, whole_second(or_start(first_us)))
             ));
         }
-        all_of([Some(before(table, time, started_us)), Some(signs.join(" OR "))])
+        all_of([
+            Some(before_time_condition(table, time, started_us)),
+            Some(signs.join(" OR ")),
+        ])
     }
 }

@@ -46,7 +46,7 @@ impl Cleaner {
             true => unnoted.counts[at].max(old.saturating_sub(unnoted.noted[at])),
             false => unnoted.counts[at],
         });
-        self.report_kept_rows(&named(tables, counts));
+        self.report_kept_rows(&nonzero_counts_by_table(tables, counts));
         Ok(())
     }
 
@@ -75,7 +75,7 @@ impl Cleaner {
 }
 
 /// The name and the count of each table whose count is not 0.
-fn named(tables: &[CleanedTable], counts: impl Iterator<Item = u64>) -> Vec<(Arc<str>, u64)> {
+fn nonzero_counts_by_table(tables: &[CleanedTable], counts: impl Iterator<Item = u64>) -> Vec<(Arc<str>, u64)> {
     let names = tables.iter().map(|cleaned| Arc::clone(&cleaned.table.name));
     names.zip(counts).filter(|(_, count)| *count > 0).collect()
 }
@@ -137,7 +137,10 @@ impl Sweep {
     /// Each table that has rows without a note, with their number.
     pub(crate) async fn count(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
         self.rows.subtract(&self.context.notes).await?;
-        Ok(named(&self.rows.tables, self.rows.counts.iter().copied()))
+        Ok(nonzero_counts_by_table(
+            &self.rows.tables,
+            self.rows.counts.iter().copied(),
+        ))
     }
 
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number.

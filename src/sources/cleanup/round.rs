@@ -122,7 +122,7 @@ impl Cleaner {
             visit.rows += section.prints().count();
             let table = index_of(tables, &section.table.name).map(|at| &tables[at]);
             if table.is_none() && connection.postgres().is_none() {
-                self.miss_table(section);
+                self.note_missing_table(section);
             }
             let columns = table.and_then(|table| PrintColumns::find(&table.table.table, &section.table));
             if let Some((table, columns)) = table.zip(columns) {
@@ -139,7 +139,7 @@ impl Cleaner {
     }
 
     /// MySQL and MariaDB list no table on which the user has no right. A dropped table is reported only for a short time.
-    fn miss_table(&mut self, section: &NoteSection) {
+    fn note_missing_table(&mut self, section: &NoteSection) {
         let table = section.table.name.clone();
         let is_selected = |(schema, name)| {
             self.context

@@ -51,7 +51,10 @@ pub(super) fn masstransit(row: LibraryRow<'_>, keeps_envelope: bool) -> Result<O
         message.key = header(&properties, "SQS-GroupId").or(message.key);
         // For RabbitMQ, a record's topic is its routing key.
         message.topic = header(&properties, "RMQ-RoutingKey").unwrap_or_else(|| exchange.clone());
-        message.own = vec![emptied(envelope, &mut message.headers).ok_or(malformed)?, exchange];
+        message.own = vec![
+            strip_envelope(envelope, &mut message.headers).ok_or(malformed)?,
+            exchange,
+        ];
         message
             .headers
             .insert("Content-Type".to_owned(), "application/vnd.masstransit+json".into());
@@ -84,7 +87,7 @@ fn entity_name(envelope: &str) -> Option<String> {
 
 /// The envelope without its message, and with only the names of its headers, ids and addresses. Their values move to
 /// `moved`, where a mask finds them.
-fn emptied(envelope: &str, moved: &mut LibraryHeaders) -> Option<String> {
+fn strip_envelope(envelope: &str, moved: &mut LibraryHeaders) -> Option<String> {
     let own: Option<LibraryHeaders> = serde_json::from_str(member(envelope, "headers").unwrap_or("null")).ok()?;
     let mut own = own.unwrap_or_default();
     own.retain(|_, value| !value.is_null());

@@ -39,13 +39,16 @@ impl<'b> ByteReader<'b> {
     }
 
     pub(super) fn u8(&mut self, field: &'static str) -> Result<u8, ReadError> {
-        let (first, rest) = self.rest.split_first().ok_or_else(|| self.short(field, 1))?;
+        let (first, rest) = self.rest.split_first().ok_or_else(|| self.too_short_error(field, 1))?;
         self.rest = rest;
         Ok(*first)
     }
 
     pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], ReadError> {
-        let (head, rest) = self.rest.split_first_chunk().ok_or_else(|| self.short(field, N))?;
+        let (head, rest) = self
+            .rest
+            .split_first_chunk()
+            .ok_or_else(|| self.too_short_error(field, N))?;
         self.rest = rest;
         Ok(*head)
     }
@@ -54,7 +57,7 @@ impl<'b> ByteReader<'b> {
         let (head, rest) = self
             .rest
             .split_at_checked(length)
-            .ok_or_else(|| self.short(field, length))?;
+            .ok_or_else(|| self.too_short_error(field, length))?;
         self.rest = rest;
         Ok(head)
     }
@@ -87,7 +90,7 @@ impl<'b> ByteReader<'b> {
         self.take(field, to_usize(length))
     }
 
-    fn short(&self, field: &'static str, expected: usize) -> ReadError {
+    fn too_short_error(&self, field: &'static str, expected: usize) -> ReadError {
         ReadError::Short {
             field,
             found: self.rest.len(),

@@ -95,7 +95,7 @@ impl PipelineIdentity {
         };
         home.note_missing_flag(history);
         let (applies, flags) = history.judge(home.flag);
-        let word = self.unless_used(word, applies, history);
+        let word = self.ignore_used_flag(word, applies, history);
         let to_confirm = format!("run `{} --selection --accept-gap`", home.command("position set"));
         let own = ReadBy {
             slot: slot.cloned(),
@@ -156,7 +156,7 @@ impl PipelineIdentity {
     }
 
     /// Returns the operator's word if its flag `applies`, and otherwise says once that the flag is ignored.
-    fn unless_used(&self, word: OperatorWord, applies: bool, history: FlagHistory) -> OperatorWord {
+    fn ignore_used_flag(&self, word: OperatorWord, applies: bool, history: FlagHistory) -> OperatorWord {
         if applies || word == OperatorWord::Nothing {
             return word;
         }

@@ -29,7 +29,7 @@ impl FlagHistory {
     }
 
     /// Whether some start still seems to have this flag.
-    fn is_left(self, flag: RecoveryFlag) -> bool {
+    fn is_still_set(self, flag: RecoveryFlag) -> bool {
         let uses = [self.in_checkpoint, self.here];
         uses.iter()
             .any(|used| used.last == Some(flag) && used.count > self.removed)
@@ -37,7 +37,7 @@ impl FlagHistory {
 
     /// Whether a start without a flag changes what later starts may do.
     pub(super) fn has_flag_left(self) -> bool {
-        self.is_left(RecoveryFlag::AcceptGap) || self.is_left(RecoveryFlag::FromSlot)
+        self.is_still_set(RecoveryFlag::AcceptGap) || self.is_still_set(RecoveryFlag::FromSlot)
     }
 
     /// Returns whether the flag takes effect, and the record of the flags after this start.
@@ -45,7 +45,7 @@ impl FlagHistory {
         let (count, next) = (self.count(), self.count().saturating_add(1));
         let applies = given.is_some_and(|given| match given.number {
             Some(number) => number == next,
-            None => !self.is_left(given.flag),
+            None => !self.is_still_set(given.flag),
         });
         let count = if applies { next } else { count };
         let last = given.map(|given| given.flag).filter(|_| count > 0);

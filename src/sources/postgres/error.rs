@@ -153,7 +153,7 @@ pub enum PostgresError {
          gone and events may be missing. Remedy: start once with --accept-gap to create a new slot and continue from \
          now; the events since the checkpoint are lost, but `tailpost replay` can send the rows that an outbox table \
          still has. To prevent this in future, {}",
-        prevention(reason)
+        invalidation_remedy(reason)
     )]
     SlotInvalidated { slot: String, reason: String },
     #[error(
@@ -423,7 +423,7 @@ impl PostgresError {
 }
 
 /// How to keep the server from invalidating a slot again, by its `invalidation_reason`.
-fn prevention(reason: &str) -> &'static str {
+fn invalidation_remedy(reason: &str) -> &'static str {
     match reason {
         "idle_timeout" => "raise idle_replication_slot_timeout, or set it to 0",
         "rows_removed" => "set hot_standby_feedback = on and primary_slot_name on this standby",

@@ -169,7 +169,7 @@ impl Span {
             destination: Arc::clone(&record.topic),
             event_id: record.about.as_ref().map(|about| about.event_id.clone()),
             bytes: record.value.as_ref().map_or(0, bytes::Bytes::len),
-            waited: waited(commit_time_us, SystemTime::now()),
+            waited: time_since_commit(commit_time_us, SystemTime::now()),
         };
         Some(Self::begin(origin, context, kind))
     }
@@ -187,7 +187,7 @@ impl Span {
     }
 }
 
-fn waited(commit_time_us: i64, now: SystemTime) -> Duration {
+fn time_since_commit(commit_time_us: i64, now: SystemTime) -> Duration {
     let commit = Duration::from_micros(u64::try_from(commit_time_us).unwrap_or(0));
     now.duration_since(UNIX_EPOCH + commit).unwrap_or_default()
 }
@@ -262,10 +262,10 @@ mod tests {
     #[test]
     fn a_commit_time_in_the_future_gives_a_wait_of_zero() {
         let now = UNIX_EPOCH + Duration::from_secs(2);
-        assert_eq!(waited(500_000, now), Duration::from_millis(1500));
-        assert_eq!(waited(3_000_000, now), Duration::ZERO);
-        assert_eq!(waited(i64::MAX, now), Duration::ZERO);
-        assert_eq!(waited(-1, now), Duration::from_secs(2));
+        assert_eq!(time_since_commit(500_000, now), Duration::from_millis(1500));
+        assert_eq!(time_since_commit(3_000_000, now), Duration::ZERO);
+        assert_eq!(time_since_commit(i64::MAX, now), Duration::ZERO);
+        assert_eq!(time_since_commit(-1, now), Duration::from_secs(2));
     }
 
     proptest! {

@@ -60,7 +60,7 @@ impl<P> AuditVerifier<P> {
     /// reported with a fault.
     pub fn line(&mut self, place: P, line: &[u8]) {
         match &mut self.fault {
-            None => match self.follow(line) {
+            None => match self.verify_line(line) {
                 Ok(()) => self.lines += 1,
                 Err(fault) => self.fault = Some((place, fault)),
             },
@@ -78,7 +78,7 @@ impl<P> AuditVerifier<P> {
         }
     }
 
-    fn follow(&mut self, line: &[u8]) -> Result<(), LineFault> {
+    fn verify_line(&mut self, line: &[u8]) -> Result<(), LineFault> {
         let Some(whole) = line.strip_suffix(b"\n") else {
             return Err(LineFault::Torn { bytes: line.len() });
         };

@@ -89,7 +89,7 @@ impl AuditWriter {
                 AuditJob::Open => self.persist(|book| book.audit_log().open()),
                 AuditJob::Write { port, entries } => {
                     if let Some(lines) = committing.get_mut(&port.sink.name) {
-                        *lines = lines.saturating_sub(final_ones(&entries).count());
+                        *lines = lines.saturating_sub(final_entries(&entries).count());
                     }
                     self.write(&port, &entries)
                 }
@@ -116,7 +116,7 @@ impl AuditWriter {
                     if prepared {
                         port.has_prepared();
                     }
-                    committing.insert(sink.clone(), final_ones(&entries).count());
+                    committing.insert(sink.clone(), final_entries(&entries).count());
                     prepared
                 }
             };
@@ -139,7 +139,7 @@ impl AuditWriter {
     }
 
     fn write(&mut self, port: &PortState, entries: &[AuditEntry]) -> bool {
-        let lines: Vec<&AuditEntry> = final_ones(entries).collect();
+        let lines: Vec<&AuditEntry> = final_entries(entries).collect();
         let (sink, mut done) = (&port.sink, 0);
         // Store the settled position before the lines. The sink already has these events, so any that is delivered
         // again must be marked as a duplicate.
@@ -189,7 +189,7 @@ impl AuditWriter {
 }
 
 /// The entries with a final outcome. Only these get a line in the audit log.
-fn final_ones(entries: &[AuditEntry]) -> impl Iterator<Item = &AuditEntry> {
+fn final_entries(entries: &[AuditEntry]) -> impl Iterator<Item = &AuditEntry> {
     entries.iter().filter(|entry| entry.outcome.is_final())
 }
 

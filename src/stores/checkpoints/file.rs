@@ -156,10 +156,10 @@ impl FileStore {
     /// # Errors
     /// The checkpoint file cannot be written.
     pub async fn set(&mut self, position: &Position) -> Result<(), FileStoreError> {
-        self.keep(self.heading.document_by_hand(position)).await
+        self.save_document(self.heading.document_by_hand(position)).await
     }
 
-    async fn keep(&self, document: Document) -> Result<(), FileStoreError> {
+    async fn save_document(&self, document: Document) -> Result<(), FileStoreError> {
         let (folder, path) = (self.folder.clone(), self.path.clone());
         let written = tokio::task::spawn_blocking(move || write(&folder, &path, &document.to_text()?));
         let written = written.await.unwrap_or_else(|panic| Err(io::Error::other(panic)));
@@ -226,7 +226,7 @@ impl CheckpointStore for FileStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.keep(self.heading.document(position)).await?)
+        Ok(self.save_document(self.heading.document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {

@@ -89,10 +89,10 @@ impl SharedStore {
 
     /// Saves a position that an operator names: see [`Store::set`](super::Store::set).
     pub(super) async fn set(&mut self, position: &Position) -> Result<(), SharedStoreError> {
-        self.keep(self.heading.document_by_hand(position)).await
+        self.save_document(self.heading.document_by_hand(position)).await
     }
 
-    async fn keep(&mut self, document: Document) -> Result<(), SharedStoreError> {
+    async fn save_document(&mut self, document: Document) -> Result<(), SharedStoreError> {
         if let Some(owner) = &self.owner
             && !self.state.save(owner, &document.to_line()).await?
         {
@@ -149,7 +149,7 @@ impl CheckpointStore for SharedStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.keep(self.heading.document(position)).await?)
+        Ok(self.save_document(self.heading.document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {

@@ -207,7 +207,7 @@ pub(super) fn scan(
                 open.remove(&partition);
                 continue;
             }
-            Some(Err(error)) if may_pass(&error) && last.elapsed() < PATIENCE => continue,
+            Some(Err(error)) if is_transient(&error) && last.elapsed() < PATIENCE => continue,
             Some(Err(error)) => return Err(failed(&error)),
             Some(Ok(message)) => message,
         };
@@ -219,7 +219,7 @@ pub(super) fn scan(
         }
         take(
             DeadLetterId::Record { partition, offset },
-            meaning(record(&message), fields),
+            classify_record(record(&message), fields),
         );
     }
     // Closing the consumer takes about 100 ms, so do it in a background thread. If no thread can be started, it is
@@ -255,7 +255,7 @@ pub(crate) fn marker(topic: &str, partition: i32, offset: i64, now: SystemTime, 
     }
 }
 
-fn meaning(mut record: Record, fields: &FieldNames) -> Meaning {
+fn classify_record(mut record: Record, fields: &FieldNames) -> Meaning {
     let text = |name: &str| {
         let header = record.headers.iter().find(|header| &*header.name == name)?;
         header
@@ -325,7 +325,7 @@ fn consumer(kafka: &config::Kafka) -> Result<TokenClient<BaseConsumer<QuietTopic
 }
 
 /// Whether the Kafka client recovers from this error by itself.
-fn may_pass(error: &KafkaError) -> bool {
+fn is_transient(error: &KafkaError) -> bool {
     use RDKafkaErrorCode as Code;
     matches!(
         error.rdkafka_error_code(),
@@ -388,7 +388,7 @@ mod tests {
                 outcome: "published".to_owned(),
             },
         };
-        assert_eq!(meaning(made, &FieldNames::default()), expected);
+        assert_eq!(classify_record(made, &FieldNames::default()), expected);
     }
 
     #[test]
@@ -400,7 +400,7 @@ mod tests {
             record(Some("tailpost-dlq-replayed/nowhere"), &replayed),
             record(Some("tailpost-dlq-replayed/0:1"), &[]),
         ] {
-            assert_eq!(meaning(foreign, &FieldNames::default()), Meaning::Foreign);
+            assert_eq!(classify_record(foreign, &FieldNames::default()), Meaning::Foreign);
         }
     }
 
@@ -419,7 +419,7 @@ mod tests {
             },
             form: HeadersAs::Json,
         };
-        let Meaning::DeadLetter(letter) = meaning(record(Some("7"), &headers), &fields) else {
+        let Meaning::DeadLetter(letter) = classify_record(record(Some("7"), &headers), &fields) else {
             panic!("no letter");
         };
         assert_eq!(

@@ -98,7 +98,7 @@ impl NoteBook {
         for at in 0..self.places.len() {
             if !self.places[at].is_listed && self.places[at].rests_until <= Instant::now() {
                 let listed = self.list_place(at).await;
-                self.places[at].is_listed = self.has_worked(at, listed);
+                self.places[at].is_listed = self.track_result(at, listed);
             }
         }
     }
@@ -124,7 +124,7 @@ impl NoteBook {
         Ok(())
     }
 
-    fn has_worked(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
+    fn track_result(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
         let Err(error) = result else { return true };
         self.places[at].rests_until = Instant::now() + RETRY;
         self.failure = Some(error);
@@ -206,7 +206,7 @@ impl NoteBook {
             }
             _ => used.place.put(id, text.to_owned()).await,
         };
-        self.has_worked(at, written)
+        self.track_result(at, written)
     }
 
     /// A missing or damaged note has no rows. The note takes no further rows afterwards.

@@ -88,7 +88,7 @@ impl Sequences {
 
     /// Starts a new session for all sinks, at the checkpoint `from`.
     pub(crate) fn begin(&self, from: Option<&Position>) {
-        let mut kept = self.kept();
+        let mut kept = self.lock_state();
         kept.rules.clear();
         kept.saved = from.cloned();
     }
@@ -96,7 +96,7 @@ impl Sequences {
     /// Returns a rule's numbers. The first call in a session reads them from the file, as of the session's checkpoint.
     /// A sink that is recreated within the session gets the same numbers again.
     pub(crate) fn numbers(&self, sink: &str, processor: &str, max_aggregates: usize) -> SharedNumbers {
-        let mut kept = self.kept();
+        let mut kept = self.lock_state();
         let rule = RuleName {
             sink: sink.to_owned(),
             processor: processor.to_owned(),
@@ -145,7 +145,7 @@ impl Sequences {
     /// Writes the current numbers to the file. Call this before `position` is saved as the checkpoint; the numbers must
     /// include all events up to it. Blocks for a short write.
     pub(crate) fn write(&self, position: &Position) {
-        let mut kept = self.kept();
+        let mut kept = self.lock_state();
         if kept.rules.is_empty() {
             return;
         }
@@ -183,10 +183,10 @@ impl Sequences {
 
     /// Records that this position was saved as the checkpoint.
     pub(crate) fn saved(&self, position: &Position) {
-        self.kept().saved = Some(position.clone());
+        self.lock_state().saved = Some(position.clone());
     }
 
-    fn kept(&self) -> MutexGuard<'_, SequenceState> {
+    fn lock_state(&self) -> MutexGuard<'_, SequenceState> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -162,8 +162,8 @@ macro_rules! operation {
                         return Ok(output);
                     }
                     Ok(Err(_)) if std::mem::take(&mut may_repeat) => {}
-                    Ok(Err(error)) => return Err(self.named(error)),
-                    Err(_) => return Err(self.named(DeliveryError::unavailable(format!("no answer within {OPERATION:?}")))),
+                    Ok(Err(error)) => return Err(self.error_with_store_name(error)),
+                    Err(_) => return Err(self.error_with_store_name(DeliveryError::unavailable(format!("no answer within {OPERATION:?}")))),
                 }
             }
         }
@@ -195,7 +195,7 @@ impl SharedState {
     operation!(remove(shelf: Shelf, ids: &[i64]) -> ());
     operation!(free_bytes(shelf: Shelf) -> Option<u64>);
 
-    fn named(&self, error: DeliveryError) -> DeliveryError {
+    fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
         let text = format!("cannot use {}: {}", self.place, error.text);
         match error.kind {
             DeliveryErrorKind::Unavailable => DeliveryError::unavailable(text),

@@ -42,7 +42,7 @@ impl MysqlState {
             tls::client_config(&dsn.ssl, tls::MYSQL).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
         let mut last = DeliveryError::unavailable(NO_PRIMARY.to_owned());
         for host in &dsn.hosts {
-            match Box::pin(writable(dsn, host, &tls)).await {
+            match Box::pin(connect_if_writable(dsn, host, &tls)).await {
                 Ok(Some(client)) => {
                     return Ok(Self {
                         client,
@@ -75,7 +75,7 @@ impl MysqlState {
             .ok_or_else(|| DeliveryError::unavailable(NO_PRIMARY.to_owned()))
     }
 
-    fn creation(&self) -> String {
+    fn create_table_sql(&self) -> String {
         format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table)
     }
 
@@ -92,14 +92,14 @@ impl MysqlState {
         if self.query(self.insertion(kind, id, column, value)).await?.is_some() {
             return Ok(());
         }
-        self.query(self.creation()).await?;
+        self.query(self.create_table_sql()).await?;
         let rows = self.query(self.insertion(kind, id, column, value)).await?;
         rows.map(drop)
             .ok_or_else(|| DeliveryError::unavailable("the table was dropped".to_owned()))
     }
 
     /// The condition for this pipeline's rows of one kind.
-    fn own(&self, kind: &str) -> String {
+    fn own_rows_condition(&self, kind: &str) -> String {
         format!("pipeline = {} AND kind = '{kind}'", self.pipeline)
     }
 
@@ -112,7 +112,7 @@ impl MysqlState {
 impl StateServer for MysqlState {
     async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         match self
-            .query(trial(format!("DELETE FROM {} WHERE FALSE", self.table)))
+            .query(dry_run_sql(format!("DELETE FROM {} WHERE FALSE", self.table)))
             .await
         {
             Err(error) if error.kind == DeliveryErrorKind::Refused => {
@@ -124,11 +124,11 @@ impl StateServer for MysqlState {
 
     async fn check_rights(&mut self) -> Result<(), DeliveryError> {
         if self
-            .query(trial(self.insertion(CHECKPOINT, 0, "owner", "")))
+            .query(dry_run_sql(self.insertion(CHECKPOINT, 0, "owner", "")))
             .await?
             .is_none()
         {
-            self.query(trial(self.creation())).await?;
+            self.query(dry_run_sql(self.create_table_sql())).await?;
         }
         Ok(())
     }
@@ -140,7 +140,10 @@ impl StateServer for MysqlState {
     }
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
-        Ok(self.select("document", self.own(CHECKPOINT)).await?.pop())
+        Ok(self
+            .select("document", self.own_rows_condition(CHECKPOINT))
+            .await?
+            .pop())
     }
 
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
@@ -155,7 +158,7 @@ impl StateServer for MysqlState {
         self.require_primary().await?;
         let owned = format!(
             "{} AND id = 0 AND owner = {}",
-            self.own(CHECKPOINT),
+            self.own_rows_condition(CHECKPOINT),
             quote_escaped(owner)
         );
         self.query(format!(
@@ -177,12 +180,12 @@ impl StateServer for MysqlState {
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
-        let condition = format!("{} AND id = {id}", self.own(shelf.name()));
+        let condition = format!("{} AND id = {id}", self.own_rows_condition(shelf.name()));
         Ok(self.select("document", condition).await?.pop())
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
-        let ids = self.select("id", self.own(shelf.name())).await?;
+        let ids = self.select("id", self.own_rows_condition(shelf.name())).await?;
         let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()));
         ids.iter().map(number).collect()
     }
@@ -193,19 +196,19 @@ impl StateServer for MysqlState {
         let sql = format!(
             "DELETE FROM {} WHERE {} AND id IN ({ids})",
             self.table,
-            self.own(shelf.name())
+            self.own_rows_condition(shelf.name())
         );
         self.query(sql).await.map(drop)
     }
 }
 
 /// Makes the server check the rights for a statement, without running it.
-fn trial(sql: String) -> String {
+fn dry_run_sql(sql: String) -> String {
     format!("PREPARE trial FROM {}", quote_escaped(&sql))
 }
 
 /// Connects to one server. Returns `None` if it is read-only.
-async fn writable(
+async fn connect_if_writable(
     dsn: &MysqlDsn,
     host: &MysqlHost,
     tls: &Arc<ClientConfig>,

@@ -44,7 +44,9 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl PostgresState {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
-        let (client, connection) = hand_over(Box::pin(primary(dsn)).await?).await.map_err(failure)?;
+        let (client, connection) = hand_over(Box::pin(connect_to_primary(dsn)).await?)
+            .await
+            .map_err(failure)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
         let is_utf8 = client
             .query_typed("SELECT current_setting('server_encoding') = 'UTF8'", &[])
@@ -195,7 +197,7 @@ impl StateServer for PostgresState {
 }
 
 /// Logs in to the first of the DSN's servers that can be written to.
-async fn primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError> {
+async fn connect_to_primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError> {
     let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
     let mut last = NO_PRIMARY.to_owned();
     for endpoint in PostgresEndpoint::all(dsn) {

@@ -11,11 +11,11 @@ pub(super) type FileContent = (u32, Option<Scope>);
 
 /// Whether `wide` selects all that `narrow` selects, and more.
 pub(super) fn selects_more(wide: &Scope, narrow: &Scope) -> bool {
-    beyond(narrow, wide).is_empty() && !beyond(wide, narrow).is_empty()
+    scope_difference(narrow, wide).is_empty() && !scope_difference(wide, narrow).is_empty()
 }
 
 /// Like [`Scope::beyond`], but quick for long lists that are nearly equal.
-fn beyond(scope: &Scope, other: &Scope) -> Scope {
+fn scope_difference(scope: &Scope, other: &Scope) -> Scope {
     let unshared = Scope {
         prefixes: &scope.prefixes - &other.prefixes,
         outboxes: &scope.outboxes - &other.outboxes,
@@ -110,7 +110,7 @@ impl FileVersions {
         let all = scopes.fold(Scope::default(), |all, scope| all.with(scope));
         let version = |((_, scope), machines): &(FileContent, Vec<String>)| FileVersion {
             members: machines.clone(),
-            lacks: scope.as_ref().map(|scope| beyond(&all, scope)),
+            lacks: scope.as_ref().map(|scope| scope_difference(&all, scope)),
         };
         let mut versions: Vec<FileVersion> = self.0.iter().map(version).collect();
         versions.sort_by(|one, other| one.members.cmp(&other.members));

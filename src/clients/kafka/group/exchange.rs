@@ -113,12 +113,12 @@ impl FileExchange {
             self.link
                 .context
                 .change_share(|share| share.compare(BTreeMap::new(), Instant::now()));
-            return self.show(&[]);
+            return self.report_differences(&[]);
         }
         let Some((members, asked_at)) = self.members() else {
             return;
         };
-        self.follow(&offered, &members);
+        self.update_known_files(&offered, &members);
         // Kafka has dropped this machine, or does not show the subscriptions. No announcement would count.
         if members.iter().all(|member| member.id != Some(self.machine)) {
             self.link.context.change_share(|share| share.stop_waiting(asked_at));
@@ -128,7 +128,7 @@ impl FileExchange {
             self.link
                 .context
                 .change_share(|share| share.compare(standings, asked_at));
-            self.show(&members);
+            self.report_differences(&members);
         }
         self.described = Some((members, asked_at));
     }
@@ -149,7 +149,7 @@ impl FileExchange {
     }
 
     /// Keeps an entry for each pipeline of which any member has a file.
-    fn follow(&mut self, offered: &FileSummaries, members: &[DescribedMember]) {
+    fn update_known_files(&mut self, offered: &FileSummaries, members: &[DescribedMember]) {
         let of_members = members.iter().flat_map(|member| &member.files);
         let names: PipelineNames = offered.keys().chain(of_members).cloned().collect();
         self.files.retain(|name, _| names.contains(name));
@@ -249,7 +249,7 @@ impl FileExchange {
     }
 
     /// Logs each changed difference, and passes the results on to the status.
-    fn show(&mut self, members: &[DescribedMember]) {
+    fn report_differences(&mut self, members: &[DescribedMember]) {
         let mut logged = std::mem::take(&mut self.logged_versions);
         let mut compared = Compared::default();
         for (name, files) in &self.files {

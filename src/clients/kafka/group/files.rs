@@ -105,11 +105,11 @@ impl KnownFiles {
 
     /// Whether Kafka lacks this machine's announcement.
     pub(super) fn is_due(&self) -> bool {
-        self.is(Announcing::Due)
+        self.is_in_state(Announcing::Due)
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        self.is(Announcing::Refused)
+        self.is_in_state(Announcing::Refused)
     }
 
     /// Whether this machine announces its file without the patterns.
@@ -117,7 +117,7 @@ impl KnownFiles {
         self.own.as_ref().is_some_and(|own| own.announcement.scope.is_none())
     }
 
-    fn is(&self, state: Announcing) -> bool {
+    fn is_in_state(&self, state: Announcing) -> bool {
         self.own.as_ref().is_some_and(|own| own.state == state)
     }
 

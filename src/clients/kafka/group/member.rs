@@ -113,7 +113,7 @@ impl MemberTasks {
         Ok(Self {
             stop: stop.clone(),
             consumer: spawn_blocking(move || {
-                take_part(&consumer, wanted, &stop);
+                poll_until_stopped(&consumer, wanted, &stop);
                 leave(consumer);
             }),
             _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())),
@@ -129,7 +129,7 @@ impl MemberTasks {
 }
 
 /// Polls the consumer until `stop`.
-fn take_part(
+fn poll_until_stopped(
     consumer: &BaseConsumer<MemberContext>,
     mut wanted: watch::Receiver<PipelineNames>,
     stop: &CancellationToken,

@@ -53,7 +53,7 @@ impl GroupMembership {
         };
         let first = MemberTasks::start(place.clone(), channels.clone())?;
         Ok((
-            Self(AbortOnDropHandle::new(tokio::spawn(stay(
+            Self(AbortOnDropHandle::new(tokio::spawn(maintain_membership(
                 first, place, settings, channels, stop,
             )))),
             link,
@@ -66,7 +66,7 @@ impl GroupMembership {
     }
 }
 
-async fn stay(
+async fn maintain_membership(
     mut tasks: MemberTasks,
     mut place: GroupCluster,
     mut settings: watch::Receiver<Arc<config::Kafka>>,

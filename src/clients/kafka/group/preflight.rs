@@ -47,7 +47,7 @@ fn check_cluster(place: &GroupCluster, files: &FileSummaries) -> Result<(Finding
     Ok((Finding::good("Kafka", text), description))
 }
 
-fn outsider(place: &GroupCluster) -> Result<TokenClient<BaseConsumer>, String> {
+fn non_member_consumer(place: &GroupCluster) -> Result<TokenClient<BaseConsumer>, String> {
     // This consumer subscribes to nothing, so it does not join the group.
     let consumer: BaseConsumer = client_config(&place.kafka)
         .set("group.id", place.name.id())
@@ -59,7 +59,7 @@ fn outsider(place: &GroupCluster) -> Result<TokenClient<BaseConsumer>, String> {
 
 /// Joining would move pipelines. A commit needs the same right, and stores nothing for a topic that does not exist.
 fn check_right_to_join(place: &GroupCluster) -> Result<(), String> {
-    let (consumer, mut offsets) = (outsider(place)?, TopicPartitionList::new());
+    let (consumer, mut offsets) = (non_member_consumer(place)?, TopicPartitionList::new());
     let added = offsets.add_partition_offset(&place.name.topic_of(""), 0, Offset::Offset(0));
     match added.and_then(|()| consumer.commit(&offsets, CommitMode::Sync)) {
         Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::GroupAuthorizationFailed)) => Err(format!(
@@ -76,7 +76,7 @@ fn compare(place: &GroupCluster, files: &FileSummaries, members: &[DescribedMemb
     if members.is_empty() {
         return Ok(Vec::new());
     }
-    let consumer = outsider(place)?;
+    let consumer = non_member_consumer(place)?;
     let pipelines = members.iter().flat_map(|member| member.files.clone()).collect();
     let mut stored = offsets::read(&consumer, &place.name, &pipelines).map_err(|error| error.to_string())?;
     let (mut warnings, mut silent) = (Vec::new(), BTreeSet::new());

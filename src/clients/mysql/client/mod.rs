@@ -128,7 +128,7 @@ impl MysqlClient {
         action: &'static str,
         statement: &str,
     ) -> Result<Vec<MysqlTextRow>, MysqlClientError> {
-        Ok(self.result(action, statement).await?.1)
+        Ok(self.query_with_timeout(action, statement).await?.1)
     }
 
     /// Like [`Self::query`], but returns each row as a map from lower-case column name to value. NULL values are left
@@ -138,7 +138,7 @@ impl MysqlClient {
         action: &'static str,
         statement: &str,
     ) -> Result<Vec<HashMap<String, String>>, MysqlClientError> {
-        let (names, rows) = self.result(action, statement).await?;
+        let (names, rows) = self.query_with_timeout(action, statement).await?;
         let named = |row: MysqlTextRow| {
             names
                 .iter()
@@ -156,7 +156,7 @@ impl MysqlClient {
     }
 
     /// Runs a statement with a timeout and returns its column names and rows.
-    async fn result(
+    async fn query_with_timeout(
         &mut self,
         action: &'static str,
         statement: &str,
@@ -217,7 +217,7 @@ impl MysqlClient {
         if names.is_empty() {
             return Ok(None);
         }
-        let mut packet = self.piece(action, MAX_PAYLOAD).await?;
+        let mut packet = self.read_one_packet(action, MAX_PAYLOAD).await?;
         match packet.first() {
             Some(0xFF) => return Err(MysqlClientError::server(action, server_error(&packet))),
             Some(0xFE) if packet.len() < 9 => return Ok(None),
@@ -229,7 +229,7 @@ impl MysqlClient {
             if row.len() > MAX_PACKET as usize {
                 return Err(malformed("a row under 1 GiB"));
             }
-            packet = self.piece(action, MAX_PAYLOAD).await?;
+            packet = self.read_one_packet(action, MAX_PAYLOAD).await?;
             row.extend_from_slice(&packet);
         }
         Ok(Some(row.freeze()))
@@ -290,11 +290,11 @@ impl MysqlClient {
 
     /// Reads the next packet's payload. Only a row may continue in another packet.
     async fn packet(&mut self, action: &'static str) -> Result<Bytes, MysqlClientError> {
-        self.piece(action, MAX_PAYLOAD - 1).await
+        self.read_one_packet(action, MAX_PAYLOAD - 1).await
     }
 
     /// Reads the payload of one packet with at most `limit` bytes.
-    async fn piece(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlClientError> {
+    async fn read_one_packet(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlClientError> {
         loop {
             if let Some(length) = payload_len(&self.buffer) {
                 if length > limit {

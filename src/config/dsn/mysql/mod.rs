@@ -222,7 +222,7 @@ struct MysqlDsnBuilder {
 impl MysqlDsnBuilder {
     fn apply(&mut self, setting: Setting) -> Result<(), DsnError> {
         let option = if setting.number == 0 {
-            place(&setting.name)
+            option_for_url_part(&setting.name)
         } else {
             option(&setting)
         }?;
@@ -372,7 +372,7 @@ fn contradiction(mode: SslMode, over_socket: bool, given: impl Fn(&str) -> bool)
 }
 
 /// The option name for a fixed part of a URL, such as the user or the host.
-fn place(name: &str) -> Result<&'static str, DsnError> {
+fn option_for_url_part(name: &str) -> Result<&'static str, DsnError> {
     match name {
         "user" => Ok("user"),
         "password" => Ok("password"),

@@ -191,7 +191,7 @@ impl OriginCache {
     fn origin(&self, of: OriginOf, name: &str) -> OriginAttributes {
         let own_source = || format!("/tailpost/{}/{}", segment(&self.source_id), segment(name));
         let source = self.source.clone().unwrap_or_else(own_source);
-        let name = legal(name);
+        let name = encode_illegal_characters(name);
         let prefix = self.type_prefix.as_deref().unwrap_or(DEFAULT_TYPE_PREFIX);
         let kind = |word: &str| {
             let text = match self.change_types {
@@ -511,7 +511,7 @@ fn is_legal_character(character: char) -> bool {
 }
 
 /// Percent-encodes the characters of a table's name that are not allowed in a CloudEvents attribute.
-fn legal(name: &str) -> String {
+fn encode_illegal_characters(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for character in name.chars() {
         match is_legal_character(character) {

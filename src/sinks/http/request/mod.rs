@@ -121,7 +121,7 @@ impl RequestMaker {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(default));
         if let (None, [item]) = (self.batch, items) {
             if self.body == Body::Payload {
-                add_own(&mut headers, &item.record);
+                add_record_headers(&mut headers, &item.record);
             }
             self.sign(&mut headers, &item.record, body, now);
         }
@@ -188,7 +188,7 @@ fn secret_value(text: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-fn add_own(headers: &mut HeaderMap, record: &Record) {
+fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
     let mut seen = Vec::new();
     for Header { name, value } in &record.headers {
         let attribute = name.strip_prefix("ce_");

@@ -107,11 +107,13 @@ fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>)
     match (limit.filter(|limit| *limit < destinations.request_limit), shortage) {
         (Some(limit), _) => ClusterFinding::LowerLimit(limit),
         (None, Some(shortage)) => ClusterFinding::Answers(Some(shortage.text)),
-        (None, None) => ClusterFinding::Answers(suspect.map(|bytes| suspicion(&kafka.brokers, bytes, admin.service()))),
+        (None, None) => {
+            ClusterFinding::Answers(suspect.map(|bytes| request_limit_hint(&kafka.brokers, bytes, admin.service())))
+        }
     }
 }
 
-fn suspicion(brokers: &str, bytes: u64, service: KafkaService) -> String {
+fn request_limit_hint(brokers: &str, bytes: u64, service: KafkaService) -> String {
     format!(
         "Kafka at {brokers} answers, but does not acknowledge a record of {bytes} bytes, which may be over the \
          request limit of a broker or proxy. Remedy: {}; to let the event follow errors.rejected, set \

@@ -25,7 +25,9 @@ pub(in crate::sinks::queues) async fn preflight(
         let endpoint = format!("AWS {}", client.endpoint.origin().ascii_serialization());
         // The answer that a queue or topic is missing proves the endpoint and the credentials.
         findings.push(match keeps_messages(&client, config, "tailpost-check").await {
-            Err(error) if error.cause() != Some(AwsCause::Missing) => failed(config, endpoint, "the service", &error),
+            Err(error) if error.cause() != Some(AwsCause::Missing) => {
+                lookup_failure_finding(config, endpoint, "the service", &error)
+            }
             _ => Finding::good(endpoint, format!("accepts the credentials in region {}", client.region)),
         });
     }
@@ -47,7 +49,7 @@ pub(in crate::sinks::queues) async fn preflight(
                 about,
                 "exists, and is not FIFO: consumers get messages in any order, and some twice",
             ),
-            Err(error) => failed(config, about, &subject, &error),
+            Err(error) => lookup_failure_finding(config, about, &subject, &error),
         });
     }
     Ok(findings)
@@ -62,7 +64,7 @@ async fn keeps_messages(client: &AwsClient, config: &AwsConfig, topic: &str) -> 
 }
 
 /// With `account`, sending needs no permission to look a queue or topic up.
-fn failed(config: &AwsConfig, about: String, subject: &str, error: &CallError) -> Finding {
+fn lookup_failure_finding(config: &AwsConfig, about: String, subject: &str, error: &CallError) -> Finding {
     match error.cause() {
         Some(AwsCause::NoPermission) => Finding::warning(about, "the credentials are valid, but may not look it up"),
         Some(AwsCause::Missing) if config.service == AwsService::Sqs && config.account.is_some() => Finding::warning(

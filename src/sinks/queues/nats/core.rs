@@ -18,12 +18,12 @@ pub(in crate::sinks::queues) struct CoreClient {
 
 impl TargetClient for CoreClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
-        self.keep(self.take().await?);
+        self.return_publisher(self.take_publisher().await?);
         Ok(())
     }
 
     async fn attempt(&self, job: &Job) -> Verdicts {
-        let mut publisher = match self.take().await {
+        let mut publisher = match self.take_publisher().await {
             Ok(publisher) => publisher,
             Err(error) => return Verdicts::All(error.into()),
         };
@@ -33,7 +33,7 @@ impl TargetClient for CoreClient {
             Err(error) => return Verdicts::All(AnswerVerdict::cut(&self.name, &error)),
         };
         if violations.is_empty() {
-            self.keep(publisher);
+            self.return_publisher(publisher);
         }
         violations.sort_unstable();
         for same in violations.chunk_by(|one, other| one == other) {
@@ -83,7 +83,7 @@ impl CoreClient {
         }
     }
 
-    async fn take(&self) -> Result<CorePublisher, DeliveryError> {
+    async fn take_publisher(&self) -> Result<CorePublisher, DeliveryError> {
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.retain_mut(CorePublisher::is_open);
@@ -95,7 +95,7 @@ impl CoreClient {
         }
     }
 
-    fn keep(&self, publisher: CorePublisher) {
+    fn return_publisher(&self, publisher: CorePublisher) {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(publisher);
     }
 }

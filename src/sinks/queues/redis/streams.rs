@@ -41,14 +41,14 @@ impl TargetClient for RedisStreams {
     async fn connect(&self) -> Result<(), DeliveryError> {
         // A checkpoint in a full server cannot be claimed, so no event would come to trim the streams.
         self.aged.trim(&self.nodes).await;
-        let primary = self.take(&self.nodes.config.prefix).await?;
+        let primary = self.take_connection(&self.nodes.config.prefix).await?;
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
         Ok(())
     }
 
     async fn attempt(&self, job: &Job) -> Verdicts {
         let first = job.records().next().map_or("", |record| &record.topic);
-        let mut primary = match self.take(&entry::stream_of(&self.nodes.config, first)).await {
+        let mut primary = match self.take_connection(&entry::stream_of(&self.nodes.config, first)).await {
             Ok(primary) => primary,
             Err(failure) => return Verdicts::All(failure.error.into()),
         };
@@ -100,7 +100,7 @@ impl RedisStreams {
     }
 
     /// An idle or a new connection to the primary of this stream.
-    async fn take(&self, stream: &str) -> Result<PrimaryConnection, RedisFailure> {
+    async fn take_connection(&self, stream: &str) -> Result<PrimaryConnection, RedisFailure> {
         let slot = slot_of(stream);
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);

@@ -130,7 +130,7 @@ impl RedisTransactions {
             self.open.topics.insert(topic);
             return Ok(());
         }
-        self.ask(Some(Arc::clone(&topic)), |answer| WriterRequest::LookUp(topic, answer));
+        self.send_awaited_request(Some(Arc::clone(&topic)), |answer| WriterRequest::LookUp(topic, answer));
         Err(NotTaken::NoRoom)
     }
 
@@ -143,7 +143,7 @@ impl RedisTransactions {
     }
 
     /// Sends a request for whose answer [`Sink::ready`] waits.
-    fn ask(&mut self, topic: Option<Arc<str>>, request: impl FnOnce(WriterAnswer) -> WriterRequest) {
+    fn send_awaited_request(&mut self, topic: Option<Arc<str>>, request: impl FnOnce(WriterAnswer) -> WriterRequest) {
         let (sender, answer) = oneshot::channel();
         self.request(request(sender));
         self.awaited = Some(AwaitedAnswer { answer, topic });
@@ -233,6 +233,6 @@ impl ExactlyOnce for RedisTransactions {
             dead_letters: open.dead_letters,
             document: self.parts.heading.document(position).to_line(),
         });
-        self.ask(None, |answer| WriterRequest::Commit(commit, answer));
+        self.send_awaited_request(None, |answer| WriterRequest::Commit(commit, answer));
     }
 }

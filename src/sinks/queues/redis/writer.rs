@@ -71,7 +71,7 @@ impl RedisWriter {
         dead_letters: Option<DeadLetterMedium>,
         acks: Acks,
     ) -> Result<(Self, usize), DeliveryError> {
-        within(Box::pin(async move {
+        with_timeout(Box::pin(async move {
             // The last session may have ended because the server is full.
             parts.aged.trim(&parts.nodes).await;
             let owner = new_owner();
@@ -110,17 +110,19 @@ impl RedisWriter {
 
     // Nobody waits for an answer after the sink is closed, so a failure to send it is ignored.
     async fn serve(&mut self, requests: &mut mpsc::UnboundedReceiver<WriterRequest>) -> Result<(), DeliveryError> {
-        within(self.watch()).await?;
+        with_timeout(self.watch()).await?;
         while let Some(request) = requests.recv().await {
             match request {
-                WriterRequest::Entries(entries) => within(async { Ok(self.connection.queue(&entries).await?) }).await?,
-                WriterRequest::LookUp(topic, answer) => _ = answer.send(within(self.check_types([&topic])).await),
+                WriterRequest::Entries(entries) => {
+                    with_timeout(async { Ok(self.connection.queue(&entries).await?) }).await?
+                }
+                WriterRequest::LookUp(topic, answer) => _ = answer.send(with_timeout(self.check_types([&topic])).await),
                 WriterRequest::Commit(commit, answer) => {
                     let committed = self.commit(*commit).await;
                     let _ = answer.send(committed.clone());
                     committed?;
                     // Prepare the next transaction while the relay processes its first events.
-                    within(self.watch()).await?;
+                    with_timeout(self.watch()).await?;
                 }
             }
         }
@@ -163,7 +165,7 @@ impl RedisWriter {
             self.dead_letters = Some(stored.map_err(|panic| DeliveryError::unavailable(panic.to_string()))??);
         }
         let seq = commit.seq;
-        within(self.execute(commit)).await.map_err(of_no_record)?;
+        with_timeout(self.execute(commit)).await.map_err(of_no_record)?;
         failpoint::hit("after_commit");
         self.acks.acked(seq);
         self.acks.committed_through(seq);
@@ -218,7 +220,7 @@ fn fenced() -> DeliveryError {
     }
 }
 
-async fn within<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
+async fn with_timeout<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
     timeout(STEP, step).await.unwrap_or_else(|_| {
         let text = format!(
             "Redis did not answer within {STEP:?}, expected an answer. Remedy: find out why the server is slow"

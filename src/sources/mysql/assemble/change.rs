@@ -61,7 +61,7 @@ impl BinlogAssembler {
             Statement::ReleaseSavepoint | Statement::XaEnd(_) => Ok(false),
             Statement::Commit => Ok(true),
             Statement::Change { verb, target } => {
-                self.statement_form(group, verb, target.as_ref())?;
+                self.handle_statement_change(group, verb, target.as_ref())?;
                 Ok(group.is_alone())
             }
             Statement::Truncate { target } => {
@@ -267,7 +267,7 @@ impl BinlogAssembler {
                 name,
                 Selection::Outbox,
                 index,
-                bare(operation, Arc::clone(table)),
+                change_without_rows(operation, Arc::clone(table)),
             )?;
         }
         Ok(())
@@ -331,11 +331,11 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         let PlannedTable { name, plan, selection } = table;
         let operation = operation(head.kind);
-        if self.passes_one(group, name, *selection, operation) {
+        if self.try_skip_row(group, name, *selection, operation) {
             return Ok(());
         }
         let change = match (selection, operation) {
-            (Selection::Outbox, Operation::Update) => bare(operation, Arc::clone(plan.table())),
+            (Selection::Outbox, Operation::Update) => change_without_rows(operation, Arc::clone(plan.table())),
             _ => self.oversized_change(table, bytes, first_cells),
         };
         self.push(group, name, *selection, 0, change)
@@ -343,7 +343,7 @@ impl BinlogAssembler {
 
     /// Counts and skips a row that produces no event or was already processed. Returns `false` if the row must be
     /// emitted.
-    fn passes_one(
+    fn try_skip_row(
         &mut self,
         group: &mut OpenTransaction,
         table: &Arc<str>,
@@ -372,7 +372,7 @@ impl BinlogAssembler {
     }
 
     /// Handles a change that was logged as an SQL statement, so the binlog does not contain its rows.
-    fn statement_form(
+    fn handle_statement_change(
         &mut self,
         group: &mut OpenTransaction,
         verb: Verb,
@@ -441,10 +441,10 @@ impl BinlogAssembler {
         operation: Operation,
     ) -> Result<(), MysqlError> {
         let name: Arc<str> = table.to_string().into();
-        if self.passes_one(group, &name, selection, operation) {
+        if self.try_skip_row(group, &name, selection, operation) {
             return Ok(());
         }
-        let change = bare(
+        let change = change_without_rows(
             operation,
             table_without_columns(&table.schema, &table.name, self.tables.name_case()),
         );
@@ -513,7 +513,7 @@ impl BinlogAssembler {
 }
 
 /// Builds a change that has no row data.
-fn bare(operation: Operation, table: Arc<Table>) -> Change {
+fn change_without_rows(operation: Operation, table: Arc<Table>) -> Change {
     Change::Row(RowChange {
         operation,
         table,

@@ -64,7 +64,7 @@ impl BinlogAssembler {
     pub(crate) fn name_columns(&mut self, asked: &NamelessMap, resolved: Resolved) -> Result<(), MysqlError> {
         self.tables
             .name_columns(asked.id, &asked.map, &resolved)
-            .map_err(|failure| self.unplanned(&asked.table, failure))?;
+            .map_err(|failure| self.plan_error(&asked.table, failure))?;
         // Do not save the columns of a reread transaction: they are older than the current position.
         if resolved.flaw.is_none() && self.group.as_ref().is_some_and(|group| !group.done) {
             self.history.keep(asked.table.clone(), resolved.table);
@@ -151,7 +151,7 @@ impl BinlogAssembler {
         while self.unknown_table.is_none() {
             match self.tables.plan(head.table_id) {
                 Ok(plan) => return Ok(Some(PlannedTable { name, selection, plan })),
-                Err(missing) => self.supply(missing, group, head.table_id, &name, selection)?,
+                Err(missing) => self.supply_missing(missing, group, head.table_id, &name, selection)?,
             }
         }
         Ok(None)
@@ -159,7 +159,7 @@ impl BinlogAssembler {
 
     /// Provides the information that a table's decoding plan lacks, or asks the caller to look it up.
     #[cold]
-    fn supply(
+    fn supply_missing(
         &mut self,
         missing: Missing,
         group: &OpenTransaction,
@@ -181,14 +181,14 @@ impl BinlogAssembler {
                 self.tables.guess(id, guessed.table);
             }
             Missing::GuessOfGone(guessed) => {
-                self.guess_of_gone(name, &guessed.columns);
+                self.warn_of_guessed_columns(name, &guessed.columns);
                 self.tables.guess(id, guessed.table);
             }
             Missing::Retyped(columns) => {
                 self.retype(selection, name, &columns)?;
                 self.tables.forget_known(name);
             }
-            Missing::Failed(failure) => return Err(self.unplanned(name, failure)),
+            Missing::Failed(failure) => return Err(self.plan_error(name, failure)),
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl BinlogAssembler {
             return self
                 .tables
                 .name_columns(id, &map, &kept.into())
-                .map_err(|failure| self.unplanned(name, failure));
+                .map_err(|failure| self.plan_error(name, failure));
         }
         let asked = NamelessMap {
             table,
@@ -255,7 +255,7 @@ impl BinlogAssembler {
 
     /// Warns about columns of a dropped table that are published as bytes. This is no error, because no later row can
     /// publish them in another format.
-    fn guess_of_gone(&self, table: &Arc<str>, columns: &[GuessedColumn]) {
+    fn warn_of_guessed_columns(&self, table: &Arc<str>, columns: &[GuessedColumn]) {
         for column in columns {
             tracing::warn!(
                 table = %table,
@@ -297,7 +297,7 @@ impl BinlogAssembler {
         Ok(())
     }
 
-    fn unplanned(&self, table: &str, failure: PlanFailure) -> MysqlError {
+    fn plan_error(&self, table: &str, failure: PlanFailure) -> MysqlError {
         let place = self.place.clone();
         match failure {
             PlanFailure::TableMap(source) => MysqlError::TableMap { place, source },

@@ -143,7 +143,7 @@ impl BinlogAssembler {
         let (_, begin) = position.begin();
         let place = begin.clone();
         let behind = match (&position.base, &position.reread) {
-            (MysqlBase::Mariadb(base), Some(reread)) => behind(base, &reread.base),
+            (MysqlBase::Mariadb(base), Some(reread)) => gtids_ahead_of_start(base, &reread.base),
             _ => MariadbGtids::new(),
         };
         Self {
@@ -541,7 +541,7 @@ pub(super) fn event_limit(max_message_bytes: u64) -> usize {
 }
 
 /// Returns the saved GTID of each MariaDB domain in which reading starts before that GTID.
-fn behind(base: &MariadbGtids, begin: &MysqlBase) -> MariadbGtids {
+fn gtids_ahead_of_start(base: &MariadbGtids, begin: &MysqlBase) -> MariadbGtids {
     let mut behind = MariadbGtids::new();
     if let MysqlBase::Mariadb(begin) = begin {
         for gtid in base.iter().filter(|gtid| begin.get(gtid.domain) != Some(*gtid)) {

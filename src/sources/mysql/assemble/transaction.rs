@@ -154,11 +154,11 @@ impl BinlogAssembler {
     /// Marks the whole transaction as processed.
     fn finish(&mut self, group: &OpenTransaction) {
         self.position.partial.retain(|partial| partial.transaction != group.id);
-        self.pass(group);
+        self.advance_past(group);
     }
 
     /// Advances the position past a transaction that is finished, or is prepared and waits for its XA outcome.
-    fn pass(&mut self, group: &OpenTransaction) {
+    fn advance_past(&mut self, group: &OpenTransaction) {
         if !group.done {
             self.position.mark.last_transaction = Some(LastTransaction {
                 id: group.id.clone(),
@@ -230,7 +230,7 @@ impl BinlogAssembler {
         if matches!(self.position.base, MysqlBase::Gtids(_)) {
             self.settle();
         } else {
-            self.pass(&group);
+            self.advance_past(&group);
         }
         self.prepared.hold(PreparedTransaction {
             xid: prepare.xid,

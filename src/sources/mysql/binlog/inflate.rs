@@ -73,17 +73,17 @@ impl<'e> Compressed<'e> {
             let before = (zlib.total_in(), zlib.total_out());
             let status = zlib
                 .decompress_vec(stream, &mut out, FlushDecompress::None)
-                .map_err(|error| self.broken(io::Error::other(error)))?;
+                .map_err(|error| self.decompress_error(io::Error::other(error)))?;
             let consumed = usize::try_from(zlib.total_in() - before.0).unwrap_or(usize::MAX);
             stream = stream.get(consumed..).unwrap_or_default();
             if out.len() > end {
-                return Err(self.of_length(zlib.total_out()));
+                return Err(self.length_error(zlib.total_out()));
             }
             if status == Status::StreamEnd {
                 break;
             }
             if before == (zlib.total_in(), zlib.total_out()) {
-                return Err(self.broken(io::ErrorKind::UnexpectedEof.into()));
+                return Err(self.decompress_error(io::ErrorKind::UnexpectedEof.into()));
             }
         }
         if !stream.is_empty() {
@@ -93,17 +93,17 @@ impl<'e> Compressed<'e> {
             });
         }
         if out.len() != end {
-            return Err(self.of_length(zlib.total_out()));
+            return Err(self.length_error(zlib.total_out()));
         }
         Ok(out.into())
     }
 
-    fn broken(&self, source: io::Error) -> BinlogError {
+    fn decompress_error(&self, source: io::Error) -> BinlogError {
         let kind = self.kind;
         BinlogError::Decompress { kind, source }
     }
 
-    fn of_length(&self, found: u64) -> BinlogError {
+    fn length_error(&self, found: u64) -> BinlogError {
         BinlogError::Decompressed {
             kind: self.kind,
             found,

@@ -105,7 +105,7 @@ impl LargeBody {
                 let status = zlib.decompress_vec(&self.input, &mut out, FlushDecompress::None);
                 let consumed = usize::try_from(zlib.total_in() - before).unwrap_or(self.input.len());
                 self.input.advance(consumed);
-                if status.map_err(|error| self.broken(io::Error::other(error)))? == Status::StreamEnd {
+                if status.map_err(|error| self.decompress_error(io::Error::other(error)))? == Status::StreamEnd {
                     self.stage = LargeStage::Plain;
                 }
                 Ok((consumed > 0 || !out.is_empty()).then(|| BytesMut::from(&out[..])))
@@ -131,7 +131,7 @@ impl LargeBody {
             });
         }
         if !matches!(self.stage, LargeStage::Plain) {
-            return Err(self.broken(io::ErrorKind::UnexpectedEof.into()));
+            return Err(self.decompress_error(io::ErrorKind::UnexpectedEof.into()));
         }
         let expected = self.hasher.finalize();
         match self.checksum.first_chunk().copied().map(u32::from_le_bytes) {
@@ -146,7 +146,7 @@ impl LargeBody {
         }
     }
 
-    fn broken(&self, source: io::Error) -> BinlogError {
+    fn decompress_error(&self, source: io::Error) -> BinlogError {
         BinlogError::Decompress {
             kind: self.header.kind,
             source,

@@ -60,15 +60,15 @@ impl<'e> EventReader<'e> {
 
     /// Reads a little-endian integer of `N` bytes. `N` must be at most 8.
     pub(super) fn uint<const N: usize>(&mut self, field: &'static str) -> Result<u64, BinlogError> {
-        self.bytes.uint(field, N).map_err(|error| self.in_event(error))
+        self.bytes.uint(field, N).map_err(|error| self.to_binlog_error(error))
     }
 
     pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], BinlogError> {
-        self.bytes.array(field).map_err(|error| self.in_event(error))
+        self.bytes.array(field).map_err(|error| self.to_binlog_error(error))
     }
 
     pub(super) fn length_encoded(&mut self, field: &'static str) -> Result<u64, BinlogError> {
-        self.bytes.lenenc(field).map_err(|error| self.in_event(error))
+        self.bytes.lenenc(field).map_err(|error| self.to_binlog_error(error))
     }
 
     /// Reads `length` bytes without copying them.
@@ -102,7 +102,7 @@ impl<'e> EventReader<'e> {
     pub(super) fn take(&mut self, field: &'static str, length: u64) -> Result<&'e [u8], BinlogError> {
         self.bytes
             .take(field, to_usize(length))
-            .map_err(|error| self.in_event(error))
+            .map_err(|error| self.to_binlog_error(error))
     }
 
     /// Builds the error for a field that has an invalid value.
@@ -120,7 +120,7 @@ impl<'e> EventReader<'e> {
         BinlogError::Xid { kind, source }
     }
 
-    fn in_event(&self, error: ReadError) -> BinlogError {
+    fn to_binlog_error(&self, error: ReadError) -> BinlogError {
         match error {
             ReadError::Short { field, found, expected } => BinlogError::Short {
                 kind: self.kind,

@@ -35,7 +35,7 @@ pub(super) fn decide(asked: &NamelessMap, kept: Option<KeptTable>, afterwards: &
     }
     let kept = kept
         .filter(|kept| asked.map.may_have_all(&kept.columns))
-        .map(|kept| completed(kept, asked, afterwards));
+        .map(|kept| add_implicit_facts(kept, asked, afterwards));
     let traced = afterwards.sketch.as_ref().and_then(|sketch| sketch.arrange(&asked.map));
     match (kept, traced) {
         (Some(kept), Some(traced)) if !agree => around_unlogged_alter(asked, kept, traced, afterwards),
@@ -86,7 +86,7 @@ fn around_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved,
 
 /// Adds the facts that DDL does not state: a charset inherited from the schema, and a unique key that serves as the
 /// primary key.
-fn completed(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Afterwards) -> KeptTable {
+fn add_implicit_facts(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Afterwards) -> KeptTable {
     let sketch = afterwards.sketch.as_ref();
     let is_current = afterwards.row_time.is_some_and(Ordering::is_ge);
     let has_key = kept.columns.iter().any(|column| column.key);

@@ -104,7 +104,7 @@ impl MysqlMonitor {
     async fn watch(&mut self) -> String {
         let mut looks = 0_u32;
         loop {
-            match self.turn(looks).await {
+            match self.poll_once(looks).await {
                 Ok(()) => looks = looks.wrapping_add(1),
                 Err(MysqlError::LockLost { reason }) => return reason,
                 // After a failed statement the connection is given up, so its lock is lost too.
@@ -113,7 +113,7 @@ impl MysqlMonitor {
         }
     }
 
-    async fn turn(&mut self, looks: u32) -> Result<(), MysqlError> {
+    async fn poll_once(&mut self, looks: u32) -> Result<(), MysqlError> {
         self.held.due().await?;
         let seen = self.held.look().await?;
         self.observed

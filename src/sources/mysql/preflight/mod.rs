@@ -60,17 +60,17 @@ async fn look(
         format!("version {}, {encrypted}", client.version()),
     ));
     findings.extend(facts.variables.hosting().finding());
-    successors(config, &endpoint, findings).await?;
-    replication(config, &endpoint, findings).await;
+    check_failover_servers(config, &endpoint, findings).await?;
+    check_replication_privilege(config, &endpoint, findings).await;
     if let Err(error) = Lock::try_out(&mut client).await {
         findings.push(Finding::bad("lock", error_chain(&error)));
     }
     findings.extend(other_replica(&mut client, config, identity, facts.flavor).await);
-    format(config, &facts, findings);
-    findings.extend(fragments(&facts.variables));
-    gtids(config, &facts, findings);
+    check_binlog_format(config, &facts, findings);
+    findings.extend(check_fragment_threshold(&facts.variables));
+    check_gtids(config, &facts, findings);
     findings.extend(retention::findings(&mut client, &facts.variables).await?);
-    durability(&facts, findings);
+    check_durability(&facts, findings);
     let claimant = BinlogClaimant {
         identity,
         endpoint: &endpoint,
@@ -88,7 +88,7 @@ async fn look(
 }
 
 /// Checks the DSN's other servers, to which the pipeline may have to fail over.
-async fn successors(
+async fn check_failover_servers(
     config: &config::Mysql,
     endpoint: &MysqlEndpoint,
     findings: &mut Vec<Finding>,
@@ -136,7 +136,7 @@ async fn successors(
 }
 
 /// Tests the user's replication privilege by registering as a replica.
-async fn replication(config: &config::Mysql, endpoint: &MysqlEndpoint, findings: &mut Vec<Finding>) {
+async fn check_replication_privilege(config: &config::Mysql, endpoint: &MysqlEndpoint, findings: &mut Vec<Finding>) {
     let tried = async {
         let mut client = endpoint.connect().await?;
         // Register with a different `server_id`, so that a running pipeline stays in the server's list of replicas.
@@ -187,7 +187,7 @@ async fn other_replica(
     ))
 }
 
-fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     let hosting = facts.variables.hosting();
     let set = |name, value| managed::set_global(hosting, name, value);
     let setting = |name: &str| facts.variables.get(name).unwrap_or_default();
@@ -264,7 +264,7 @@ fn format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding
 
 /// Warns if `binlog_row_event_fragment_threshold` is below its default, which equals the largest packet size. MariaDB
 /// 12.3 splits larger rows events into fragments.
-fn fragments(variables: &Variables) -> Option<Finding> {
+fn check_fragment_threshold(variables: &Variables) -> Option<Finding> {
     const SETTING: &str = "binlog_row_event_fragment_threshold";
     const DEFAULT: u64 = 1 << 30;
     let bytes = variables
@@ -280,7 +280,7 @@ fn fragments(variables: &Variables) -> Option<Finding> {
     Some(Finding::warning(SETTING, text))
 }
 
-fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+fn check_gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     findings.push(match (&facts.gtids, facts.variables.get("gtid_mode")) {
         (LogGtids::Mysql { .. }, _) => Finding::good("gtid_mode", "ON"),
         (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("the newest is {newest}")),
@@ -306,7 +306,7 @@ fn gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>
 
 /// Checks the settings that decide whether a crash of the server's machine can lose transactions that were already
 /// published.
-fn durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+fn check_durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     const SEMI_SYNC: &str = "semi-synchronous replication";
     findings.extend(WaitPoint::of(&facts.variables).map(|wait_point| {
         match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
@@ -341,13 +341,16 @@ mod tests {
 
     #[test]
     fn a_lowered_threshold_for_fragments_is_warned_of() {
-        let at = |bytes| fragments(&Variables::of(&[("binlog_row_event_fragment_threshold", bytes)]));
+        let at = |bytes| check_fragment_threshold(&Variables::of(&[("binlog_row_event_fragment_threshold", bytes)]));
         assert!(
             at("1024")
                 .unwrap()
                 .to_string()
                 .contains("binlog_row_event_fragment_threshold = 1073741824")
         );
-        assert_eq!((at("1073741824"), fragments(&Variables::of(&[]))), (None, None));
+        assert_eq!(
+            (at("1073741824"), check_fragment_threshold(&Variables::of(&[]))),
+            (None, None)
+        );
     }
 }

@@ -12,7 +12,7 @@ const DAY_SECONDS: f64 = 86_400.0;
 
 pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) -> Result<Vec<Finding>, MysqlError> {
     Ok(match variables.hosting() {
-        Hosting::Rds | Hosting::Aurora => vec![of_rds(client).await?],
+        Hosting::Rds | Hosting::Aurora => vec![check_rds_retention(client).await?],
         Hosting::CloudSql => {
             let remedy = keep_binlog_longer(Hosting::CloudSql);
             let text = format!(
@@ -21,12 +21,12 @@ pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) ->
             );
             vec![Finding::good("binlog retention", text)]
         }
-        _ => by_settings(variables),
+        _ => check_retention_settings(variables),
     })
 }
 
 /// Checks the binlog retention on RDS and Aurora, which use their own setting and ignore the server's variables.
-async fn of_rds(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
+async fn check_rds_retention(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
     const SUBJECT: &str = "binlog retention hours";
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
     let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}. Remedy: {SET_RDS_RETENTION}"));
@@ -57,7 +57,7 @@ async fn of_rds(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
     })
 }
 
-fn by_settings(variables: &Variables) -> Vec<Finding> {
+fn check_retention_settings(variables: &Variables) -> Vec<Finding> {
     const AUTO_PURGE: &str = "binlog_expire_logs_auto_purge";
     const READERS: &str = "slave_connections_needed_for_purge";
     let positive = |name| variables.get(name)?.parse::<f64>().ok().filter(|number| *number > 0.0);
@@ -77,7 +77,7 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
             "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is \
              stopped. Remedy: set a time that is longer than any outage in the server parameters",
         ),
-        _ => by_age(seconds, size.is_some()),
+        _ => check_expiry_time(seconds, size.is_some()),
     }];
     findings.extend(size.map(|(name, bytes)| {
         Finding::warning(
@@ -93,7 +93,7 @@ fn by_settings(variables: &Variables) -> Vec<Finding> {
     findings
 }
 
-fn by_age(seconds: Option<f64>, has_size_limit: bool) -> Finding {
+fn check_expiry_time(seconds: Option<f64>, has_size_limit: bool) -> Finding {
     const SUBJECT: &str = "binlog_expire_logs_seconds";
     const REMEDY: &str = "set a time that is longer than any outage of tailpost";
     match seconds {
@@ -131,7 +131,10 @@ mod tests {
     fn no_time_limit_means_for_ever_except_on_azure() {
         let text = |names: &[&str]| {
             let zeros = names.iter().map(|name| ((*name).to_owned(), "0".to_owned()));
-            format!("{:?}", by_settings(&Variables::from(zeros.collect::<HashMap<_, _>>())))
+            format!(
+                "{:?}",
+                check_retention_settings(&Variables::from(zeros.collect::<HashMap<_, _>>()))
+            )
         };
         assert!(text(&["binlog_expire_logs_seconds"]).contains("never removes"));
         assert!(text(&["binlog_expire_logs_seconds", "aad_auth_only"]).contains("events are lost"));

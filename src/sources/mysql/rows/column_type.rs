@@ -230,10 +230,10 @@ fn u16(metadata: &mut ByteReader<'_>) -> Result<u16, TypeError> {
 }
 
 fn width(metadata: &mut ByteReader<'_>, expected: u8) -> Result<u8, TypeError> {
-    in_width(metadata.u8(METADATA)?, expected)
+    check_width(metadata.u8(METADATA)?, expected)
 }
 
-fn in_width(found: u8, expected: u8) -> Result<u8, TypeError> {
+fn check_width(found: u8, expected: u8) -> Result<u8, TypeError> {
     if (1..=expected).contains(&found) {
         Ok(found)
     } else {
@@ -278,10 +278,10 @@ fn string(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
             bytes: u16::from(!code & 0x30) << 4 | u16::from(low),
         }),
         247 if code == 247 => Ok(ColumnType::Enum {
-            bytes: in_width(low, 2)?,
+            bytes: check_width(low, 2)?,
         }),
         248 if code == 248 => Ok(ColumnType::Set {
-            bytes: in_width(low, 8)?,
+            bytes: check_width(low, 8)?,
         }),
         _ => Err(TypeError::Unknown { found: code }),
     }

@@ -101,12 +101,12 @@ pub(crate) async fn compare(
                 place.file
             )));
         }
-        return by_gtid(endpoint, server, saved).await;
+        return mismatch_by_gtid(endpoint, server, saved).await;
     };
     let is_short = file_end.pos < place.pos;
     let found = match &saved.mark.last_file {
         Some(file) => {
-            by_mark(
+            mismatch_by_mark(
                 endpoint,
                 file,
                 saved.mark.last_transaction.as_ref().filter(|_| !is_short),
@@ -114,7 +114,7 @@ pub(crate) async fn compare(
             .await
         }
         None if is_short => Ok(None),
-        None => by_place(endpoint, saved).await,
+        None => mismatch_by_position(endpoint, saved).await,
     };
     match found {
         Ok(None) if is_short => Ok(Some(BinlogMismatch {
@@ -167,7 +167,7 @@ fn has_unpurged(server: &MysqlFacts, base: &MysqlBase) -> bool {
 }
 
 /// Checks the binlog file's creation time and the last transaction that was read against the values in the checkpoint.
-async fn by_mark(
+async fn mismatch_by_mark(
     endpoint: &MysqlEndpoint,
     file: &FileMark,
     last: Option<&LastTransaction>,
@@ -202,7 +202,7 @@ async fn by_mark(
 
 /// Finds the last transaction that was read by its GTID in another server's binlog, and compares the commit times. A
 /// replica preserves the commit time.
-async fn by_gtid(
+async fn mismatch_by_gtid(
     endpoint: &MysqlEndpoint,
     server: &MysqlFacts,
     saved: &MysqlPosition,
@@ -247,7 +247,10 @@ async fn by_gtid(
 }
 
 /// Checks that the saved file offset lies between a processed transaction and an unprocessed transaction.
-async fn by_place(endpoint: &MysqlEndpoint, saved: &MysqlPosition) -> Result<Option<BinlogMismatch>, MysqlError> {
+async fn mismatch_by_position(
+    endpoint: &MysqlEndpoint,
+    saved: &MysqlPosition,
+) -> Result<Option<BinlogMismatch>, MysqlError> {
     let place = &saved.place;
     let mut reader = LogReader::at(
         endpoint,

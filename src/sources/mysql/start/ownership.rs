@@ -76,7 +76,7 @@ impl BinlogClaimant<'_> {
             let facts = MysqlFacts::ask(&mut client).await?;
             runs.own = self.in_this_log(runs.own, &facts).await?;
             let alike = self.in_this_log(runs.alike, &facts).await?;
-            runs.alike = self.not_running(alike, &mut client).await?;
+            runs.alike = self.drop_running_marks(alike, &mut client).await?;
             client.close().await;
         }
         let terms = self.identity.admit(None, from, &runs, word)?;
@@ -124,7 +124,7 @@ impl BinlogClaimant<'_> {
     }
 
     /// Drops the marks of the pipelines that are reading these tables now.
-    async fn not_running(self, marks: Vec<Mark>, client: &mut MysqlClient) -> Result<Vec<Mark>, MysqlError> {
+    async fn drop_running_marks(self, marks: Vec<Mark>, client: &mut MysqlClient) -> Result<Vec<Mark>, MysqlError> {
         let mut kept = Vec::new();
         for mark in marks {
             let lock = Lock::new(&mark.pipeline, Badge::new(&mark.pipeline, self.identity.scope()));

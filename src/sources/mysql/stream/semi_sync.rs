@@ -151,18 +151,21 @@ impl CommitGate {
     ) -> Result<(), MysqlError> {
         // The server closes idle connections, so if the cached connection fails, retry on a new connection.
         if let Some(mut client) = self.client.take()
-            && self.ask(&mut client, wait_point, has_gtids, read).await.is_ok()
+            && self
+                .query_committed(&mut client, wait_point, has_gtids, read)
+                .await
+                .is_ok()
         {
             self.client = Some(client);
             return Ok(());
         }
         let mut client = self.endpoint.connect().await?;
-        self.ask(&mut client, wait_point, has_gtids, read).await?;
+        self.query_committed(&mut client, wait_point, has_gtids, read).await?;
         self.client = Some(client);
         Ok(())
     }
 
-    async fn ask(
+    async fn query_committed(
         &mut self,
         client: &mut MysqlClient,
         wait_point: WaitPoint,

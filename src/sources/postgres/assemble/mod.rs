@@ -343,7 +343,7 @@ impl PgoutputAssembler {
             } => {
                 if let Some(index) = self.next_change(lsn, "a transactional message")? {
                     self.message(lsn, Some(index), sent_us, prefix, content);
-                    self.pass(lsn, index);
+                    self.advance_past(lsn, index);
                 }
             }
             LogicalMessage::Message {
@@ -465,7 +465,7 @@ impl PgoutputAssembler {
                     }
                 }
                 if let Some(index) = index {
-                    self.pass(start, index);
+                    self.advance_past(start, index);
                 }
             }
             OversizedHead::Row {
@@ -565,7 +565,7 @@ impl PgoutputAssembler {
 
     /// Moves the position past a change that was emitted or skipped. Never call this for a change that cannot be
     /// decoded: the position is saved with the earlier events, and a restart must read that change again.
-    fn pass(&mut self, lsn: Lsn, index: u32) {
+    fn advance_past(&mut self, lsn: Lsn, index: u32) {
         if let Some(unit) = &mut self.unit {
             unit.partial = Some((lsn, index));
             self.moved = true;
@@ -601,7 +601,7 @@ impl PgoutputAssembler {
                 self.event(lsn, Some(index), 0, selection, change);
             }
         }
-        self.pass(lsn, index);
+        self.advance_past(lsn, index);
     }
 
     /// Adds an event to the batch. A message outside a transaction has no commit time and gets `sent_us` instead.

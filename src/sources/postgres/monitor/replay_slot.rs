@@ -36,9 +36,9 @@ pub(crate) async fn prepare(control: &Control, config: &config::Postgres) -> boo
     let name = config.replay_slot();
     let prepared = match config.replay_keep {
         _ if config.slot_kind.is_temporary() => return false,
-        Some(_) => ensure(control, config).await,
+        Some(_) => ensure_slot(control, config).await,
         None => control.slot(&name).await.map(|slot| {
-            slot.inspect(|_| tracing::warn!("{}", unwanted(&name)));
+            slot.inspect(|_| tracing::warn!("{}", unused_slot_warning(&name)));
             false
         }),
     };
@@ -46,7 +46,7 @@ pub(crate) async fn prepare(control: &Control, config: &config::Postgres) -> boo
     prepared.inspect_err(warn).unwrap_or(false)
 }
 
-fn unwanted(name: &str) -> String {
+fn unused_slot_warning(name: &str) -> String {
     format!(
         "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`. Remedy: run \
          SELECT pg_drop_replication_slot('{name}')"
@@ -54,7 +54,7 @@ fn unwanted(name: &str) -> String {
 }
 
 /// Returns true if the slot had to be created.
-async fn ensure(control: &Control, config: &config::Postgres) -> Result<bool, PostgresError> {
+async fn ensure_slot(control: &Control, config: &config::Postgres) -> Result<bool, PostgresError> {
     let name = config.replay_slot();
     match control.slot(&name).await? {
         Some(slot) if slot.invalidation().is_none() => return Ok(false),
@@ -131,7 +131,7 @@ impl ReplaySlot {
 /// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
 async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
     let (config, name) = (&slot.config, slot.config.replay_slot());
-    if ensure(control, config).await? {
+    if ensure_slot(control, config).await? {
         slot.status.replay_slot_made();
     }
     let mut at = control
@@ -210,7 +210,7 @@ pub(crate) async fn finding(control: &Control, config: &config::Postgres) -> Res
     let name = config.replay_slot();
     let slot = control.slot(&name).await?;
     if config.replay_keep.is_none() {
-        return Ok(slot.map(|_| Finding::warning(SUBJECT, unwanted(&name))));
+        return Ok(slot.map(|_| Finding::warning(SUBJECT, unused_slot_warning(&name))));
     }
     let holds = match kept_bytes(control, slot.as_ref()).await? {
         Some(bytes) => format!(

@@ -213,7 +213,7 @@ impl<'a> Rewriter<'a> {
         for _ in 0..self.copy(2)?.try_get_u16().ok()? {
             match self.rest.try_get_u8().ok()? {
                 b't' => {
-                    let stored = self.counted()?;
+                    let stored = self.read_length_prefixed()?;
                     let text = self.transcoder.text(stored);
                     self.out.push(if text.is_some() { b't' } else { b'b' });
                     self.put_counted(text.as_ref().map_or(stored, String::as_bytes))?;
@@ -228,7 +228,7 @@ impl<'a> Rewriter<'a> {
     /// Converts a logical message's content if it is JSON. Other content stays unchanged, because the log does not say
     /// whether it was text or bytea.
     fn content(&mut self) -> Option<()> {
-        let stored = self.counted()?;
+        let stored = self.read_length_prefixed()?;
         // An application can send UTF-8 as bytea. Text in a single-byte encoding is hardly ever valid UTF-8; EUC text can be.
         let is_utf8 = str::from_utf8(stored).is_ok();
         let is_final = stored.is_ascii() || (is_utf8 && self.transcoder.encoding == Encoding::SingleByte);
@@ -254,7 +254,7 @@ impl<'a> Rewriter<'a> {
         Some(bytes)
     }
 
-    fn counted(&mut self) -> Option<&'a [u8]> {
+    fn read_length_prefixed(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.rest.try_get_u32().ok()?).ok()?;
         self.rest.split_off(..length)
     }

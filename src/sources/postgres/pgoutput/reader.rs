@@ -103,7 +103,7 @@ impl<'p> MessageReader<'p> {
 
     /// Reads a 32-bit length and that many bytes. The result shares the message's memory.
     pub(crate) fn content(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
-        let content = self.counted(field)?;
+        let content = self.read_length_prefixed(field)?;
         Ok(self.payload.slice_ref(content))
     }
 
@@ -122,8 +122,8 @@ impl<'p> MessageReader<'p> {
         match self.u8("cell kind")? {
             b'n' => Ok(TupleCell::Null),
             b'u' => Ok(TupleCell::Unchanged),
-            b't' => self.counted("cell").map(TupleCell::Text),
-            b'b' => self.counted("cell").map(TupleCell::Binary),
+            b't' => self.read_length_prefixed("cell").map(TupleCell::Text),
+            b'b' => self.read_length_prefixed("cell").map(TupleCell::Binary),
             kind => Err(self.unknown("cell kind", kind)),
         }
     }
@@ -136,14 +136,17 @@ impl<'p> MessageReader<'p> {
         }
     }
 
-    fn counted(&mut self, field: &'static str) -> Result<&'p [u8], DecodeError> {
+    fn read_length_prefixed(&mut self, field: &'static str) -> Result<&'p [u8], DecodeError> {
         let length = self.u32(field)?;
         // A length that does not fit `usize` exceeds any message, so `take` reports it as too short.
         self.take(field, usize::try_from(length).unwrap_or(usize::MAX))
     }
 
     fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
-        let (head, rest) = self.rest.split_first_chunk().ok_or_else(|| self.short(field, N))?;
+        let (head, rest) = self
+            .rest
+            .split_first_chunk()
+            .ok_or_else(|| self.too_short_error(field, N))?;
         self.rest = rest;
         Ok(*head)
     }
@@ -152,12 +155,12 @@ impl<'p> MessageReader<'p> {
         let (head, rest) = self
             .rest
             .split_at_checked(length)
-            .ok_or_else(|| self.short(field, length))?;
+            .ok_or_else(|| self.too_short_error(field, length))?;
         self.rest = rest;
         Ok(head)
     }
 
-    fn short(&self, field: &'static str, expected: usize) -> DecodeError {
+    fn too_short_error(&self, field: &'static str, expected: usize) -> DecodeError {
         DecodeError::Short {
             tag: self.tag,
             field,

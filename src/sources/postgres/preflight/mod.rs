@@ -90,7 +90,7 @@ async fn check_server(
         return failover::standby(&control, config, findings).await;
     }
     findings.push(Finding::good(subject, format!("version {version}")));
-    settings(&control, in_recovery, findings).await?;
+    check_settings(&control, in_recovery, findings).await?;
     let replication = match ReplicationClient::connect(&config.dsn, endpoint, tls).await {
         Ok(client) => {
             let way = if client.is_tls() { "over TLS" } else { "not encrypted" };
@@ -139,7 +139,11 @@ async fn check_server(
     Ok(())
 }
 
-async fn settings(control: &Control, in_recovery: bool, findings: &mut Vec<Finding>) -> Result<(), PostgresError> {
+async fn check_settings(
+    control: &Control,
+    in_recovery: bool,
+    findings: &mut Vec<Finding>,
+) -> Result<(), PostgresError> {
     findings.extend(managed::recognise(control).await.finding());
     findings.push(match wal_level::check(control, in_recovery).await {
         Ok(text) => Finding::good("wal_level", text),

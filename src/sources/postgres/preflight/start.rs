@@ -83,7 +83,7 @@ pub(super) async fn look(
     if beginning.is_some() && from.is_none() && matches!(wanted.start, Start::Lsn(_)) {
         plan(None, claimant.server, slot, wanted)?;
     }
-    findings.push(state(slot, wanted)?);
+    findings.push(check_slot_state(slot, wanted)?);
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
     // were too new.
     if reader.is_none()
@@ -129,7 +129,7 @@ async fn compare(
     }
 }
 
-fn state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Result<Finding, PostgresError> {
+fn check_slot_state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Result<Finding, PostgresError> {
     let name = wanted.slot;
     let Some(slot) = slot else {
         let text = format!(

@@ -266,10 +266,12 @@ impl SlotClaimant<'_> {
     /// The error for a slot that the process `pid` reads. Only behind the same pipeline is it a reason to stand by.
     /// `has_checkpoint` says whether this pipeline has run before.
     pub(crate) async fn busy(self, pid: i32, has_checkpoint: bool) -> PostgresError {
-        self.identify(pid, has_checkpoint).await.unwrap_or_else(|error| error)
+        self.slot_holder_error(pid, has_checkpoint)
+            .await
+            .unwrap_or_else(|error| error)
     }
 
-    async fn identify(self, pid: i32, has_checkpoint: bool) -> Result<PostgresError, PostgresError> {
+    async fn slot_holder_error(self, pid: i32, has_checkpoint: bool) -> Result<PostgresError, PostgresError> {
         let slot = self.config.slot.clone();
         let (mut holder, application) = self.holder(pid).await?;
         if holder.is_other_pipeline() {

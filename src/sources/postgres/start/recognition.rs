@@ -68,7 +68,7 @@ impl Recognition {
         if self.is_expected && found.is_same(self.landmark) {
             self.is_expected = false;
         } else if self.is_expected && (is_new || found.order() >= self.landmark.order()) {
-            return Err(self.missing());
+            return Err(self.missing_landmark_error());
         } else if !is_new && !self.was_before_landmark(found) {
             return Err(self.other_log(format!("it has {found}, which tailpost has not read")));
         }
@@ -94,13 +94,13 @@ impl Recognition {
     /// The log is another one.
     pub(crate) fn reached(&self, end: Lsn) -> Result<Recognised, PostgresError> {
         match (self.is_expected, self.landmark.is_after(end)) {
-            (true, false) => Err(self.missing()),
+            (true, false) => Err(self.missing_landmark_error()),
             (false, _) if end >= self.base => Ok(Recognised::Yes),
             _ => Ok(Recognised::NotYet),
         }
     }
 
-    fn missing(&self) -> PostgresError {
+    fn missing_landmark_error(&self) -> PostgresError {
         self.other_log(format!(
             "{}, which tailpost has read, is no longer there",
             self.landmark

@@ -120,7 +120,7 @@ impl Opening<'_> {
         identity.glance(log, compare).await?;
         let (lock_first, has_checkpoint) = (!log.is_claimed(), identity.has_checkpoint(log));
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
-            let kind = check_kind(slot, self.wanted(&reached, word));
+            let kind = check_kind(slot, self.start_settings(&reached, word));
             kind.is_ok() && slot.invalidation().is_none()
         });
         if let Some(pid) = reached
@@ -272,7 +272,7 @@ impl Opening<'_> {
         }
         let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
         let rereads = confirmed.is_some_and(|confirmed| survey.has_adoption_after(confirmed));
-        let mut wanted = self.wanted(reached, word);
+        let mut wanted = self.start_settings(reached, word);
         if let (None, Some(slot)) = (from, slot) {
             let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
             wanted.start = self.claimant(reached).start_in(slot, &admission, connect).await?;
@@ -413,7 +413,7 @@ impl Opening<'_> {
         }
     }
 
-    fn wanted<'w>(&'w self, reached: &'w ReachedServer, word: OperatorWord) -> StartSettings<'w> {
+    fn start_settings<'w>(&'w self, reached: &'w ReachedServer, word: OperatorWord) -> StartSettings<'w> {
         StartSettings {
             slot: &self.config.slot,
             database: &reached.database,

@@ -65,7 +65,7 @@ impl WalStream {
                     // If the publication is missing, PostgreSQL 18 only warns and skips the rows. Older servers end the
                     // stream.
                     if notice.is_missing_publication() {
-                        return Err(too_young(options, notice.message));
+                        return Err(publication_too_young_error(options, notice.message));
                     }
                     show_notice(&notice);
                 }
@@ -152,12 +152,12 @@ enum Oversize {
 
 fn stream_error(error: PostgresServerError, options: &WalStreamOptions) -> PostgresError {
     if error.is_missing_publication() {
-        return too_young(options, error.message);
+        return publication_too_young_error(options, error.message);
     }
     PostgresError::server(format!("stream from slot `{}`", options.slot), error)
 }
 
-fn too_young(options: &WalStreamOptions, detail: String) -> PostgresError {
+fn publication_too_young_error(options: &WalStreamOptions, detail: String) -> PostgresError {
     PostgresError::PublicationTooYoung {
         publication: options.publication.clone(),
         slot: options.slot.clone(),

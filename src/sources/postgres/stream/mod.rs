@@ -338,7 +338,7 @@ impl WalStream {
         }
         let stalled = self.progress.stalled();
         if let Some(stalled) = stalled.filter(|stalled| *stalled >= options.progress_timeout) {
-            self.explain(stalled, &observed.borrow(), log)?;
+            self.explain_stall(stalled, &observed.borrow(), log)?;
         }
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
         // for us.
@@ -352,7 +352,7 @@ impl WalStream {
     ///
     /// # Errors
     /// No reason was found, so reconnecting may help.
-    fn explain(
+    fn explain_stall(
         &mut self,
         stalled: Duration,
         observed: &PostgresObservation,

@@ -72,7 +72,7 @@ impl OldPartition {
 
 /// The start of the comment by which a detached partition is found again. The partition's own name follows, so that a
 /// table is spared if an operator has renamed it since.
-fn mark(table: &TableDescription) -> String {
+fn detach_comment_prefix(table: &TableDescription) -> String {
     format!("tailpost drops this old partition of {}: ", table.name)
 }
 
@@ -102,7 +102,10 @@ impl PostgresTables {
             until
         };
         let is_old = TimeRange { since: None, until }.condition("ends", table.kind(time.at), &time.form);
-        let (parent, mark) = (quote_literal(&table.quoted), quote_literal(&mark(table)));
+        let (parent, mark) = (
+            quote_literal(&table.quoted),
+            quote_literal(&detach_comment_prefix(table)),
+        );
         let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";
         let statement = format!(
             "WITH parts AS MATERIALIZED (SELECT c.oid, i.inhdetachpending, nullif({end}, 'MAXVALUE')::{key_type} AS ends \
@@ -200,7 +203,7 @@ impl PostgresTables {
         let own_comment: String = first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let prepare = format!(
             "SET lock_timeout = '{patience}'; COMMENT ON TABLE {name} IS {}",
-            quote_literal(&(mark(table) + &partition.name()))
+            quote_literal(&(detach_comment_prefix(table) + &partition.name()))
         );
         control.execute(ACTION, &prepare).await?;
         let how = match std::mem::replace(&mut partition.attachment, Attachment::HalfDetached) {

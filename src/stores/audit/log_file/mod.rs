@@ -80,7 +80,7 @@ impl AuditLog {
     /// # Errors
     /// The file cannot be locked or opened, or its last line was changed.
     pub(super) fn open(&mut self) -> Result<(), AuditLogError> {
-        self.opened().map(drop)
+        self.ensure_open().map(drop)
     }
 
     /// Returns the sequence number and hash of the audit log's last line.
@@ -88,7 +88,7 @@ impl AuditLog {
     /// # Errors
     /// Fails like [`AuditLog::open`].
     pub(super) fn head(&mut self) -> Result<Head, AuditLogError> {
-        self.opened().map(|open| open.head)
+        self.ensure_open().map(|open| open.head)
     }
 
     /// Appends one line for each entry from index `done` on, and advances `done` past the written entries. `write`
@@ -103,16 +103,16 @@ impl AuditLog {
         write: impl Fn(&mut Vec<u8>, &E),
     ) -> Result<(), AuditLogError> {
         while *done < entries.len() {
-            if self.opened()?.is_suspect {
+            if self.ensure_open()?.is_suspect {
                 self.sync()?;
             }
-            if self.opened()?.size >= self.settings.max_size {
+            if self.ensure_open()?.size >= self.settings.max_size {
                 self.rotate()?;
             }
             let max_size = self.settings.max_size;
             let mut lines = std::mem::take(&mut self.lines);
             lines.clear();
-            let open = self.opened()?;
+            let open = self.ensure_open()?;
             let (mut head, mut count) = (open.head, 0);
             let room = max_size.saturating_sub(open.size);
             // Format lines until one of them fills the current file. The remaining entries go to the next file.
@@ -193,7 +193,7 @@ impl AuditLog {
 
     fn write(&mut self, lines: &[u8], head: Head) -> Result<(), AuditLogError> {
         let path = self.settings.path.clone();
-        let open = self.opened()?;
+        let open = self.ensure_open()?;
         if let Err(source) = open.file.write_all(lines) {
             // Truncate the partial write. If that fails too, close the file: reopening it removes a torn line before
             // anything is appended.
@@ -207,7 +207,7 @@ impl AuditLog {
         Ok(())
     }
 
-    fn opened(&mut self) -> Result<&mut OpenFile, AuditLogError> {
+    fn ensure_open(&mut self) -> Result<&mut OpenFile, AuditLogError> {
         // If somebody moved or deleted the current file, continue the hash chain in a new file. Its first line then
         // reveals that lines are missing.
         let last = self.open.as_ref().map(|open| open.head);

@@ -185,10 +185,10 @@ impl KafkaStore {
     /// # Errors
     /// When the checkpoint cannot be saved.
     pub async fn set(&mut self, position: &Position) -> Result<(), KafkaStoreError> {
-        self.keep(self.heading.document_by_hand(position)).await
+        self.save_document(self.heading.document_by_hand(position)).await
     }
 
-    async fn keep(&mut self, document: Document) -> Result<(), KafkaStoreError> {
+    async fn save_document(&mut self, document: Document) -> Result<(), KafkaStoreError> {
         // Without a producer there is nothing to write: the sink has saved the checkpoint already.
         if let Some(own) = self.own.clone() {
             let record = PositionRecord::new(&document).map_err(|error| KafkaStoreError::Unavailable {
@@ -251,7 +251,7 @@ impl CheckpointStore for KafkaStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.keep(self.heading.document(position)).await?)
+        Ok(self.save_document(self.heading.document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {

@@ -261,7 +261,7 @@ impl Window {
                 }
                 // Ignore this error: the consumer group is not used.
                 Polled::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
-                Polled::Failed(code) if may_pass(code) => {
+                Polled::Failed(code) if is_transient(code) => {
                     tracing::debug!(error = %code, topic, "temporary error while reading the checkpoint topic; retrying");
                 }
                 Polled::Failed(code) => return Err(refused(kafka, topic, code)),
@@ -277,7 +277,7 @@ impl Window {
 }
 
 /// Whether librdkafka recovers from this error by itself.
-fn may_pass(code: RDKafkaErrorCode) -> bool {
+fn is_transient(code: RDKafkaErrorCode) -> bool {
     use RDKafkaErrorCode as Code;
     matches!(
         code,

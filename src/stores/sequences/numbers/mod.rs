@@ -105,8 +105,8 @@ impl Numbers {
         consequence: impl Fn(SequenceFault) -> Consequence,
     ) -> Result<(), OutOfSequence> {
         let highest = self.highest.get(aggregate).copied();
-        if self.comes_again(highest, number) {
-            return self.look_again_at(aggregate, highest, number, at);
+        if self.was_checked_before_restart(highest, number) {
+            return self.repeat_earlier_result(aggregate, highest, number, at);
         }
         let fault = highest.and_then(|highest| match number {
             _ if number == highest => Some(SequenceFault::Repeat),
@@ -122,7 +122,7 @@ impl Numbers {
             Some((found, Consequence::Refused)) => self.refused.push((at.clone(), found)),
             Some((_, Consequence::Passes)) | None => {}
         }
-        self.forget_what_came_before();
+        self.clear_restart_state();
         self.through = Some(at.clone());
         if highest.is_none_or(|highest| number > highest) {
             self.set(aggregate.to_owned(), number);
@@ -143,12 +143,12 @@ impl Numbers {
 
     /// Whether an event was already checked before the restart. The stored numbers include all events checked then. So
     /// an event with a higher number than its aggregate's is new, as are all events after it.
-    fn comes_again(&self, highest: Option<i64>, number: i64) -> bool {
+    fn was_checked_before_restart(&self, highest: Option<i64>, number: i64) -> bool {
         self.comes_again_up_to.is_some() && highest.is_none_or(|highest| number <= highest)
     }
 
     /// Gives an event that is read again the same result that it had before the restart.
-    fn look_again_at(
+    fn repeat_earlier_result(
         &mut self,
         aggregate: &str,
         highest: Option<i64>,
@@ -163,13 +163,13 @@ impl Numbers {
             self.set(aggregate.to_owned(), number);
         }
         if self.comes_again_up_to.as_ref() == Some(&place) {
-            self.forget_what_came_before();
+            self.clear_restart_state();
             self.through = Some(at.clone());
         }
         refused.map_or(Ok(()), Err)
     }
 
-    fn forget_what_came_before(&mut self) {
+    fn clear_restart_state(&mut self) {
         if self.comes_again_up_to.take().is_some() {
             self.refused_before.clear();
         }

@@ -46,13 +46,13 @@ impl GtidSet {
     }
 
     pub fn contains(&self, gtid: &Gtid) -> bool {
-        let (before, _) = self.intervals.split_at(self.behind(gtid));
+        let (before, _) = self.intervals.split_at(self.count_intervals_up_to(gtid));
         before.last().is_some_and(|interval| interval.contains(gtid))
     }
 
     /// Adds a transaction to the set. Usually its number extends an existing interval, and no elements are moved.
     pub fn insert(&mut self, gtid: Gtid) {
-        let at = self.behind(&gtid);
+        let at = self.count_intervals_up_to(&gtid);
         let added = Interval {
             tsid: gtid.tsid,
             first: gtid.number,
@@ -72,7 +72,7 @@ impl GtidSet {
 
     /// Removes a transaction from the set, which may split an interval in two.
     pub fn remove(&mut self, gtid: &Gtid) {
-        let Some(at) = self.behind(gtid).checked_sub(1) else {
+        let Some(at) = self.count_intervals_up_to(gtid).checked_sub(1) else {
             return;
         };
         let Some(&whole) = self.intervals.get(at).filter(|interval| interval.contains(gtid)) else {
@@ -133,7 +133,7 @@ impl GtidSet {
     }
 
     /// The number of intervals that start at or before `gtid`. Only the last of these intervals can contain `gtid`.
-    fn behind(&self, gtid: &Gtid) -> usize {
+    fn count_intervals_up_to(&self, gtid: &Gtid) -> usize {
         let key = (gtid.tsid, gtid.number);
         self.intervals
             .partition_point(|interval| (interval.tsid, interval.first) <= key)

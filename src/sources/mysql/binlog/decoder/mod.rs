@@ -118,7 +118,7 @@ impl EventDecoder {
         } else {
             match self.format(header)?.checksum {
                 Checksum::None => event.len(),
-                Checksum::Crc32 => verified(header, event)?,
+                Checksum::Crc32 => verify_checksum(header, event)?,
             }
         };
         Ok(event.slice(EventHeader::LEN..end))
@@ -134,13 +134,13 @@ impl EventDecoder {
                 reader.finish()?;
                 BinlogEvent::Heartbeat(heartbeat)
             }
-            _ => self.formatted(self.format(header)?, header, reader)?,
+            _ => self.decode_with_format(self.format(header)?, header, reader)?,
         };
         Ok(event)
     }
 
     /// Decodes the event types whose layout depends on the FORMAT_DESCRIPTION event.
-    fn formatted(
+    fn decode_with_format(
         &self,
         format: &FormatDescription,
         header: &EventHeader,
@@ -223,7 +223,7 @@ fn checksum(header: &EventHeader, event: &[u8]) -> Result<(usize, u32, u32), Bin
 }
 
 /// Verifies the event's checksum, and returns the event's length without the checksum.
-fn verified(header: &EventHeader, event: &Bytes) -> Result<usize, BinlogError> {
+fn verify_checksum(header: &EventHeader, event: &Bytes) -> Result<usize, BinlogError> {
     let (end, found, expected) = checksum(header, event)?;
     if found == expected {
         return Ok(end);
@@ -245,7 +245,7 @@ fn format_description(header: &EventHeader, event: &Bytes) -> Result<FormatDescr
         .max(EventHeader::LEN);
     let format = FormatDescription::parse(&event.slice(EventHeader::LEN..end))?;
     match format.checksum {
-        Checksum::Crc32 => verified(header, event).map(drop)?,
+        Checksum::Crc32 => verify_checksum(header, event).map(drop)?,
         // This event has a checksum even when checksums are off, but it may be stale: the server does not recompute it
         // after it changes the event for a stream that starts mid-file. So only check that the algorithm byte is not a
         // damaged "CRC32". Otherwise the checksums of later events would be read as data.
@@ -256,7 +256,7 @@ fn format_description(header: &EventHeader, event: &Bytes) -> Result<FormatDescr
             }
             let (_, found, expected) = checksum(header, &with_checksums)?;
             if found == expected {
-                verified(header, event)?;
+                verify_checksum(header, event)?;
             }
         }
     }

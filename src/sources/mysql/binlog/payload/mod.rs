@@ -248,7 +248,7 @@ impl PayloadReader {
         let filled = self.input.fill(out).map_err(undecompressed)?;
         self.given = self.given.saturating_add(filled as u64);
         match self.uncompressed_size {
-            Some(expected) if self.given > expected => Err(self.of_size(expected)),
+            Some(expected) if self.given > expected => Err(self.size_error(expected)),
             _ => Ok(filled),
         }
     }
@@ -259,12 +259,12 @@ impl PayloadReader {
             return Err(undecompressed(io::ErrorKind::UnexpectedEof.into()));
         }
         match self.uncompressed_size {
-            Some(expected) if self.given != expected => Err(self.of_size(expected)),
+            Some(expected) if self.given != expected => Err(self.size_error(expected)),
             _ => Ok(()),
         }
     }
 
-    fn of_size(&self, expected: u64) -> BinlogError {
+    fn size_error(&self, expected: u64) -> BinlogError {
         BinlogError::Decompressed {
             kind: KIND,
             found: self.given,

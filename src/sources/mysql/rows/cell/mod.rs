@@ -186,7 +186,7 @@ impl<'p> Printer<'p> {
     fn printed(&mut self, format: TextFormat, raw: &[u8], strings: &[Bytes]) -> Result<Value, CellError> {
         self.scratch.clear();
         format.write(raw, strings, &mut self.scratch)?;
-        Ok(Value::Text(self.kept()))
+        Ok(Value::Text(self.copy_scratch()))
     }
 
     fn content(&mut self, content: Content, bytes: Bytes) -> Result<Value, CellError> {
@@ -205,7 +205,7 @@ impl<'p> Printer<'p> {
                 }
                 self.scratch.clear();
                 self.scratch.extend_from_slice(text.as_bytes());
-                Ok(Value::Text(self.kept()))
+                Ok(Value::Text(self.copy_scratch()))
             }
         }
     }
@@ -223,7 +223,7 @@ impl<'p> Printer<'p> {
         self.scratch.clear();
         self.scratch.extend_from_slice(raw);
         self.scratch.resize(bytes, 0);
-        Ok(Value::Bytes(self.kept()))
+        Ok(Value::Bytes(self.copy_scratch()))
     }
 
     /// Decodes an ENUM cell. Its index counts from 1, and 0 is the empty string that the server stores for an invalid
@@ -245,13 +245,13 @@ impl<'p> Printer<'p> {
         self.scratch.clear();
         let bytes = match self.inflater.inflate(raw, limit, &mut self.scratch)? {
             Some(plain) => self.body.slice_ref(plain),
-            None => self.kept(),
+            None => self.copy_scratch(),
         };
         self.content(content, bytes)
     }
 
     /// Copies the text in the scratch buffer to longer-lived memory, and returns it.
-    fn kept(&mut self) -> Bytes {
+    fn copy_scratch(&mut self) -> Bytes {
         if self.scratch.len() > MAX_CHUNK_BYTES {
             return Bytes::copy_from_slice(&self.scratch);
         }

@@ -251,7 +251,7 @@ impl Renderer<'_> {
     }
 
     /// Counts `len` bytes as read. Fails if the total exceeds the document's size, which means that values overlap.
-    fn read(&mut self, len: usize, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn count_as_read(&mut self, len: usize, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         self.unread = self.unread.checked_sub(len).ok_or(JsonbError::Shared { at: span.at })?;
         Ok(())
     }
@@ -265,7 +265,7 @@ impl Renderer<'_> {
             LARGE_ARRAY => self.array::<LargeValue>(span),
             _ => {
                 let len = self.scalar(tag, span)?;
-                self.read(len, span)
+                self.count_as_read(len, span)
             }
         }
     }
@@ -280,7 +280,7 @@ impl Renderer<'_> {
         }
         self.depth += 1;
         let container = JsonbContainer::open::<F>(span, key_entry_len)?;
-        self.read(container.head_len, span)?;
+        self.count_as_read(container.head_len, span)?;
         Ok(container)
     }
 
@@ -322,7 +322,7 @@ impl Renderer<'_> {
         let len = entry.get(F::WORD_LEN..).and_then(Small::word).unwrap_or_default();
         let span = object.at(place, "key")?;
         let key = span.first(len, "key")?;
-        self.read(len, span)?;
+        self.count_as_read(len, span)?;
         write_quoted(key, self.out);
         Ok(())
     }

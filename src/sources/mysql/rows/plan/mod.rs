@@ -448,7 +448,7 @@ impl Planner<'_> {
             return Ok(read_as(Width::of_length(bytes), CellReading::Printed(format), kind));
         }
         if facts.described.is_none() && self.map.hides_type(facts.mapped) {
-            return Err(self.lacks(facts, "type (BINARY, UUID, INET4 or INET6)"));
+            return Err(self.missing_metadata_error(facts, "type (BINARY, UUID, INET4 or INET6)"));
         }
         let content = self.content(facts)?;
         let (width, reading) = match facts.mapped.kind {
@@ -467,7 +467,7 @@ impl Planner<'_> {
                 (Width::Counted(length_bytes), CellReading::Compressed { limit, content })
             }
             ColumnType::Blob { length_bytes } => (Width::Counted(length_bytes), CellReading::Content(content)),
-            _ => return Err(self.lacks(facts, "length")),
+            _ => return Err(self.missing_metadata_error(facts, "length")),
         };
         Ok(read_as(width, reading, content.kind()))
     }
@@ -476,7 +476,7 @@ impl Planner<'_> {
         (self.map.full_name(), facts.name.to_owned())
     }
 
-    fn lacks(&self, facts: &ColumnFacts<'_>, what: &'static str) -> PlanError {
+    fn missing_metadata_error(&self, facts: &ColumnFacts<'_>, what: &'static str) -> PlanError {
         let (table, column) = self.names(facts);
         PlanError::Lacks { table, column, what }
     }
@@ -484,12 +484,12 @@ impl Planner<'_> {
     fn is_unsigned(&self, facts: &ColumnFacts<'_>) -> Result<bool, PlanError> {
         let described = facts.described.map(|it| it.type_text().is_unsigned());
         let unsigned = facts.mapped.unsigned.or(described);
-        unsigned.ok_or_else(|| self.lacks(facts, "signedness"))
+        unsigned.ok_or_else(|| self.missing_metadata_error(facts, "signedness"))
     }
 
     fn digits(&self, facts: &ColumnFacts<'_>) -> Result<u8, PlanError> {
         let digits = facts.described.and_then(|it| it.type_text().digits());
-        digits.ok_or_else(|| self.lacks(facts, "number of fractional digits"))
+        digits.ok_or_else(|| self.missing_metadata_error(facts, "number of fractional digits"))
     }
 
     fn content(&self, facts: &ColumnFacts<'_>) -> Result<Content, PlanError> {
@@ -518,7 +518,7 @@ impl Planner<'_> {
                     PlanError::UnknownCharset { table, column, charset }
                 })?
             }
-            (None, None) => return Err(self.lacks(facts, "charset")),
+            (None, None) => return Err(self.missing_metadata_error(facts, "charset")),
         };
         Ok(if charset.is_binary() {
             Content::Bytes
@@ -548,7 +548,7 @@ impl Planner<'_> {
             }
             (None, described) => {
                 let strings = described.and_then(|it| it.type_text().strings());
-                let strings = strings.ok_or_else(|| self.lacks(facts, "ENUM or SET members"))?;
+                let strings = strings.ok_or_else(|| self.missing_metadata_error(facts, "ENUM or SET members"))?;
                 let copied = strings.iter().map(|string| Bytes::copy_from_slice(string.as_bytes()));
                 copied.collect()
             }

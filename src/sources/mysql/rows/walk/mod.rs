@@ -299,7 +299,7 @@ impl<'p> Walk<'p> {
     ) -> Result<Result<Row, RowError>, RowError> {
         let nulls = reader
             .take("bitmap of NULLs", image.null_bytes)
-            .map_err(|source| self.in_event(source))?;
+            .map_err(|source| self.event_error(source))?;
         let mut values = Vec::with_capacity(self.plan.cells().len());
         let (mut present_count, mut document_count, mut fault) = (0, 0, None);
         for (index, cell) in self.plan.cells().iter().enumerate() {
@@ -315,13 +315,15 @@ impl<'p> Walk<'p> {
                 values.push(Value::Null);
                 continue;
             }
-            let raw = cell.take(reader).map_err(|source| self.cut(index, source))?;
+            let raw = cell
+                .take(reader)
+                .map_err(|source| self.truncated_cell_error(index, source))?;
             if fault.is_some() {
                 continue;
             }
             let value = if is_difference {
                 let unchanged = differences.unchanged(index).filter(|_| raw.is_empty());
-                unchanged.ok_or_else(|| self.difference(index))
+                unchanged.ok_or_else(|| self.difference_error(index))
             } else {
                 match printer.value(*cell, raw) {
                     Ok(value) => {
@@ -366,37 +368,38 @@ impl<'p> Walk<'p> {
             return Ok(&[]);
         }
         let options = reader.lenenc("value options");
-        if options.map_err(|source| self.in_event(source))? & PARTIAL_JSON_UPDATES == 0 {
+        if options.map_err(|source| self.event_error(source))? & PARTIAL_JSON_UPDATES == 0 {
             return Ok(&[]);
         }
         let documents = self.plan.cells().iter().filter(|cell| cell.is_document()).count();
         let differences = reader.take("bitmap of partial JSON updates", documents.div_ceil(8));
-        differences.map_err(|source| self.in_event(source))
+        differences.map_err(|source| self.event_error(source))
     }
 
     fn skip_side(&self, image: &Image, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         let nulls = reader
             .take("bitmap of NULLs", image.null_bytes)
-            .map_err(|source| self.in_event(source))?;
+            .map_err(|source| self.event_error(source))?;
         let mut present_count = 0;
         for (index, cell) in self.plan.cells().iter().enumerate() {
             if !bit(&image.present, index) {
                 continue;
             }
             if !bit(nulls, present_count) {
-                cell.take(reader).map_err(|source| self.cut(index, source))?;
+                cell.take(reader)
+                    .map_err(|source| self.truncated_cell_error(index, source))?;
             }
             present_count += 1;
         }
         Ok(())
     }
 
-    fn in_event(&self, source: ReadError) -> RowError {
+    fn event_error(&self, source: ReadError) -> RowError {
         let table = full_name(self.plan);
         RowError::Event { table, source }
     }
 
-    fn cut(&self, index: usize, source: ReadError) -> RowError {
+    fn truncated_cell_error(&self, index: usize, source: ReadError) -> RowError {
         RowError::Cut {
             table: full_name(self.plan),
             column: self.column_name(index),
@@ -412,7 +415,7 @@ impl<'p> Walk<'p> {
         }
     }
 
-    fn difference(&self, index: usize) -> RowError {
+    fn difference_error(&self, index: usize) -> RowError {
         RowError::Difference {
             table: full_name(self.plan),
             column: self.column_name(index),

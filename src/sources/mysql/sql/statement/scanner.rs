@@ -122,7 +122,7 @@ impl<'a> SqlScanner<'a> {
         match first {
             b'`' => self.quoted_name(behind, first).map(|_| Token::Quoted),
             b'\'' | b'"' => {
-                self.rest = behind_literal(behind, first)?;
+                self.rest = text_after_literal(behind, first)?;
                 Some(Token::Quoted)
             }
             _ => {
@@ -153,14 +153,14 @@ impl<'a> SqlScanner<'a> {
         loop {
             self.rest = match self.rest {
                 [b' ' | b'\t'..=b'\r', behind @ ..] => behind,
-                [b'#', behind @ ..] => behind_line(behind),
-                [b'-', b'-', behind @ ..] if behind.first().is_none_or(|byte| *byte <= b' ') => behind_line(behind),
-                [b'/', b'*', b'M', b'!', behind @ ..] if !self.runs_mariadb_comments => behind_comment(behind),
+                [b'#', behind @ ..] => text_after_line(behind),
+                [b'-', b'-', behind @ ..] if behind.first().is_none_or(|byte| *byte <= b' ') => text_after_line(behind),
+                [b'/', b'*', b'M', b'!', behind @ ..] if !self.runs_mariadb_comments => text_after_comment(behind),
                 [b'/', b'*', b'!', behind @ ..] | [b'/', b'*', b'M', b'!', behind @ ..] => {
                     self.in_executable_comment = true;
-                    behind_version(behind)
+                    text_after_version(behind)
                 }
-                [b'/', b'*', behind @ ..] => behind_comment(behind),
+                [b'/', b'*', behind @ ..] => text_after_comment(behind),
                 [b'*', b'/', behind @ ..] if self.in_executable_comment => {
                     self.in_executable_comment = false;
                     behind
@@ -178,7 +178,7 @@ fn is_word_byte(byte: u8) -> bool {
 /// Returns the text after a string literal, or `None` if the literal's end is missing or depends on `sql_mode`. A
 /// backslash escapes a quote unless NO_BACKSLASH_ESCAPES is set. A doubled quote is read as the end of one literal and
 /// the start of the next.
-fn behind_literal(mut text: &[u8], quote: u8) -> Option<&[u8]> {
+fn text_after_literal(mut text: &[u8], quote: u8) -> Option<&[u8]> {
     loop {
         text = match text {
             [byte, behind @ ..] if *byte == quote => return Some(behind),
@@ -189,18 +189,18 @@ fn behind_literal(mut text: &[u8], quote: u8) -> Option<&[u8]> {
     }
 }
 
-fn behind_line(text: &[u8]) -> &[u8] {
+fn text_after_line(text: &[u8]) -> &[u8] {
     let end = text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len());
     &text[end..]
 }
 
 /// Skips the minimum server version (five or six digits) at the start of an executable comment.
-fn behind_version(text: &[u8]) -> &[u8] {
+fn text_after_version(text: &[u8]) -> &[u8] {
     let length = text.iter().take(6).take_while(|byte| byte.is_ascii_digit()).count();
     &text[length..]
 }
 
-fn behind_comment(text: &[u8]) -> &[u8] {
+fn text_after_comment(text: &[u8]) -> &[u8] {
     let end = text.windows(2).position(|mark| mark == b"*/");
     end.map_or(&[], |end| &text[end + 2..])
 }

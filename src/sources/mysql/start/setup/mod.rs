@@ -144,17 +144,25 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
                 MysqlBase::Mariadb(begin) => begin,
                 _ => done,
             };
-            let ahead = done.iter().find(|gtid| !has(&server.gtids, gtid));
+            let ahead = done.iter().find(|gtid| !can_start_after(&server.gtids, gtid));
             if let Some(gtid) = ahead {
                 let error = MysqlError::Ahead {
                     saved: Box::new(saved.clone()),
                     missing: gtid.to_string(),
                 };
-                return refuse(error, MysqlBase::Mariadb(reachable(done, server)), server.oldest());
+                return refuse(
+                    error,
+                    MysqlBase::Mariadb(closest_reachable_gtids(done, server)),
+                    server.oldest(),
+                );
             }
             if let Some(gtid) = first_purged(begin, oldest) {
                 let error = purged(format!("transactions up to {gtid} are missing"));
-                return refuse(error, MysqlBase::Mariadb(reachable(done, server)), server.oldest());
+                return refuse(
+                    error,
+                    MysqlBase::Mariadb(closest_reachable_gtids(done, server)),
+                    server.oldest(),
+                );
             }
         }
         (MysqlBase::File(_), _) => return resume_by_file(saved, server),
@@ -246,7 +254,7 @@ fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPos
 
 /// Whether MariaDB can start streaming after this GTID. It can if its binlog has reached this GTID for the same domain
 /// and server, or if this is the last GTID that it replicated.
-fn has(gtids: &LogGtids, gtid: &MariadbGtid) -> bool {
+fn can_start_after(gtids: &LogGtids, gtid: &MariadbGtid) -> bool {
     let LogGtids::Mariadb { state, replicated, .. } = gtids else {
         return false;
     };
@@ -261,7 +269,7 @@ fn last_of_server(state: &[MariadbGtid], gtid: &MariadbGtid) -> Option<MariadbGt
 }
 
 /// Returns, for each domain, the GTID closest to the saved GTID from which the server can still stream.
-fn reachable(done: &MariadbGtids, server: &MysqlFacts) -> MariadbGtids {
+fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlFacts) -> MariadbGtids {
     let LogGtids::Mariadb {
         oldest, newest, state, ..
     } = &server.gtids
@@ -276,7 +284,7 @@ fn reachable(done: &MariadbGtids, server: &MysqlFacts) -> MariadbGtids {
         match newest.get(gtid.domain) {
             // Resume after the last transaction that the checkpoint and the server share. Later transactions were never
             // read, whichever server wrote them.
-            Some(_) if !has(&server.gtids, &gtid) => {
+            Some(_) if !can_start_after(&server.gtids, &gtid) => {
                 if let Some(shared) = last_of_server(state, &gtid) {
                     reachable.insert(shared);
                 }
@@ -372,7 +380,7 @@ fn mariadb_start(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &LogGtids) ->
         missing: gtid.to_string(),
         reason,
     };
-    if let Some(unknown) = gtids.iter().find(|gtid| !has(log, gtid)) {
+    if let Some(unknown) = gtids.iter().find(|gtid| !can_start_after(log, gtid)) {
         return Err(missing(unknown, NEVER_HAD));
     }
     match first_purged(gtids, oldest) {
