@@ -16,6 +16,8 @@ endif
 TEST := cargo test --workspace $(LOCKED)
 # The server tests run under nextest, which prints the time of each.
 TIMED := PATH="$$PATH:$(CURDIR)/target/tools/nextest/bin" cargo nextest run --workspace $(LOCKED) --test main
+# The tests in tests/ that need no server.
+WITHOUT_SERVERS := test(/::(without_servers|convert_options|tests)::/) | test(/checkpoint_stores::.*::file$$/)
 DENY := PATH="$$PATH:$(CURDIR)/target/tools/deny/bin" cargo deny --log-level error $(LOCKED) check
 
 # A fixed seed gives property tests the same cases in each run, so they never fail by chance. Set another seed to try other cases.
@@ -43,11 +45,13 @@ release: test-chart dist ## run dist, and add the Helm chart to its files and ch
 test-dist: dist ## install the packages in a private Debian, and run a pipeline under its systemd; needs root
 	tools/servers.sh with pg kafka -- tools/test-dist.sh
 
-check: ## check format, lints and licences, and run the unit tests; needs no servers
-	@tools/setup.sh rust build deny
+check: ## check format, lints and licences, and run the tests that need no server
+	@tools/setup.sh rust build deny nextest
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets $(LOCKED) -- -D warnings
+	$(TEST) --lib --bins --test main --no-run
 	$(TEST) --lib --bins
+	$(TIMED) -E '$(WITHOUT_SERVERS)'
 	$(DENY) bans licenses sources
 
 advisories: ## look for known vulnerabilities of the dependencies; needs the network
@@ -65,7 +69,7 @@ TEST_THREADS ?= 6
 # more features, in this crate (failpoints) and in others.
 servers-test:
 	@tools/setup.sh chromium conda nextest
-	$(TIMED) --test-threads $(TEST_THREADS)
+	$(TIMED) --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
 

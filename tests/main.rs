@@ -7,6 +7,8 @@
 //! make up && eval "$(tools/servers.sh env)" && cargo test --test main
 //! ```
 //!
+//! `make check` runs the tests in the modules named `without_servers`.
+//!
 //! Tests run in parallel. Each has its own database and topics, called its bed. A test that damages a server starts its
 //! own ([`support::server::OwnServer`]). Heavy tests wait for each other ([`support::heavy`]), so that none misses its
 //! deadline on a small machine.

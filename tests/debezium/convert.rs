@@ -465,76 +465,80 @@ fn a_debezium_server_config_with_tracing_and_a_topic_regex_converts_and_runs() {
     );
 }
 
-#[test]
-fn convert_exits_2_and_names_the_reason_for_an_unusable_connector() {
-    let cases = [
-        ("{", "JSON"),
-        ("{}", "`connector.class`"),
-        (
-            r#"{"connector.class": "io.debezium.connector.oracle.OracleConnector"}"#,
-            "OracleConnector",
-        ),
-        (
-            r#"{"connector.class": "io.debezium.connector.mysql.MySqlConnector"}"#,
-            "event router",
-        ),
-        (r#"{"connector.class": ["a"]}"#, "`connector.class`"),
-    ];
-    for (text, told) in cases {
-        let ended = tailpost_reading(text, ["convert", "debezium", "-"]);
-        assert_eq!(ended.code, 2, "{text}");
-        assert!(ended.stderr.contains(told), "{text}: {}", ended.stderr);
-        assert_eq!(ended.stdout, "", "{text}");
-    }
-    assert_eq!(tailpost(["convert", "debezium", "no-such-file"]).code, 2);
-}
+mod without_servers {
+    use super::*;
 
-#[test]
-fn a_file_that_is_too_large_is_refused_and_not_cut() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("connector.properties");
-    let comment = format!("#{}\n", "x".repeat(16 * 1024 * 1024));
-    fs::write(&file, comment + "transforms.outbox.route.by.field=late\n").unwrap();
-    let ended = tailpost(["convert".as_ref(), "debezium".as_ref(), file.as_path()]);
-    assert_eq!(ended.code, 2);
-    assert!(ended.stderr.contains("more than 16777216 bytes"), "{}", ended.stderr);
-}
-
-#[test]
-fn convert_never_overwrites_its_output_and_check_reports_differences() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("orders.yaml");
-    let connector = self::folder().join("postgres-connect.json");
-    let worker = self::folder().join("worker.properties");
-    let run = |more: [&Path; 2]| {
-        let first: [&Path; 5] = [
-            "convert".as_ref(),
-            "debezium".as_ref(),
-            &connector,
-            "--worker".as_ref(),
-            &worker,
+    #[test]
+    fn convert_exits_2_and_names_the_reason_for_an_unusable_connector() {
+        let cases = [
+            ("{", "JSON"),
+            ("{}", "`connector.class`"),
+            (
+                r#"{"connector.class": "io.debezium.connector.oracle.OracleConnector"}"#,
+                "OracleConnector",
+            ),
+            (
+                r#"{"connector.class": "io.debezium.connector.mysql.MySqlConnector"}"#,
+                "event router",
+            ),
+            (r#"{"connector.class": ["a"]}"#, "`connector.class`"),
         ];
-        tailpost(first.into_iter().chain(more))
-    };
-    assert_eq!(run(["--output".as_ref(), &file]).code, 0);
-    let again = run(["--output".as_ref(), &file]);
-    assert_eq!(again.code, 2, "{}", again.stderr);
-    assert!(again.stderr.contains("the file already exists"), "{}", again.stderr);
-    let nowhere = run(["--output".as_ref(), "/nonexistent/x.yaml".as_ref()]);
-    assert_eq!(nowhere.code, 2, "{}", nowhere.stderr);
-    assert!(!nowhere.stderr.contains("already exists"), "{}", nowhere.stderr);
-    assert_eq!(run(["--check".as_ref(), &file]).code, 0);
-    let text = fs::read_to_string(&file)
-        .unwrap()
-        .replace("slot: orders_outbox", "slot: other");
-    fs::write(&file, text).unwrap();
-    let checked = run(["--check".as_ref(), &file]);
-    assert_eq!(checked.code, 1, "{}", checked.stderr);
-    assert!(
-        checked
-            .stdout
-            .contains(r#"spec.source.config.slot: "other", expected "orders_outbox""#),
-        "{}",
-        checked.stdout
-    );
+        for (text, told) in cases {
+            let ended = tailpost_reading(text, ["convert", "debezium", "-"]);
+            assert_eq!(ended.code, 2, "{text}");
+            assert!(ended.stderr.contains(told), "{text}: {}", ended.stderr);
+            assert_eq!(ended.stdout, "", "{text}");
+        }
+        assert_eq!(tailpost(["convert", "debezium", "no-such-file"]).code, 2);
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_is_refused_and_not_cut() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("connector.properties");
+        let comment = format!("#{}\n", "x".repeat(16 * 1024 * 1024));
+        fs::write(&file, comment + "transforms.outbox.route.by.field=late\n").unwrap();
+        let ended = tailpost(["convert".as_ref(), "debezium".as_ref(), file.as_path()]);
+        assert_eq!(ended.code, 2);
+        assert!(ended.stderr.contains("more than 16777216 bytes"), "{}", ended.stderr);
+    }
+
+    #[test]
+    fn convert_never_overwrites_its_output_and_check_reports_differences() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("orders.yaml");
+        let connector = self::folder().join("postgres-connect.json");
+        let worker = self::folder().join("worker.properties");
+        let run = |more: [&Path; 2]| {
+            let first: [&Path; 5] = [
+                "convert".as_ref(),
+                "debezium".as_ref(),
+                &connector,
+                "--worker".as_ref(),
+                &worker,
+            ];
+            tailpost(first.into_iter().chain(more))
+        };
+        assert_eq!(run(["--output".as_ref(), &file]).code, 0);
+        let again = run(["--output".as_ref(), &file]);
+        assert_eq!(again.code, 2, "{}", again.stderr);
+        assert!(again.stderr.contains("the file already exists"), "{}", again.stderr);
+        let nowhere = run(["--output".as_ref(), "/nonexistent/x.yaml".as_ref()]);
+        assert_eq!(nowhere.code, 2, "{}", nowhere.stderr);
+        assert!(!nowhere.stderr.contains("already exists"), "{}", nowhere.stderr);
+        assert_eq!(run(["--check".as_ref(), &file]).code, 0);
+        let text = fs::read_to_string(&file)
+            .unwrap()
+            .replace("slot: orders_outbox", "slot: other");
+        fs::write(&file, text).unwrap();
+        let checked = run(["--check".as_ref(), &file]);
+        assert_eq!(checked.code, 1, "{}", checked.stderr);
+        assert!(
+            checked
+                .stdout
+                .contains(r#"spec.source.config.slot: "other", expected "orders_outbox""#),
+            "{}",
+            checked.stdout
+        );
+    }
 }

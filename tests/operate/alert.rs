@@ -93,34 +93,38 @@ fn alerts_are_printed_sent_in_one_post_and_fail_where_asked_to(db: Db) {
     assert_eq!(check(&http, &failing).code, 0, "it is over");
 }
 
-#[test]
-fn status_gives_a_remedy_if_the_process_does_not_answer() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("alerts.yaml");
-    let http = free_address().to_string();
-    let (url, server) = webhook("200 OK");
-    fs::write(&file, format!("dead_letters: off\nwebhook: {url}\n")).unwrap();
-    let found = check(&http, &["--config", file.to_str().unwrap(), "--fail-on-alert"]);
-    assert_eq!((found.code, found.stderr.as_str()), (3, ""));
-    assert!(
-        found
-            .stdout
-            .starts_with(&format!("tailpost: unreachable: no answer from http://{http}/status"))
-    );
-    let body = server.join().expect("a server");
-    assert_eq!(
-        (&body["alerts"][0]["alert"], &body["alerts"][0]["pipeline"]),
-        (&"unreachable".into(), &Value::Null)
-    );
-    assert_eq!(check(&http, &[]).code, 0);
+mod without_servers {
+    use super::*;
 
-    fs::write(&file, "dead_letter: 1\nstalled: 10\n").unwrap();
-    let refused = check(&http, &["--config", file.to_str().unwrap()]);
-    assert_eq!((refused.code, refused.stdout.as_str()), (2, ""));
-    for place in [":1:1: dead_letter: unknown key", ":2:10: stalled: expected a duration"] {
-        assert!(refused.stderr.contains(place), "{}", refused.stderr);
+    #[test]
+    fn status_gives_a_remedy_if_the_process_does_not_answer() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("alerts.yaml");
+        let http = free_address().to_string();
+        let (url, server) = webhook("200 OK");
+        fs::write(&file, format!("dead_letters: off\nwebhook: {url}\n")).unwrap();
+        let found = check(&http, &["--config", file.to_str().unwrap(), "--fail-on-alert"]);
+        assert_eq!((found.code, found.stderr.as_str()), (3, ""));
+        assert!(
+            found
+                .stdout
+                .starts_with(&format!("tailpost: unreachable: no answer from http://{http}/status"))
+        );
+        let body = server.join().expect("a server");
+        assert_eq!(
+            (&body["alerts"][0]["alert"], &body["alerts"][0]["pipeline"]),
+            (&"unreachable".into(), &Value::Null)
+        );
+        assert_eq!(check(&http, &[]).code, 0);
+
+        fs::write(&file, "dead_letter: 1\nstalled: 10\n").unwrap();
+        let refused = check(&http, &["--config", file.to_str().unwrap()]);
+        assert_eq!((refused.code, refused.stdout.as_str()), (2, ""));
+        for place in [":1:1: dead_letter: unknown key", ":2:10: stalled: expected a duration"] {
+            assert!(refused.stderr.contains(place), "{}", refused.stderr);
+        }
+        let refused = check(&http, &["--webhook", "hooks.example/secret"]);
+        assert_eq!(refused.code, 2);
+        assert!(!refused.stderr.contains("secret"), "{}", refused.stderr);
     }
-    let refused = check(&http, &["--webhook", "hooks.example/secret"]);
-    assert_eq!(refused.code, 2);
-    assert!(!refused.stderr.contains("secret"), "{}", refused.stderr);
 }

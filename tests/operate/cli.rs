@@ -10,112 +10,6 @@ use crate::support::cli::tailpost;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
 
 #[test]
-fn validate_reports_every_violation_with_its_line_and_exits_2() {
-    let text = r#"apiVersion: tailpost/v2
-kind: Pipelin
-metadata:
-  name: Order Events
-  tennant: acme
-  labels: {version: 1}
-spec:
-  source:
-    type: postgres
-    config:
-      id: ""
-      dsn: ${TAILPOST_NOT_SET}
-      publication: ~
-      slot: Orders-Slot
-      create: yes
-      max_message_bytes: 64 MiB
-      tables: public.orders
-      outbox:
-        prefixes: [outbox, ""]
-        tables:
-          - a.b.c
-      start: ealiest
-      server_id: 5
-  processors:
-    - type: outbox
-      topic: "orders/${event_type}"
-      key: "${a..b}"
-      default_topic: ".."
-      raw_payload: "true"
-      strict: 1
-      columns: {payloud: data}
-      additional_headers: {df-event-id: id}
-    - type: outbx
-  sinks:
-    - type: kafka
-      config:
-        id: k1
-        brokers: kafka
-        required: false
-        exactly_once: maybe
-        client_conf: {acks: 1}
-  errors: {invalid: dead_letter}
-  delivery: {drain_timeout: 30}
-"#;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("orders.yaml");
-    fs::write(&file, text).unwrap();
-    let expected = [
-        (1, "apiVersion"),
-        (2, "kind"),
-        (4, "metadata.name"),
-        (5, "metadata.tennant"),
-        (6, "metadata.labels.version"),
-        (11, "spec.source.config.id"),
-        (12, "spec.source.config.dsn"),
-        (13, "spec.source.config.publication"),
-        (14, "spec.source.config.slot"),
-        (15, "spec.source.config.create"),
-        (16, "spec.source.config.max_message_bytes"),
-        (17, "spec.source.config.tables"),
-        (19, "spec.source.config.outbox.prefixes[1]"),
-        (21, "spec.source.config.outbox.tables[0]"),
-        (22, "spec.source.config.start"),
-        (23, "spec.source.config.server_id"),
-        (26, "spec.processors[0].topic"),
-        (27, "spec.processors[0].key"),
-        (28, "spec.processors[0].default_topic"),
-        (29, "spec.processors[0].raw_payload"),
-        (30, "spec.processors[0].strict"),
-        (31, "spec.processors[0].columns.payloud"),
-        (32, "spec.processors[0].additional_headers.df-event-id"),
-        (33, "spec.processors[1].type"),
-        (38, "spec.sinks[0].config.brokers"),
-        (39, "spec.sinks[0].config.required"),
-        (40, "spec.sinks[0].config.exactly_once"),
-        (41, "spec.sinks[0].config.client_conf.acks"),
-        (42, "spec.errors.invalid"),
-        (43, "spec.delivery.drain_timeout"),
-    ];
-    assert_eq!(expected.len(), 30);
-    for command in ["validate", "run", "check"] {
-        let ended = tailpost([command.as_ref(), file.as_os_str()]);
-        assert_eq!(
-            (ended.code, ended.stdout.as_str()),
-            (2, ""),
-            "{command}: {}",
-            ended.stderr
-        );
-        let lines: Vec<&str> = ended.stderr.lines().filter(|line| !line.is_empty()).collect();
-        for (line, path) in expected {
-            let place = format!("{}:{line}:", file.display());
-            let found = lines
-                .iter()
-                .any(|text| text.starts_with(&place) && text.contains(&format!(" {path}: ")));
-            assert!(found, "{line} {path} is not in\n{}", ended.stderr);
-        }
-        let violations = lines
-            .iter()
-            .filter(|line| line.starts_with(&file.display().to_string()))
-            .count();
-        assert_eq!(violations, 30, "{}", ended.stderr);
-    }
-}
-
-#[test]
 fn validate_of_a_good_file_exits_0_and_names_it_on_stdout() {
     let bed = TestBed::new();
     let relay = bed.relay(OUTBOX);
@@ -129,15 +23,6 @@ fn validate_of_a_good_file_exits_0_and_names_it_on_stdout() {
     let missing = tailpost(["validate", "/no/such/file.yaml"]);
     assert_eq!(missing.code, 2);
     assert!(missing.stderr.contains("/no/such/file.yaml"), "{}", missing.stderr);
-}
-
-#[test]
-fn schema_prints_the_json_schema_of_pipeline_files() {
-    let ended = tailpost(["schema"]);
-    assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
-    let schema: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
-    assert_eq!(schema["$schema"], "https://json-schema.org/draft/2020-12/schema");
-    assert!(schema["properties"]["spec"].is_object());
 }
 
 #[test]
@@ -188,31 +73,6 @@ fn a_closed_stdout_or_a_full_stderr_does_not_change_the_exit_code() {
             "{arguments:?}"
         );
     }
-}
-
-#[test]
-fn wrong_usage_exits_2_and_help_of_each_command_has_an_example() {
-    for arguments in [
-        &["rnu"][..],
-        &["run"],
-        &["run", "a.yaml", "--htp", "off"],
-        &["run", "a.yaml", "--http", "nowhere"],
-        &[],
-    ] {
-        let ended = tailpost(arguments);
-        assert_eq!((ended.code, ended.stdout.as_str()), (2, ""), "{arguments:?}");
-        assert!(ended.stderr.contains("--help"), "{arguments:?}: {}", ended.stderr);
-    }
-    for command in ["run", "validate", "check", "schema", "demo"] {
-        let ended = tailpost([command, "--help"]);
-        assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
-        assert!(
-            ended.stdout.contains(&format!("Example:\n  tailpost {command}")),
-            "{}",
-            ended.stdout
-        );
-    }
-    assert_eq!(tailpost(["--version"]).code, 0);
 }
 
 #[test]
@@ -529,25 +389,169 @@ fn no_secret_is_in_any_output_of_a_whole_run_at_trace() {
     relay.wait_halted(&["28P01", "check the user and password in the DSN"]);
 }
 
-#[test]
-fn validate_reports_each_fault_of_a_sink() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("p.yaml");
-    let sasl = |mechanism| format!("client_conf: {{security.protocol: sasl_ssl, sasl.mechanism: {mechanism}}}");
-    for (keys, texts) in [
-        ("topik: t, required: perhaps".to_owned(), ["topik", "required"]),
-        ("required: perhaps".to_owned(), ["required", "true"]),
-        (sasl("GSSAPI"), ["GSSAPI", "SCRAM-SHA-512"]),
-        (sasl("OAUTHBEARER"), ["OAUTHBEARER", "SCRAM-SHA-512"]),
-    ] {
-        let text = crate::support::OUTBOX
-            .replace("<dsn>", "host=h")
-            .replace("'<brokers>'", &format!("'h:1', {keys}"));
-        std::fs::write(&file, text.replace(['<', '>'], "")).unwrap();
-        let ended = crate::support::cli::tailpost(["validate".as_ref(), file.as_os_str()]);
-        assert!(
-            ended.code == 2 && texts.iter().all(|text| ended.stderr.contains(text)),
-            "{ended:?}"
-        );
+mod without_servers {
+    use super::*;
+
+    #[test]
+    fn validate_reports_every_violation_with_its_line_and_exits_2() {
+        let text = r#"apiVersion: tailpost/v2
+kind: Pipelin
+metadata:
+  name: Order Events
+  tennant: acme
+  labels: {version: 1}
+spec:
+  source:
+    type: postgres
+    config:
+      id: ""
+      dsn: ${TAILPOST_NOT_SET}
+      publication: ~
+      slot: Orders-Slot
+      create: yes
+      max_message_bytes: 64 MiB
+      tables: public.orders
+      outbox:
+        prefixes: [outbox, ""]
+        tables:
+          - a.b.c
+      start: ealiest
+      server_id: 5
+  processors:
+    - type: outbox
+      topic: "orders/${event_type}"
+      key: "${a..b}"
+      default_topic: ".."
+      raw_payload: "true"
+      strict: 1
+      columns: {payloud: data}
+      additional_headers: {df-event-id: id}
+    - type: outbx
+  sinks:
+    - type: kafka
+      config:
+        id: k1
+        brokers: kafka
+        required: false
+        exactly_once: maybe
+        client_conf: {acks: 1}
+  errors: {invalid: dead_letter}
+  delivery: {drain_timeout: 30}
+"#;
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("orders.yaml");
+        fs::write(&file, text).unwrap();
+        let expected = [
+            (1, "apiVersion"),
+            (2, "kind"),
+            (4, "metadata.name"),
+            (5, "metadata.tennant"),
+            (6, "metadata.labels.version"),
+            (11, "spec.source.config.id"),
+            (12, "spec.source.config.dsn"),
+            (13, "spec.source.config.publication"),
+            (14, "spec.source.config.slot"),
+            (15, "spec.source.config.create"),
+            (16, "spec.source.config.max_message_bytes"),
+            (17, "spec.source.config.tables"),
+            (19, "spec.source.config.outbox.prefixes[1]"),
+            (21, "spec.source.config.outbox.tables[0]"),
+            (22, "spec.source.config.start"),
+            (23, "spec.source.config.server_id"),
+            (26, "spec.processors[0].topic"),
+            (27, "spec.processors[0].key"),
+            (28, "spec.processors[0].default_topic"),
+            (29, "spec.processors[0].raw_payload"),
+            (30, "spec.processors[0].strict"),
+            (31, "spec.processors[0].columns.payloud"),
+            (32, "spec.processors[0].additional_headers.df-event-id"),
+            (33, "spec.processors[1].type"),
+            (38, "spec.sinks[0].config.brokers"),
+            (39, "spec.sinks[0].config.required"),
+            (40, "spec.sinks[0].config.exactly_once"),
+            (41, "spec.sinks[0].config.client_conf.acks"),
+            (42, "spec.errors.invalid"),
+            (43, "spec.delivery.drain_timeout"),
+        ];
+        assert_eq!(expected.len(), 30);
+        for command in ["validate", "run", "check"] {
+            let ended = tailpost([command.as_ref(), file.as_os_str()]);
+            assert_eq!(
+                (ended.code, ended.stdout.as_str()),
+                (2, ""),
+                "{command}: {}",
+                ended.stderr
+            );
+            let lines: Vec<&str> = ended.stderr.lines().filter(|line| !line.is_empty()).collect();
+            for (line, path) in expected {
+                let place = format!("{}:{line}:", file.display());
+                let found = lines
+                    .iter()
+                    .any(|text| text.starts_with(&place) && text.contains(&format!(" {path}: ")));
+                assert!(found, "{line} {path} is not in\n{}", ended.stderr);
+            }
+            let violations = lines
+                .iter()
+                .filter(|line| line.starts_with(&file.display().to_string()))
+                .count();
+            assert_eq!(violations, 30, "{}", ended.stderr);
+        }
+    }
+
+    #[test]
+    fn schema_prints_the_json_schema_of_pipeline_files() {
+        let ended = tailpost(["schema"]);
+        assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
+        let schema: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
+        assert_eq!(schema["$schema"], "https://json-schema.org/draft/2020-12/schema");
+        assert!(schema["properties"]["spec"].is_object());
+    }
+
+    #[test]
+    fn wrong_usage_exits_2_and_help_of_each_command_has_an_example() {
+        for arguments in [
+            &["rnu"][..],
+            &["run"],
+            &["run", "a.yaml", "--htp", "off"],
+            &["run", "a.yaml", "--http", "nowhere"],
+            &[],
+        ] {
+            let ended = tailpost(arguments);
+            assert_eq!((ended.code, ended.stdout.as_str()), (2, ""), "{arguments:?}");
+            assert!(ended.stderr.contains("--help"), "{arguments:?}: {}", ended.stderr);
+        }
+        for command in ["run", "validate", "check", "schema", "demo"] {
+            let ended = tailpost([command, "--help"]);
+            assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
+            assert!(
+                ended.stdout.contains(&format!("Example:\n  tailpost {command}")),
+                "{}",
+                ended.stdout
+            );
+        }
+        assert_eq!(tailpost(["--version"]).code, 0);
+    }
+
+    #[test]
+    fn validate_reports_each_fault_of_a_sink() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("p.yaml");
+        let sasl = |mechanism| format!("client_conf: {{security.protocol: sasl_ssl, sasl.mechanism: {mechanism}}}");
+        for (keys, texts) in [
+            ("topik: t, required: perhaps".to_owned(), ["topik", "required"]),
+            ("required: perhaps".to_owned(), ["required", "true"]),
+            (sasl("GSSAPI"), ["GSSAPI", "SCRAM-SHA-512"]),
+            (sasl("OAUTHBEARER"), ["OAUTHBEARER", "SCRAM-SHA-512"]),
+        ] {
+            let text = crate::support::OUTBOX
+                .replace("<dsn>", "host=h")
+                .replace("'<brokers>'", &format!("'h:1', {keys}"));
+            std::fs::write(&file, text.replace(['<', '>'], "")).unwrap();
+            let ended = crate::support::cli::tailpost(["validate".as_ref(), file.as_os_str()]);
+            assert!(
+                ended.code == 2 && texts.iter().all(|text| ended.stderr.contains(text)),
+                "{ended:?}"
+            );
+        }
     }
 }

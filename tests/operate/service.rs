@@ -42,31 +42,34 @@ fn the_health_check_passes_while_the_process_runs_even_if_it_is_not_ready() {
     assert_eq!(code(&["status", "--alive"]), 1);
 }
 
-#[test]
-fn each_command_has_a_man_page_and_bash_completes_its_options() {
-    let folder = tempfile::tempdir().unwrap();
-    let pages = folder.path().join("man1");
-    assert_eq!(tailpost(["manual".as_ref(), pages.as_os_str()]).code, 0);
-    for (page, text) in [
-        ("tailpost", "outbox"),
-        ("tailpost-run", "watch"),
-        ("tailpost-dlq-replay", "all"),
-    ] {
-        assert!(
-            fs::read_to_string(pages.join(format!("{page}.1")))
-                .unwrap()
-                .contains(text),
-            "{page}"
-        );
+mod without_servers {
+    use super::*;
+
+    #[test]
+    fn each_command_has_a_man_page_and_bash_completes_its_options() {
+        let folder = tempfile::tempdir().unwrap();
+        let pages = folder.path().join("man1");
+        assert_eq!(tailpost(["manual".as_ref(), pages.as_os_str()]).code, 0);
+        for (page, text) in [
+            ("tailpost", "outbox"),
+            ("tailpost-run", "watch"),
+            ("tailpost-dlq-replay", "all"),
+        ] {
+            assert!(
+                fs::read_to_string(pages.join(format!("{page}.1")))
+                    .unwrap()
+                    .contains(text),
+                "{page}"
+            );
+        }
+        let script = folder.path().join("script");
+        fs::write(&script, tailpost(["completions", "bash"]).stdout).unwrap();
+        let complete = r#". "$0"; COMP_WORDS=(tailpost run --wa); COMP_CWORD=2; _tailpost tailpost --wa run; echo "${COMPREPLY[*]}""#;
+        let completed = Command::new("bash")
+            .args(["-c", complete])
+            .arg(script)
+            .output()
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&completed.stdout), "--watch\n");
     }
-    let script = folder.path().join("script");
-    fs::write(&script, tailpost(["completions", "bash"]).stdout).unwrap();
-    let complete =
-        r#". "$0"; COMP_WORDS=(tailpost run --wa); COMP_CWORD=2; _tailpost tailpost --wa run; echo "${COMPREPLY[*]}""#;
-    let completed = Command::new("bash")
-        .args(["-c", complete])
-        .arg(script)
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8_lossy(&completed.stdout), "--watch\n");
 }

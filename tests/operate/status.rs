@@ -161,25 +161,6 @@ fn status_shows_the_waiting_events_while_the_broker_is_down() {
 }
 
 #[test]
-fn status_gives_a_remedy_if_the_process_does_not_answer() {
-    let address = free_address().to_string();
-    for command in ["status", "pause", "resume"] {
-        let ended = tailpost([command, "--http", &address]);
-        assert_eq!((ended.code, ended.stdout.as_str()), (1, ""));
-        for part in [
-            "error: no answer from http://",
-            &address,
-            "Remedy: check that `tailpost run` is running",
-            "refused",
-        ] {
-            assert!(ended.stderr.contains(part), "{part} is not in {}", ended.stderr);
-        }
-    }
-    let wrong = tailpost(["status", "--http", "ftp://x"]);
-    assert_eq!(wrong.code, 2, "{}", wrong.stderr);
-}
-
-#[test]
 fn metrics_prefix_and_ready_max_lag_apply_and_invalid_flag_values_exit_2() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -363,4 +344,27 @@ fn any_label_that_validate_accepts_is_escaped_in_the_metrics() {
     let metrics = relay.get("/metrics").expect("/metrics answers").body;
     let labels = r#",tenant="a\"b",label_="c\\",label__="d\ne",label___2="\"} 1"} 1"#;
     assert!(metrics.lines().any(|line| line.ends_with(labels)), "{metrics}");
+}
+
+mod without_servers {
+    use super::*;
+
+    #[test]
+    fn status_gives_a_remedy_if_the_process_does_not_answer() {
+        let address = free_address().to_string();
+        for command in ["status", "pause", "resume"] {
+            let ended = tailpost([command, "--http", &address]);
+            assert_eq!((ended.code, ended.stdout.as_str()), (1, ""));
+            for part in [
+                "error: no answer from http://",
+                &address,
+                "Remedy: check that `tailpost run` is running",
+                "refused",
+            ] {
+                assert!(ended.stderr.contains(part), "{part} is not in {}", ended.stderr);
+            }
+        }
+        let wrong = tailpost(["status", "--http", "ftp://x"]);
+        assert_eq!(wrong.code, 2, "{}", wrong.stderr);
+    }
 }

@@ -109,178 +109,6 @@ fn refused(ended: &Ended, code: i32, texts: &[&str]) {
     }
 }
 
-#[test]
-fn without_a_checkpoint_show_prints_none_and_export_fails() {
-    let offline = Offline::new();
-    let shown = offline.run("", "show", "state", &[]);
-    assert_eq!(shown.code, 0, "{shown:?}");
-    assert!(shown.stdout.contains("pipeline     orders\n") && shown.stdout.contains("position     none is saved\n"));
-    let shown = offline.run("", "show", "state", &["--json"]);
-    let shown: Value = serde_json::from_str(&shown.stdout).unwrap();
-    assert_eq!((&shown["source"], &shown["position"]), (&json!("pg1"), &Value::Null));
-    refused(
-        &offline.run("", "export", "state", &[]),
-        1,
-        &["pipeline `orders` has no position in file"],
-    );
-    // Commands that only read create no files.
-    assert!(!offline.state("state").exists());
-}
-
-#[test]
-fn an_imported_position_is_shown_and_exported_byte_for_byte() {
-    let offline = Offline::new();
-    let imported = offline.run(&document(0x10), "import", "a", &[]);
-    assert_eq!(imported.code, 0, "{imported:?}");
-    assert!(
-        imported.stdout.contains("before: none\n") && imported.stdout.contains("now: 0/10\n"),
-        "{}",
-        imported.stdout
-    );
-    let exported = offline.export("a");
-    assert_eq!(
-        exported,
-        fs::read_to_string(offline.state("a").join("orders.json")).unwrap()
-    );
-    assert_eq!(offline.run(&exported, "import", "b", &[]).code, 0);
-    assert_eq!(offline.export("b"), exported);
-    let shown = offline.run("", "show", "b", &[]).stdout;
-    for line in [
-        "done up to   0/10",
-        "last event   in the transaction that ends at 0/10",
-        "server       system identifier 7400000000000000000, timeline 3",
-    ] {
-        assert!(shown.contains(line), "{shown}");
-    }
-    let shown: Value = serde_json::from_str(&offline.run("", "show", "b", &["--json"]).stdout).unwrap();
-    assert_eq!(shown["position"], serde_json::to_value(at(0x10)).unwrap());
-    assert_eq!(shown["store"]["type"], json!("file"));
-}
-
-#[test]
-fn a_saved_position_is_overwritten_only_on_purpose() {
-    let offline = Offline::new();
-    assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
-    // Importing the same position again changes nothing, and is allowed.
-    assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
-    let other = document(0x20);
-    refused(
-        &offline.run(&other, "import", "state", &[]),
-        1,
-        &["has another position of this pipeline, 0/10", "--replace"],
-    );
-    assert!(offline.export("state").contains("\"0/10\""));
-    let replaced = offline.run(&other, "import", "state", &["--replace"]);
-    assert!(replaced.stdout.contains("before: 0/10\n") && replaced.stdout.contains("now: 0/20\n"));
-    // A damaged checkpoint also needs `--replace`.
-    let path = offline.state("state").join("orders.json");
-    fs::write(&path, "{\"version\"").unwrap();
-    refused(&offline.run("", "show", "state", &[]), 1, &["is damaged"]);
-    refused(
-        &offline.run(&other, "import", "state", &[]),
-        1,
-        &["is damaged", "--replace"],
-    );
-    assert_eq!(offline.run(&other, "import", "state", &["--replace"]).code, 0);
-    assert!(offline.export("state").contains("\"0/20\""));
-}
-
-#[test]
-fn a_position_of_another_pipeline_or_database_is_refused() {
-    let offline = Offline::new();
-    for (name, source) in [("payments", "pg1"), ("orders", "pg2")] {
-        offline.rewrite(name, source);
-        let imported = offline.run(&document(0x10), "import", "state", &[]);
-        let expected = format!("expected pipeline `{name}` with source `{source}`");
-        refused(
-            &imported,
-            1,
-            &["belongs to pipeline `orders` with source `pg1`", &expected, "--as-this"],
-        );
-        assert_eq!(offline.run(&document(0x10), "import", name, &["--as-this"]).code, 0);
-        assert!(offline.export(name).contains(&format!("\"source\": \"{source}\"")));
-        fs::remove_dir_all(offline.state(name)).unwrap();
-    }
-    offline.write(
-        "orders",
-        "{type: mysql, config: {id: pg1, dsn: 'mysql://u@127.0.0.1:1/x', tables: [a]}}",
-    );
-    for arguments in [&[][..], &["--as-this"]] {
-        let imported = offline.run(&document(0x10), "import", "state", arguments);
-        refused(
-            &imported,
-            1,
-            &["is for PostgreSQL, but the pipeline's source is MySQL or MariaDB"],
-        );
-    }
-}
-
-#[test]
-fn an_invalid_position_is_refused_with_the_reason() {
-    let offline = Offline::new();
-    for (stdin, text) in [
-        ("", "stdin does not contain an exported position: EOF"),
-        ("{}", "missing field `version`"),
-        (
-            "{\"version\": 2, \"place\": 5}",
-            "version 2, expected 1: it was written by a later tailpost",
-        ),
-        (&document(0x10).replace("0/10", "0-10"), "`0-10` is not an LSN"),
-    ] {
-        refused(&offline.run(stdin, "import", "state", &[]), 1, &[text]);
-    }
-    assert!(!offline.state("state").join("orders.json").exists());
-}
-
-#[test]
-fn position_set_needs_accept_gap_and_one_position_of_the_right_kind() {
-    let offline = Offline::new();
-    refused(
-        &offline.run("", "set", "state", &["--lsn", "0/10"]),
-        2,
-        &["pass --accept-gap"],
-    );
-    refused(
-        &offline.run("", "set", "state", &["--gtid", "0-1-5", "--accept-gap"]),
-        2,
-        &["--gtid is not a position in the log of PostgreSQL: expected --lsn"],
-    );
-    for arguments in [
-        &["--accept-gap"][..],
-        &["--accept-gap", "--lsn", "0/10", "--gtid", "0-1-5"],
-        &["--accept-gap", "--lsn", "16"],
-        &["--accept-gap", "--file", "binlog.000001"],
-        &["--accept-gap", "--pos", "4"],
-        &["--accept-gap", "--gtid", ""],
-    ] {
-        let ended = offline.run("", "set", "state", arguments);
-        assert_eq!(ended.code, 2, "{arguments:?}: {ended:?}");
-    }
-    // Only the server can say which log a position belongs to. If it is unreachable, nothing is changed.
-    refused(
-        &offline.run("", "set", "state", &["--lsn", "0/10", "--accept-gap"]),
-        1,
-        &["127.0.0.1:1"],
-    );
-    assert!(!offline.state("state").exists());
-}
-
-#[test]
-fn a_store_in_use_allows_show_and_export_but_refuses_import() {
-    let offline = Offline::new();
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut running = FileStore::open(&offline.state("state"), Heading::new("orders", "pg1")).unwrap();
-    runtime.block_on(running.save(&at(0x10))).unwrap();
-    assert!(offline.export("state").contains("\"0/10\""));
-    assert!(offline.run("", "show", "state", &[]).stdout.contains("0/10"));
-    for arguments in [&[][..], &["--replace"]] {
-        let imported = offline.run(&document(0x20), "import", "state", arguments);
-        refused(&imported, 1, &["pipeline `orders` already runs with the state folder"]);
-    }
-    drop(running);
-    assert_eq!(offline.run(&document(0x20), "import", "state", &["--replace"]).code, 0);
-}
-
 over_each!(the_pipeline_continues_at_a_position_that_was_set: postgres + mysql, mariadb);
 fn the_pipeline_continues_at_a_position_that_was_set(db: Db) {
     let bed = Bed::new(db);
@@ -557,19 +385,197 @@ impl Place {
     }
 }
 
-#[test]
-fn an_older_position_does_not_make_delete_unpublished_apply_again() {
-    let offline = Offline::new();
-    for has_given_up in [true, false] {
-        let mut position: Position = serde_json::from_value(json!(at(0x10))).unwrap();
-        *position.read_by_mut() = serde_json::from_value(json!({"has_given_up_rows": has_given_up})).unwrap();
-        let document = json!({"version": 1, "pipeline": "orders", "source": "pg1", "position": position});
-        assert_eq!(
-            offline
-                .run(&document.to_string(), "import", "state", &["--replace"])
-                .code,
-            0
+mod without_servers {
+    use super::*;
+
+    #[test]
+    fn without_a_checkpoint_show_prints_none_and_export_fails() {
+        let offline = Offline::new();
+        let shown = offline.run("", "show", "state", &[]);
+        assert_eq!(shown.code, 0, "{shown:?}");
+        assert!(
+            shown.stdout.contains("pipeline     orders\n") && shown.stdout.contains("position     none is saved\n")
         );
-        assert!(offline.export("state").contains("has_given_up_rows"));
+        let shown = offline.run("", "show", "state", &["--json"]);
+        let shown: Value = serde_json::from_str(&shown.stdout).unwrap();
+        assert_eq!((&shown["source"], &shown["position"]), (&json!("pg1"), &Value::Null));
+        refused(
+            &offline.run("", "export", "state", &[]),
+            1,
+            &["pipeline `orders` has no position in file"],
+        );
+        // Commands that only read create no files.
+        assert!(!offline.state("state").exists());
+    }
+
+    #[test]
+    fn an_imported_position_is_shown_and_exported_byte_for_byte() {
+        let offline = Offline::new();
+        let imported = offline.run(&document(0x10), "import", "a", &[]);
+        assert_eq!(imported.code, 0, "{imported:?}");
+        assert!(
+            imported.stdout.contains("before: none\n") && imported.stdout.contains("now: 0/10\n"),
+            "{}",
+            imported.stdout
+        );
+        let exported = offline.export("a");
+        assert_eq!(
+            exported,
+            fs::read_to_string(offline.state("a").join("orders.json")).unwrap()
+        );
+        assert_eq!(offline.run(&exported, "import", "b", &[]).code, 0);
+        assert_eq!(offline.export("b"), exported);
+        let shown = offline.run("", "show", "b", &[]).stdout;
+        for line in [
+            "done up to   0/10",
+            "last event   in the transaction that ends at 0/10",
+            "server       system identifier 7400000000000000000, timeline 3",
+        ] {
+            assert!(shown.contains(line), "{shown}");
+        }
+        let shown: Value = serde_json::from_str(&offline.run("", "show", "b", &["--json"]).stdout).unwrap();
+        assert_eq!(shown["position"], serde_json::to_value(at(0x10)).unwrap());
+        assert_eq!(shown["store"]["type"], json!("file"));
+    }
+
+    #[test]
+    fn a_saved_position_is_overwritten_only_on_purpose() {
+        let offline = Offline::new();
+        assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
+        // Importing the same position again changes nothing, and is allowed.
+        assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
+        let other = document(0x20);
+        refused(
+            &offline.run(&other, "import", "state", &[]),
+            1,
+            &["has another position of this pipeline, 0/10", "--replace"],
+        );
+        assert!(offline.export("state").contains("\"0/10\""));
+        let replaced = offline.run(&other, "import", "state", &["--replace"]);
+        assert!(replaced.stdout.contains("before: 0/10\n") && replaced.stdout.contains("now: 0/20\n"));
+        // A damaged checkpoint also needs `--replace`.
+        let path = offline.state("state").join("orders.json");
+        fs::write(&path, "{\"version\"").unwrap();
+        refused(&offline.run("", "show", "state", &[]), 1, &["is damaged"]);
+        refused(
+            &offline.run(&other, "import", "state", &[]),
+            1,
+            &["is damaged", "--replace"],
+        );
+        assert_eq!(offline.run(&other, "import", "state", &["--replace"]).code, 0);
+        assert!(offline.export("state").contains("\"0/20\""));
+    }
+
+    #[test]
+    fn a_position_of_another_pipeline_or_database_is_refused() {
+        let offline = Offline::new();
+        for (name, source) in [("payments", "pg1"), ("orders", "pg2")] {
+            offline.rewrite(name, source);
+            let imported = offline.run(&document(0x10), "import", "state", &[]);
+            let expected = format!("expected pipeline `{name}` with source `{source}`");
+            refused(
+                &imported,
+                1,
+                &["belongs to pipeline `orders` with source `pg1`", &expected, "--as-this"],
+            );
+            assert_eq!(offline.run(&document(0x10), "import", name, &["--as-this"]).code, 0);
+            assert!(offline.export(name).contains(&format!("\"source\": \"{source}\"")));
+            fs::remove_dir_all(offline.state(name)).unwrap();
+        }
+        offline.write(
+            "orders",
+            "{type: mysql, config: {id: pg1, dsn: 'mysql://u@127.0.0.1:1/x', tables: [a]}}",
+        );
+        for arguments in [&[][..], &["--as-this"]] {
+            let imported = offline.run(&document(0x10), "import", "state", arguments);
+            refused(
+                &imported,
+                1,
+                &["is for PostgreSQL, but the pipeline's source is MySQL or MariaDB"],
+            );
+        }
+    }
+
+    #[test]
+    fn an_invalid_position_is_refused_with_the_reason() {
+        let offline = Offline::new();
+        for (stdin, text) in [
+            ("", "stdin does not contain an exported position: EOF"),
+            ("{}", "missing field `version`"),
+            (
+                "{\"version\": 2, \"place\": 5}",
+                "version 2, expected 1: it was written by a later tailpost",
+            ),
+            (&document(0x10).replace("0/10", "0-10"), "`0-10` is not an LSN"),
+        ] {
+            refused(&offline.run(stdin, "import", "state", &[]), 1, &[text]);
+        }
+        assert!(!offline.state("state").join("orders.json").exists());
+    }
+
+    #[test]
+    fn position_set_needs_accept_gap_and_one_position_of_the_right_kind() {
+        let offline = Offline::new();
+        refused(
+            &offline.run("", "set", "state", &["--lsn", "0/10"]),
+            2,
+            &["pass --accept-gap"],
+        );
+        refused(
+            &offline.run("", "set", "state", &["--gtid", "0-1-5", "--accept-gap"]),
+            2,
+            &["--gtid is not a position in the log of PostgreSQL: expected --lsn"],
+        );
+        for arguments in [
+            &["--accept-gap"][..],
+            &["--accept-gap", "--lsn", "0/10", "--gtid", "0-1-5"],
+            &["--accept-gap", "--lsn", "16"],
+            &["--accept-gap", "--file", "binlog.000001"],
+            &["--accept-gap", "--pos", "4"],
+            &["--accept-gap", "--gtid", ""],
+        ] {
+            let ended = offline.run("", "set", "state", arguments);
+            assert_eq!(ended.code, 2, "{arguments:?}: {ended:?}");
+        }
+        // Only the server can say which log a position belongs to. If it is unreachable, nothing is changed.
+        refused(
+            &offline.run("", "set", "state", &["--lsn", "0/10", "--accept-gap"]),
+            1,
+            &["127.0.0.1:1"],
+        );
+        assert!(!offline.state("state").exists());
+    }
+
+    #[test]
+    fn a_store_in_use_allows_show_and_export_but_refuses_import() {
+        let offline = Offline::new();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let mut running = FileStore::open(&offline.state("state"), Heading::new("orders", "pg1")).unwrap();
+        runtime.block_on(running.save(&at(0x10))).unwrap();
+        assert!(offline.export("state").contains("\"0/10\""));
+        assert!(offline.run("", "show", "state", &[]).stdout.contains("0/10"));
+        for arguments in [&[][..], &["--replace"]] {
+            let imported = offline.run(&document(0x20), "import", "state", arguments);
+            refused(&imported, 1, &["pipeline `orders` already runs with the state folder"]);
+        }
+        drop(running);
+        assert_eq!(offline.run(&document(0x20), "import", "state", &["--replace"]).code, 0);
+    }
+
+    #[test]
+    fn an_older_position_does_not_make_delete_unpublished_apply_again() {
+        let offline = Offline::new();
+        for has_given_up in [true, false] {
+            let mut position: Position = serde_json::from_value(json!(at(0x10))).unwrap();
+            *position.read_by_mut() = serde_json::from_value(json!({"has_given_up_rows": has_given_up})).unwrap();
+            let document = json!({"version": 1, "pipeline": "orders", "source": "pg1", "position": position});
+            assert_eq!(
+                offline
+                    .run(&document.to_string(), "import", "state", &["--replace"])
+                    .code,
+                0
+            );
+            assert!(offline.export("state").contains("has_given_up_rows"));
+        }
     }
 }

@@ -31,71 +31,6 @@ fn converted(kind: &str, options: &str) -> (i32, String, String) {
 }
 
 #[test]
-fn each_sink_keeps_its_servers_and_its_destinations() {
-    let by_topic = "outbox.event.${aggregatetype}";
-    for (kind, options, expected, keeps_route) in [
-        (
-            "nats-jetstream",
-            "url=nats://n:4222 auth.user=u auth.password=s3cret create-stream=true sync.retries=3",
-            serde_json::json!({"url": "nats://n:4222", "username": "u"}),
-            true,
-        ),
-        (
-            "rabbitmq",
-            "connection.host=r connection.port=5673 connection.virtual.host=a/b connection.password=s3cret ackTimeout=1",
-            serde_json::json!({"url": "amqp://r:5673/a%2Fb", "exchange": by_topic, "routing_key": ""}),
-            false,
-        ),
-        (
-            "rabbitmq",
-            "exchange=shop routingKey.source=topic deliveryMode=1",
-            serde_json::json!({"exchange": "shop", "persistent": false}),
-            true,
-        ),
-        (
-            "rabbitmq",
-            "exchange=shop routingKey=all",
-            serde_json::json!({"exchange": "shop", "routing_key": "all"}),
-            false,
-        ),
-        (
-            "sqs",
-            "region=eu-west-1 queue.url=https://sqs.eu-west-1.amazonaws.com/012345678901/orders.fifo fifo.message.group.id=g",
-            serde_json::json!({"account": "012345678901", "queue": "orders.fifo", "region": "eu-west-1"}),
-            false,
-        ),
-        (
-            "sns",
-            "topic.arn=arn:aws:sns:eu-west-1:012345678901:orders",
-            serde_json::json!({"account": "012345678901", "topic": "orders"}),
-            false,
-        ),
-        (
-            "sns",
-            "topic.arn.prefix=arn:aws:sns:eu-west-1:012345678901:",
-            serde_json::json!({"account": "012345678901"}),
-            true,
-        ),
-        (
-            "redis",
-            "address=r:6380 ssl.enabled=true db.index=2 password=s3cret wait.enabled=true",
-            serde_json::json!({"url": "rediss://r:6380/2", "entry": "compact", "wait_for_replicas": 1}),
-            true,
-        ),
-    ] {
-        let (code, pipeline, report) = converted(kind, options);
-        assert_eq!(code, 0, "{report}");
-        let spec = &serde_yaml::from_str::<serde_json::Value>(&pipeline).unwrap()["spec"];
-        for (key, value) in expected.as_object().unwrap() {
-            assert_eq!(&spec["sinks"][0]["config"][key], value, "{pipeline}");
-        }
-        assert_eq!(spec["processors"][0].get("route").is_some(), keeps_route, "{pipeline}");
-    }
-    let (code, _, report) = converted("rabbitmq", "exchange=shop routingKey.source=key");
-    assert!(code != 0 && report.contains("routing_key"), "{report}");
-}
-
-#[test]
 fn a_converted_redis_sink_writes_debezium_s_compact_entries() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (_, pipeline, _) = converted("redis", &format!("address={}", redis.address()));
@@ -114,4 +49,73 @@ fn a_converted_redis_sink_writes_debezium_s_compact_entries() {
     relay.wait_published(1);
     let entry = &redis.read("outbox.event.order")[0];
     assert_eq!(entry.headers, [("\"7\"".to_owned(), Some(b"\"placed\"".to_vec()))]);
+}
+
+mod without_servers {
+    use super::*;
+
+    #[test]
+    fn each_sink_keeps_its_servers_and_its_destinations() {
+        let by_topic = "outbox.event.${aggregatetype}";
+        for (kind, options, expected, keeps_route) in [
+            (
+                "nats-jetstream",
+                "url=nats://n:4222 auth.user=u auth.password=s3cret create-stream=true sync.retries=3",
+                serde_json::json!({"url": "nats://n:4222", "username": "u"}),
+                true,
+            ),
+            (
+                "rabbitmq",
+                "connection.host=r connection.port=5673 connection.virtual.host=a/b connection.password=s3cret ackTimeout=1",
+                serde_json::json!({"url": "amqp://r:5673/a%2Fb", "exchange": by_topic, "routing_key": ""}),
+                false,
+            ),
+            (
+                "rabbitmq",
+                "exchange=shop routingKey.source=topic deliveryMode=1",
+                serde_json::json!({"exchange": "shop", "persistent": false}),
+                true,
+            ),
+            (
+                "rabbitmq",
+                "exchange=shop routingKey=all",
+                serde_json::json!({"exchange": "shop", "routing_key": "all"}),
+                false,
+            ),
+            (
+                "sqs",
+                "region=eu-west-1 queue.url=https://sqs.eu-west-1.amazonaws.com/012345678901/orders.fifo fifo.message.group.id=g",
+                serde_json::json!({"account": "012345678901", "queue": "orders.fifo", "region": "eu-west-1"}),
+                false,
+            ),
+            (
+                "sns",
+                "topic.arn=arn:aws:sns:eu-west-1:012345678901:orders",
+                serde_json::json!({"account": "012345678901", "topic": "orders"}),
+                false,
+            ),
+            (
+                "sns",
+                "topic.arn.prefix=arn:aws:sns:eu-west-1:012345678901:",
+                serde_json::json!({"account": "012345678901"}),
+                true,
+            ),
+            (
+                "redis",
+                "address=r:6380 ssl.enabled=true db.index=2 password=s3cret wait.enabled=true",
+                serde_json::json!({"url": "rediss://r:6380/2", "entry": "compact", "wait_for_replicas": 1}),
+                true,
+            ),
+        ] {
+            let (code, pipeline, report) = converted(kind, options);
+            assert_eq!(code, 0, "{report}");
+            let spec = &serde_yaml::from_str::<serde_json::Value>(&pipeline).unwrap()["spec"];
+            for (key, value) in expected.as_object().unwrap() {
+                assert_eq!(&spec["sinks"][0]["config"][key], value, "{pipeline}");
+            }
+            assert_eq!(spec["processors"][0].get("route").is_some(), keeps_route, "{pipeline}");
+        }
+        let (code, _, report) = converted("rabbitmq", "exchange=shop routingKey.source=key");
+        assert!(code != 0 && report.contains("routing_key"), "{report}");
+    }
 }

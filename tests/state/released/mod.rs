@@ -35,17 +35,6 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-#[test]
-fn every_command_and_flag_is_still_there() {
-    let lists = RELEASES.map(|release| release.text("flags.txt"));
-    for line in lists.iter().flat_map(|list| list.lines()) {
-        let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').partition(|word| word.starts_with("--"));
-        let help = tailpost(command.into_iter().chain(["--help"]));
-        let is_listed = |flag: &&str| help.stdout.split_whitespace().any(|word| word == *flag);
-        assert!(help.code == 0 && flags.iter().all(is_listed), "{line}: {help:?}");
-    }
-}
-
 /// Whether the new schema has all keys, values and defaults of the old one, and requires nothing more.
 fn is_kept(old: &Value, new: &Value) -> bool {
     // A key may accept a further type. Its other members then stay beside the list of types.
@@ -69,21 +58,6 @@ fn is_kept(old: &Value, new: &Value) -> bool {
         }),
         (Value::Array(old), Value::Array(new)) => old.iter().all(|old| new.iter().any(|new| is_kept(old, new))),
         _ => old == new,
-    }
-}
-
-#[test]
-fn every_key_of_pipeline_files_is_still_there() {
-    let new = json(&tailpost(["schema"]).stdout);
-    for release in RELEASES {
-        let old = json(&release.text("schema.json"));
-        assert!(
-            is_kept(&old, &new),
-            "compare `tailpost schema` with the sample of {release:?}"
-        );
-        for (kept, changed) in [("raw_payload", "renamed"), ("Default: `id`", "Default: `key`")] {
-            assert!(!is_kept(&old, &json(&new.to_string().replace(kept, changed))), "{kept}");
-        }
     }
 }
 
@@ -132,5 +106,35 @@ fn assert_files_are_valid(release: Release, count: usize) {
         let copy = folder.path().join(file.file_name().unwrap());
         fs::write(&copy, text).unwrap();
         config::load(&copy, &AnySecrets).unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
+mod without_servers {
+    use super::*;
+
+    #[test]
+    fn every_command_and_flag_is_still_there() {
+        let lists = RELEASES.map(|release| release.text("flags.txt"));
+        for line in lists.iter().flat_map(|list| list.lines()) {
+            let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').partition(|word| word.starts_with("--"));
+            let help = tailpost(command.into_iter().chain(["--help"]));
+            let is_listed = |flag: &&str| help.stdout.split_whitespace().any(|word| word == *flag);
+            assert!(help.code == 0 && flags.iter().all(is_listed), "{line}: {help:?}");
+        }
+    }
+
+    #[test]
+    fn every_key_of_pipeline_files_is_still_there() {
+        let new = json(&tailpost(["schema"]).stdout);
+        for release in RELEASES {
+            let old = json(&release.text("schema.json"));
+            assert!(
+                is_kept(&old, &new),
+                "compare `tailpost schema` with the sample of {release:?}"
+            );
+            for (kept, changed) in [("raw_payload", "renamed"), ("Default: `id`", "Default: `key`")] {
+                assert!(!is_kept(&old, &json(&new.to_string().replace(kept, changed))), "{kept}");
+            }
+        }
     }
 }
