@@ -1,6 +1,4 @@
 //! Tests for every queue that nothing is lost, each key keeps its order, and repeats come only where allowed.
-//!
-//! Some servers take long to start, so one test takes a server through all behaviours.
 
 use std::time::Duration;
 
@@ -18,7 +16,7 @@ use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, heavy};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Defines a target's two tests. The long one reads MySQL, and lets each fault last for a minute.
+/// Defines a target's tests. The long one reads MySQL, and lets each fault last for a minute.
 macro_rules! of_target {
     ($target:ident, $queue:expr $(, #[$tier:meta])?) => {
         mod $target {
@@ -26,16 +24,25 @@ macro_rules! of_target {
 
             #[test]
             $(#[$tier])?
-            fn keeps_every_promise() {
-                let queue = $queue;
-                a_record_that_is_too_large_leaves_its_batch_alone(&queue);
-                sigkill_under_load_loses_nothing(&queue, Db::Postgres);
-                a_target_that_crashes_freezes_and_refuses_loses_nothing(&queue, Db::Postgres, Duration::ZERO);
+            fn only_the_record_that_is_too_large_is_rejected() {
+                a_record_that_is_too_large_leaves_its_batch_alone(&$queue);
+            }
+
+            #[test]
+            $(#[$tier])?
+            fn killing_tailpost_loses_nothing() {
+                sigkill_under_load_loses_nothing(&$queue, Db::Postgres);
+            }
+
+            #[test]
+            $(#[$tier])?
+            fn faults_of_the_target_lose_nothing() {
+                a_target_that_crashes_freezes_and_refuses_loses_nothing(&$queue, Db::Postgres, Duration::ZERO);
             }
 
             #[test]
             #[ignore = "make test-all"]
-            fn keeps_every_promise_through_faults_of_a_minute() {
+            fn faults_of_a_minute_lose_nothing() {
                 a_target_that_crashes_freezes_and_refuses_loses_nothing(&$queue, Db::Mysql, MINUTE);
             }
         }
