@@ -5,7 +5,7 @@
 #   tools/servers.sh down   [NAME...]  stop cleanly; without names, all of them
 #   tools/servers.sh kill   NAME...    stop with SIGKILL, to simulate a crash
 #   tools/servers.sh wipe   [NAME...]  kill and delete the data; fetched programs stay
-#   tools/servers.sh status            list the servers, with pid, ports and memory
+#   tools/servers.sh status [NAME...]  list the servers, with pid, ports and memory
 #   tools/servers.sh env    [NAME...]  print `export TAILPOST_TEST_...` lines for eval. Default: one running server each of
 #                                      PostgreSQL, MySQL, MariaDB and Kafka (the name without a version, else the newest)
 #   tools/servers.sh sql    NAME [client arguments]   open an SQL shell as the administrator; or run redis-cli or rabbitmqctl
@@ -53,11 +53,11 @@ show_log() { tail -n 12 "$1" >&2; die "$name did not start: $1"; }
 prepare() {
   [ "$(uname -s)" = Linux ] || die "private servers need Linux: point TAILPOST_TEST_PG_URL, TAILPOST_TEST_MYSQL_URL," \
     "TAILPOST_TEST_MARIADB_URL, TAILPOST_TEST_KAFKA and their like at servers of yours, or set TAILPOST_SERVERS_BY=compose"
-  base=${TAILPOST_SERVERS:-${TMPDIR:-/tmp}/tailpost-servers-$(id -u)}
+  base=${TAILPOST_SERVERS:-${TMPDIR:-/tmp}/tailpost-servers-$EUID}
   mkdir -p "$base"
   base=$(readlink -f "$base")
   user=$(stat -c %U "$base")
-  if [ "$(id -u)" = 0 ]; then
+  if [ "$EUID" = 0 ]; then
     if [ "$user" = root ]; then
       user=$(getent passwd postgres >/dev/null && echo postgres || echo nobody)
       chown "$user" "$base"
@@ -76,7 +76,7 @@ prepare() {
 # Replaces this shell with a program that runs as the servers' user in $run_in, without the caller's PostgreSQL settings.
 become() {
   local as=()
-  [ "$(id -u)" != 0 ] || as=(setpriv --reuid="$user" --regid="$(id -g "$user")" --clear-groups)
+  [ "$EUID" != 0 ] || as=(setpriv --reuid="$user" --regid="$(id -g "$user")" --clear-groups)
   cd "${run_in:-/}"
   exec "${as[@]}" env -u PGDATA -u PGHOST -u PGPORT -u PGUSER -u PGDATABASE -u PGSERVICE HOME=/ "$@"
 }
@@ -157,7 +157,7 @@ take_port() {
   exec 8>&-
 }
 listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
-port() { cat "$dir/port${1+-$1}"; } # port [LABEL]
+port() { local p; read -r p <"$dir/port${1+-$1}" && echo "$p"; } # port [LABEL]
 
 # fetch_once NAME COMMAND...: runs the command with the folder $cache/NAME as its last argument, unless it has succeeded before.
 fetch_once() {
@@ -184,10 +184,10 @@ launch() {
   run mkdir -p "$dir/data"
   run_in=$dir/data become setsid "$@" >"$dir/log" 2>&1 </dev/null 9>&- &
   echo $! >"$dir/pid"
-  for ((i = 0; i < 9000; i++)); do
+  for ((i = 0; i < 1800; i++)); do
     ! listens "$(port)" || return 0
     kill -0 $! 2>/dev/null || break
-    sleep 0.02
+    sleep 0.1
   done
   show_log "$dir/log"
 }
@@ -198,7 +198,7 @@ up() {
   if p=$(pid); then say "$name is up (pid $p)"; return; fi
   started=${EPOCHREALTIME/./}
   mkdir -p "$dir"
-  [ "$(id -u)" != 0 ] || chown "$user" "$dir"
+  [ "$EUID" != 0 ] || chown "$user" "$dir"
   # shellcheck source=/dev/null
   (. "$tools/servers/tls.sh" && certificates "$base/tls")
   "${kind}_start"
@@ -247,13 +247,13 @@ each() { # each FUNCTION NAME...: runs in parallel, because most of the time is 
 }
 names() {
   local d
-  for d in "$base"/*/; do d=$(basename "$d"); if kind_of "${d%%@*}" >/dev/null; then echo "$d"; fi; done
+  for d in "$base"/*/; do d=${d%/}; d=${d##*/}; if kind_of "${d%%@*}" >/dev/null; then echo "$d"; fi; done
 }
 running() { local n; for n in $(names); do (load "$n"; ! pid >/dev/null || echo "$n"); done; }
 
 status() {
   local n f p ports rss
-  for n in $(names); do (
+  for n; do (
     load "$n"
     if p=$(pid); then
       ports=''
@@ -336,12 +336,12 @@ esac
 case $command in
   up | kill) [ $# -gt 0 ] || usage ;;
   sql | bin) [ $# -gt 0 ] || usage; load "$1"; shift ;;
-  down | wipe) if [ $# = 0 ]; then mapfile -t list < <(names); set -- "${list[@]}"; fi ;;
+  down | wipe | status) if [ $# = 0 ]; then mapfile -t list < <(names); set -- "${list[@]}"; fi ;;
 esac
 case $command in
   up | down | wipe) each "$command" "$@" ;;
   kill) each kill_hard "$@" ;;
-  status) status ;;
+  status) status "$@" ;;
   env) env_lines "$@" ;;
   sql) "${kind}_sql" "$@" ;;
   bin) "${kind}_bin" ;;

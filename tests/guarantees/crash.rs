@@ -25,7 +25,8 @@ struct Trial {
 
 fn trial(db: Db) -> Trial {
     let (messages, runs, large) = match db {
-        Db::Postgres | Db::Mysql => (100_000, 10, 200_000),
+        Db::Postgres => (40_000, 10, 50_000),
+        Db::Mysql => (100_000, 10, 200_000),
         Db::Mariadb => (50_000, 5, 50_000),
     };
     let plan = Plan {

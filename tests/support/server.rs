@@ -223,14 +223,9 @@ impl OwnServer {
 
     /// The server's pids, the parent first; `None` if the server is not running.
     pub fn pids(&self) -> Option<Vec<i32>> {
-        let status = self.tool(&["status"]);
+        let status = self.tool(&["status", &self.name]);
         let status = String::from_utf8_lossy(&status.stdout).into_owned();
-        let instance = self.name.split_once('@').expect("an instance").1;
-        let line = status.lines().find(|line| {
-            let name = line.split_whitespace().next();
-            name.is_some_and(|name| name.ends_with(instance))
-        })?;
-        let pid = line.split_whitespace().skip_while(|word| *word != "pid").nth(1)?;
+        let pid = status.split_whitespace().skip_while(|word| *word != "pid").nth(1)?;
         let pid: i32 = pid.parse().ok()?;
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
         let children = children.split_whitespace().filter_map(|pid| pid.parse().ok());

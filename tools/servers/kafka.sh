@@ -38,7 +38,7 @@ kafka_ready() {
     dir=$base/kafka-ready
     rm -rf "$dir" "$ready.new"
     mkdir -p "$dir/data" "$ready.new"
-    [ "$(id -u)" != 0 ] || chown -R "$user" "$dir"
+    [ "$EUID" != 0 ] || chown -R "$user" "$dir"
     for label in '' ssl sasl_ssl sasl controller; do take_port $label; done
     kafka_settings | sed "s|^log.dirs=.*|log.dirs=$dir/data|" >"$dir/server.properties"
     run "${java[@]}" -XX:TieredStopAtLevel=1 kafka.tools.StorageTool format -c "$dir/server.properties" \
@@ -70,7 +70,7 @@ kafka_run() {
   # The broker logs this line when the controller admits clients. The port opens much earlier.
   until grep -qs 'Kafka Server started' "$dir/log" && listens "$(port)"; do
     if ((SECONDS > until)) || ! kill -0 $child 2>/dev/null; then show_log "$dir/log"; fi
-    sleep 0.05
+    sleep 0.2
   done
 }
 
@@ -86,7 +86,7 @@ kafka_start() {
   if [ ! -s "$dir/data/meta.properties" ]; then
     rm -rf "$dir/data"
     cp -R "$ready/data" "$dir/data"
-    [ "$(id -u)" != 0 ] || chown -R "$user" "$dir/data"
+    [ "$EUID" != 0 ] || chown -R "$user" "$dir/data"
   fi
   [ ! -e "$dir/log" ] || mv "$dir/log" "$dir/log.before"
   if [ -n "$(option TOKENS)" ]; then

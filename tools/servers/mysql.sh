@@ -88,7 +88,7 @@ mysql_new_data() {
     mkdir -p "$base/templates"
     exec 7>"$base/locks/$family-template"; flock 7
     if [ ! -e "$template" ]; then
-      [ "$(id -u)" != 0 ] || chown "$user" "$base/templates"
+      [ "$EUID" != 0 ] || chown "$user" "$base/templates"
       rm -rf "${template%-*}-"*
       mysql_first_statements >"$base/templates/$family-init.sql"
       if [[ $family = mysql* ]]; then mysql_initialise; else mariadb_initialise; fi >"$dir/init.log" 2>&1 || show_log "$dir/init.log"
@@ -148,7 +148,7 @@ mysql_start() {
   until=$((SECONDS + 120))
   until grep -qs ': ready for connections\.' "$dir/log" && { [ -z "$(option GALERA)" ] || grep -q 'Synchronized with group' "$dir/log"; }; do
     if ((SECONDS > until)) || ! kill -0 $child 2>/dev/null; then show_log "$dir/log"; fi
-    sleep 0.02
+    sleep 0.1
   done
 }
 

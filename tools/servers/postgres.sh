@@ -8,7 +8,7 @@ postgres_name() { # pg -> pg17
   if [[ $1 != pg && $1 != pg@* ]]; then echo "$1"; return; fi
   newest=$(postgres_here | sort -rn | head -1)
   if [ -z "$newest" ]; then
-    if [ "$(id -u)" = 0 ]; then "$tools/setup.sh" postgres; else (postgres_fetch "$(postgres_offered)"); fi
+    if [ "$EUID" = 0 ]; then "$tools/setup.sh" postgres; else (postgres_fetch "$(postgres_offered)"); fi
     newest=$(postgres_here | sort -rn | head -1)
   fi
   [ -n "$newest" ] || die "no PostgreSQL here: install the package postgresql, or set TAILPOST_TEST_PG_URL and TAILPOST_TEST_PG_ADMIN_URL"
@@ -25,7 +25,8 @@ postgres_here() {
 postgres_in() {
   local b
   for b; do
-    if [ -x "$b/initdb" ] && [ -x "$b/postgres" ]; then "$b/postgres" --version | sed -E "s|[^0-9]*([0-9]+).*|\1 $b|"; fi
+    [[ -x $b/initdb && -x $b/postgres ]] || continue
+    if [[ $b =~ /postgresql/([0-9]+)/bin$ || $("$b/postgres" --version) =~ ([0-9]+) ]]; then echo "${BASH_REMATCH[1]} $b"; fi
   done
 }
 postgres_offered() { apt-cache depends postgresql 2>/dev/null | sed -n 's/.*Depends: postgresql-\([0-9]*\)$/\1/p' | head -1; }
@@ -55,7 +56,7 @@ postgres_fetch() {
   [ -z "$(postgres_find "$version")" ] || return 0
   say "fetching PostgreSQL $version"
   if [[ "$(apt-cache policy "postgresql-$version" 2>/dev/null)" = *Candidate:\ [0-9]* ]]; then
-    if [ "$(id -u)" = 0 ]; then "$tools/setup.sh" package "postgresql-$version" >&2; return; fi
+    if [ "$EUID" = 0 ]; then "$tools/setup.sh" package "postgresql-$version" >&2; return; fi
     suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
   else
     case $version in

@@ -38,6 +38,6 @@ certificates() ( # certificates FOLDER
   } >log 2>&1
   rm -f request extensions ./*.srl
   chmod 600 ./*.key ./*.pem # PostgreSQL refuses a key that others can read
-  [ "$(id -u)" != 0 ] || chown -R "$user" .
+  [ "$EUID" != 0 ] || chown -R "$user" .
   touch complete
 )

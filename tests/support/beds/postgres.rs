@@ -68,8 +68,14 @@ impl TestBed {
         let name = unique_name();
         let mut admin = connect(&server.admin_url);
         let role = role_of(&server.url);
+        // Since version 15, a new database goes through the WAL by default, which every other test's slot must then read.
+        let strategy = "SELECT CASE WHEN current_setting('server_version_num')::int >= 150000 THEN 'STRATEGY FILE_COPY' ELSE '' END";
+        let strategy: String = admin.query_one(strategy, &[]).unwrap().get(0);
         for statement in [
-            format!("CREATE DATABASE {name} OWNER {} {options}", role_of(&server.app_url)),
+            format!(
+                "CREATE DATABASE {name} OWNER {} {options} {strategy}",
+                role_of(&server.app_url)
+            ),
             format!("GRANT CREATE ON DATABASE {name} TO {role}"),
         ] {
             admin

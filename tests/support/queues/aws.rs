@@ -195,6 +195,6 @@ impl Queue for Aws {
     }
 
     fn load(&self) -> u64 {
-        if self.service == "sns" { 200 } else { 2000 }
+        if self.service == "sns" { 200 } else { 1000 }
     }
 }

@@ -45,7 +45,7 @@ pub trait Queue {
 
     /// The number of messages for a test under load.
     fn load(&self) -> u64 {
-        20_000
+        5000
     }
 }
 

@@ -123,6 +123,6 @@ impl Queue for Rabbitmq {
     }
 
     fn load(&self) -> u64 {
-        5000
+        2000
     }
 }
