@@ -119,8 +119,8 @@ pub enum PostgresError {
     PublicationLacksInserts { publication: String, remedy: String },
     #[error(
         "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity, so \
-         the application's own statements would fail. (A DEFERRABLE key does not count as a replica identity, nor \
-         does a key with a generated column before PostgreSQL 18. Each partition or child table needs its own.) \
+         the application's own statements would fail. A DEFERRABLE key does not count as a replica identity, nor \
+         does a key with a generated column before PostgreSQL 18. Each partition or child table needs its own. \
          Remedy: run ALTER TABLE ... REPLICA IDENTITY, or add a primary key{alternative}"
     )]
     NoReplicaIdentity {
