@@ -109,7 +109,7 @@ pub(in crate::cli) fn moment(text: &str) -> Result<SystemTime, ParseMomentError>
         return SystemTime::now().checked_sub(back).ok_or(ParseMomentError);
     }
     let timestamp: Timestamp = text.parse().map_err(|_| ParseMomentError)?;
-    Ok(timestamp.into())
+    timestamp.try_into().map_err(|_| ParseMomentError)
 }
 
 #[cfg(test)]

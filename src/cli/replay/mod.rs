@@ -154,7 +154,7 @@ impl ReplayArguments {
         let times = self.times().map_err(ReplayError::Usage)?;
         let place = self.choose_origin(&pipeline).map_err(ReplayError::Usage)?;
         if self.until.is_none() {
-            let rest = SystemTime::from(times.until).duration_since(SystemTime::now());
+            let rest = Duration::try_from(times.until.duration_since(Timestamp::now()));
             sleep(rest.unwrap_or_default()).await;
         }
         let published = self.wait_for_checkpoint(&whole).await?;

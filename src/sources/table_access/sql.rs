@@ -141,7 +141,7 @@ impl TableDescription {
         if self.columns[time.at].usable_as == ColumnUse::Date {
             let start_of_day = |since: Timestamp| {
                 since
-                    .to_zoned(time.form.zone_or_utc().clone())
+                    .to_zoned_datetime(time.form.zone_or_utc().clone())
                     .start_of_day()
                     .map_or(since, |start| start.timestamp())
             };

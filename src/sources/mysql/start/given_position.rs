@@ -55,7 +55,7 @@ pub(crate) async fn file_at(config: &config::Mysql, time: SystemTime) -> Result<
     while let Some(middle) = later.get(later.len() / 2) {
         // A file's time has no fraction, so the file before it can have events of the same second.
         let begun = begun_at(&endpoint, middle).await?;
-        if SystemTime::from(begun) + Duration::from_secs(1) <= time {
+        if SystemTime::try_from(begun).is_ok_and(|begun| begun + Duration::from_secs(1) <= time) {
             (found, later) = (middle.clone(), &later[later.len() / 2 + 1..]);
         } else {
             later = &later[..later.len() / 2];
